@@ -1,4 +1,9 @@
 //! Chooses among the backups of Mainstay itself, and fetches the best one that is intact.
+//!
+//! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. The
+//! live history is the one that was in use last. An edition is a numbered generation of the
+//! repositories in one location: each change of the encryption key begins the next one. A backup or
+//! a repository is unchecked if its storage failed to answer, so that it may be intact.
 
 use crate::{advice, files, survey::Survey};
 use mainstay_agent::recovery;
@@ -28,7 +33,7 @@ pub(crate) struct Candidates {
     /// Whether the user has chosen the backup.
     is_chosen_by_user: bool,
     /// The refusal, if histories compete. Storages that are not read yet may still settle that.
-    pub question: Option<Error>,
+    pub ambiguity: Option<Error>,
 }
 
 impl Candidates {
@@ -38,11 +43,11 @@ impl Candidates {
             found: vec![],
             warnings: survey.unread.iter().map(|(_, e)| e.message.clone()).collect(),
             is_chosen_by_user: requested.is_some(),
-            question: None,
+            ambiguity: None,
         };
         let mut refusal: Option<Error> = None;
         for (spec, found) in &survey.read {
-            if let Err(e) = candidates.add(spec, found, key, requested) {
+            if let Err(e) = candidates.add_storage(spec, found, key, requested) {
                 // A storage that could not be read may have what the other storages lack.
                 refusal = refusal.filter(Error::is_transient).or(Some(e));
             }
@@ -58,7 +63,7 @@ impl Candidates {
         Ok(candidates)
     }
 
-    fn add(
+    fn add_storage(
         &mut self,
         spec: &StorageSpec,
         repositories: &[DiscoveredRepository],
@@ -107,7 +112,7 @@ impl Candidates {
         }
         let backups: Vec<&DiscoveredBackup> = self.backups.iter().map(|own| &own.backup).collect();
         let rivals = histories::candidates(&backups);
-        self.question =
+        self.ambiguity =
             (rivals.len() > 1).then(|| histories::ask_to_choose("Mainstay itself", &rivals));
         let live = rivals.first().map(|best| lineage_of(best).clone()).unwrap_or_default();
         self.backups.retain(|own| live.descends_from(lineage_of(&own.backup)));
@@ -117,7 +122,7 @@ impl Candidates {
     }
 
     /// The claims of the control planes whose histories a recovery from `used` does not follow.
-    pub fn passed_over(&self, used: &DiscoveredBackup) -> Vec<i64> {
+    pub fn superseded_claims(&self, used: &DiscoveredBackup) -> Vec<i64> {
         // An older backup may only stand in for a damaged one.
         let chosen = provenance(&self.backups.first().map_or(used, |best| &best.backup).facts);
         let provenances = own_backups(&self.found).map(|backup| provenance(&backup.facts));

@@ -65,7 +65,7 @@ impl StagedSelfBackup {
     }
 
     /// Says which Mainstay a recovery replaces.
-    pub fn replaces(&self) -> String {
+    pub fn replacement_warning(&self) -> String {
         let recorded = provenance(&self.backup.facts);
         let replaced = match recorded.lineage.live() {
             Some(live) => format!(
@@ -96,9 +96,15 @@ pub async fn stage(
     let mut survey = Survey::of_kit(storages, kit, now).await;
     let (candidates, own, database) = fetch_newest(storages, request, &mut survey).await?;
     let made_at = own.backup.created_at;
-    let is_refused_elsewhere = check_key(storages, request, &survey, &own, &database).await?;
-    own_history::begin_recovery(&database, &own.backup, &candidates.passed_over(&own.backup), now)
-        .await?;
+    let is_refused_elsewhere =
+        detect_replaced_key(storages, request, &survey, &own, &database).await?;
+    own_history::begin_recovery(
+        &database,
+        &own.backup,
+        &candidates.superseded_claims(&own.backup),
+        now,
+    )
+    .await?;
     let mut warnings = candidates.warnings;
     let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere };
     warnings.extend(control_plane_key::keep_after_recovery(&database, &used, made_at, now).await?);
@@ -112,21 +118,22 @@ pub async fn stage(
     // A single storage is the backup's own, which the user may have described under another name.
     if let Some(kit_made_at) = kit.made_at.filter(|at| *at > made_at && kit.storages.len() > 1) {
         for spec in &kit.storages {
-            prepare::learn_storage(&database, &own.project, spec, kit_made_at).await?;
+            prepare::import_storage_from_kit(&database, &own.project, spec, kit_made_at).await?;
         }
     }
-    warnings.extend(retired_storages(&survey, &own, &database).await?);
+    warnings.extend(retired_storage_warnings(&survey, &own, &database).await?);
     if request.is_rehearsal {
         prepare::isolate(&database).await?;
     }
-    prepare::note_lost_storages(&database).await?;
+    prepare::record_lost_storage_root(&database).await?;
     let origin = Origin {
         storage: storage_id(&own.backup),
         place: &own.storage.place,
         secret: own.storage.secret.as_ref(),
         local: request.local_storage,
     };
-    let report = reconcile::settle(&database, storages, &origin, recovery::backup, now).await?;
+    let report =
+        reconcile::reconcile_database(&database, storages, &origin, recovery::backup, now).await?;
     let last_seen = coverage::last_upload(&database).await?.map_or(made_at, |at| at.max(made_at));
     let OwnBackup { backup, storage, .. } = own;
     Ok((StagedSelfBackup { store: database, backup, storage, warnings, last_seen }, report))
@@ -144,7 +151,7 @@ async fn fetch_newest(
         // The backup that the user names may be in a storage that only another one leads to.
         let mut candidates = Candidates::rank(survey, key, request.backup).or_else(|e| {
             let mut fallback = Candidates::rank(survey, key, None).map_err(|_| e.clone())?;
-            fallback.question = Some(e);
+            fallback.ambiguity = Some(e);
             Ok::<_, Error>(fallback)
         })?;
         let own = candidates.fetch(storages, key, request.dir).await?;
@@ -162,19 +169,19 @@ async fn fetch_newest(
             }
         }
         let is_complete = survey.read.len() == read_before;
-        if is_complete && candidates.question.is_none() {
+        if is_complete && candidates.ambiguity.is_none() {
             return Ok((candidates, own, database));
         }
         database.close().await;
-        if let Some(question) = candidates.question.filter(|_| is_complete) {
-            return Err(question);
+        if let Some(ambiguity) = candidates.ambiguity.filter(|_| is_complete) {
+            return Err(ambiguity);
         }
     }
 }
 
 /// Returns whether a storage has own backups that the kit's key does not open. That is an error if
 /// they are newer, unless the user has named the backup.
-async fn check_key(
+async fn detect_replaced_key(
     storages: &dyn Storages,
     request: &StageRequest<'_>,
     survey: &Survey,
@@ -213,7 +220,7 @@ async fn check_key(
 }
 
 /// A sentence for each storage that was read, and that the database no longer has.
-async fn retired_storages(
+async fn retired_storage_warnings(
     survey: &Survey,
     own: &OwnBackup,
     database: &Store,

@@ -1,4 +1,8 @@
 //! Lists the backups of Mainstay itself in the storages of a kit, and in those that they lead to.
+//!
+//! A kit is a saved key with the addresses and logins of storages. An edition is a numbered
+//! generation of the repositories in one location: each change of the encryption key begins the
+//! next one.
 
 use mainstay_agent::recovery;
 use mainstay_drivers::storage::{
@@ -18,6 +22,7 @@ pub struct Kit {
 const RETRY_HINT: &str = "Repeat this command when the storage works. If its address or login has changed since the kit was made, add \
                          --kind and the options of `mainstay storage add`";
 
+/// The repositories in each storage that was read, and the error of each storage that was not.
 #[derive(Default)]
 pub(crate) struct Survey {
     pub read: Vec<(StorageSpec, Vec<DiscoveredRepository>)>,
@@ -27,7 +32,7 @@ pub(crate) struct Survey {
 impl Survey {
     pub async fn of_kit(storages: &dyn Storages, kit: &Kit, now: Time) -> Survey {
         let list = async |spec: &StorageSpec| {
-            refuse_unencrypted(spec)?;
+            require_encrypted(spec)?;
             recovery::survey(storages, spec, &kit.key, now).await
         };
         let listings = futures::future::join_all(kit.storages.iter().map(list)).await;
@@ -81,7 +86,7 @@ pub(crate) async fn list_editions(
     key: &Secret,
     now: Time,
 ) -> Result<Vec<DiscoveredRepository>> {
-    refuse_unencrypted(spec)?;
+    require_encrypted(spec)?;
     let mut repositories = vec![];
     for (project, cluster, edition) in storages.discover(spec).await? {
         if cluster == *repository {
@@ -94,7 +99,7 @@ pub(crate) async fn list_editions(
 }
 
 /// Refuses reflink storages. Every key opens them, so nothing proves who wrote their contents.
-fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
+fn require_encrypted(spec: &StorageSpec) -> Result<()> {
     match spec.place {
         StorageLocation::Reflink { .. } => Err(Error::invalid(
             "from",

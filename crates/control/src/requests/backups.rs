@@ -1,4 +1,6 @@
 //! Backups: create, find, verify, test, download and delete them.
+//!
+//! A backup has one copy in each of its storages. Stored names call a restore test a `drill`.
 
 pub mod assertions;
 pub mod copy_to_storage;
@@ -46,7 +48,7 @@ pub async fn create(
     cluster: &Cluster,
     new: NewBackup,
 ) -> Result<(Backup, OperationId)> {
-    may_create(app, cluster).await?;
+    require_can_back_up(app, cluster).await?;
     let is_cold = is_cold(app, cluster, &new).await?;
     let backup = new_backup::build_row(app, cluster, &new).await?;
     let mut tx = app.store.begin_write().await?;
@@ -71,13 +73,13 @@ pub async fn is_cold(app: &App, cluster: &Cluster, new: &NewBackup) -> Result<bo
 }
 
 /// Fails unless the cluster can be backed up as it is now.
-pub async fn may_create(app: &App, cluster: &Cluster) -> Result<()> {
-    let reads_stopped = engines::get(app, &cluster.engine)
+pub async fn require_can_back_up(app: &App, cluster: &Cluster) -> Result<()> {
+    let can_back_up_stopped = engines::get(app, &cluster.engine)
         .await?
         .capabilities
         .iter()
         .any(|c| c == "stopped_backups");
-    if reads_stopped || cluster.setup.attached {
+    if can_back_up_stopped || cluster.setup.attached {
         clusters::alive(cluster)
     } else {
         clusters::running(cluster)
@@ -91,7 +93,7 @@ pub(crate) async fn begin_scheduled(
     cluster: &Cluster,
     schedule: &Schedule,
 ) -> Result<BackupId> {
-    let backup = scheduled(app, tx, cluster, schedule).await?;
+    let backup = build_scheduled_row(app, tx, cluster, schedule).await?;
     let by = format!("schedule {}", schedule.name);
     match schedule.stop_nodes {
         true => child_backup::begin_cold(app, tx, cluster, &backup, &by).await?,
@@ -101,7 +103,7 @@ pub(crate) async fn begin_scheduled(
 }
 
 /// Builds the row of a scheduled backup of a cluster or of a group's member.
-pub(crate) async fn scheduled(
+pub(crate) async fn build_scheduled_row(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
@@ -129,7 +131,7 @@ pub(crate) async fn scheduled(
 
 /// Starts a new backup after `failed` did not pass its restore test. It goes to the same storages,
 /// as far as they still exist.
-pub(crate) async fn begin_after_drill(
+pub(crate) async fn begin_after_failed_test(
     app: &App,
     tx: &mut Tx,
     cluster: &Cluster,
@@ -215,7 +217,7 @@ pub async fn verify(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
 }
 
 /// Verifies only the copies in these storages, on behalf of Mainstay.
-pub(crate) async fn reread(
+pub(crate) async fn verify_copies(
     app: &App,
     backup: &Backup,
     storages: Vec<StorageId>,
@@ -238,12 +240,12 @@ async fn submit_verify(
 }
 
 /// Starts a restore test of the backup.
-pub async fn drill(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
-    drill_to(app, by, backup, None, None).await
+pub async fn start_restore_test(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
+    start_restore_test_with(app, by, backup, None, None).await
 }
 
 /// Starts a restore test with WAL replayed to a point in time, or from the copy in a given storage.
-pub(crate) async fn drill_to(
+pub(crate) async fn start_restore_test_with(
     app: &App,
     by: &Actor,
     backup: &Backup,
@@ -278,7 +280,7 @@ pub(crate) async fn drill_to(
 }
 
 /// Fails while a restore reads the backup.
-pub async fn unread(app: &App, backup: &Backup) -> Result<()> {
+pub async fn require_not_in_use(app: &App, backup: &Backup) -> Result<()> {
     backups::unread(&mut *app.store.read().await?, &backup.id).await
 }
 
@@ -302,7 +304,7 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
             format!("backup {} is still running; cancel its operation instead", backup.id),
         ));
     }
-    unread(app, backup).await?;
+    require_not_in_use(app, backup).await?;
     let state = delete_backup::State {
         backup: backup.id.clone(),
         status_before: backup.status,
@@ -347,9 +349,9 @@ pub async fn download(app: &App, backup: &Backup) -> Result<ChunkStream> {
 }
 
 /// The name of the downloaded file.
-pub async fn file_name(app: &App, backup: &Backup) -> Result<String> {
-    let facts = app.first_host_description().await?.engine_properties;
-    let extension = facts
+pub async fn download_file_name(app: &App, backup: &Backup) -> Result<String> {
+    let properties = app.first_host_description().await?.engine_properties;
+    let extension = properties
         .get(&backup.engine)
         .filter(|_| backup.shard_count().is_none())
         .map_or("tar.zst", |f| f.download_extension.as_str());
@@ -364,10 +366,10 @@ pub struct ManualRestore {
 
 /// Returns the commands for each good copy. A storage that does not respond does not affect the
 /// others.
-pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> {
+pub async fn manual_restore_commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> {
     let mut all = Vec::new();
     for copy in backup.copies.iter().filter(|c| c.is_good()) {
-        let commands = commands_for(app, backup, copy).await;
+        let commands = commands_for_copy(app, backup, copy).await;
         all.push(ManualRestore { storage: copy.storage_name.clone(), commands });
     }
     if all.is_empty() { Err(backups::not_restorable(backup)) } else { Ok(all) }
@@ -375,7 +377,7 @@ pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ManualRestore>> 
 
 /// Returns the steps by which a person restores the backup of an attached cluster.
 pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep>> {
-    let facts = backup
+    let metadata = backup
         .metadata
         .clone()
         .filter(|_| backup.is_restorable())
@@ -390,10 +392,13 @@ pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep
         "Later commands use $DIR, so run them in the same shell.",
         commands,
     );
-    Ok([unpack].into_iter().chain(app.agent.call(&GetRestoreSteps { facts }).await?).collect())
+    Ok([unpack]
+        .into_iter()
+        .chain(app.agent.call(&GetRestoreSteps { facts: metadata }).await?)
+        .collect())
 }
 
-async fn commands_for(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<Vec<String>> {
+async fn commands_for_copy(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<Vec<String>> {
     let (repository, snapshot) = backups::good_copy(app, backup, Some(&copy.storage)).await?;
     let verb = GetManualCommands {
         engine: backup.engine.clone(),

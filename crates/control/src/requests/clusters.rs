@@ -25,8 +25,10 @@ pub mod test_copies;
 pub mod tls;
 pub mod upgrades;
 
-pub use deletion::{Deletion, delete, idle_machines, may_delete};
-pub use endpoint::{elsewhere, is_in_place, may_move_endpoint, move_endpoint};
+pub use deletion::{Deletion, delete, idle_machine_warnings, require_deletable};
+pub use endpoint::{
+    has_current_endpoint_address, move_endpoint, require_movable_endpoint, with_endpoint_elsewhere,
+};
 pub use login::{ExtraLogin, Login, credentials, credentials_of};
 
 use crate::{
@@ -181,7 +183,7 @@ pub async fn list(
 ) -> Result<Page<ClusterView>> {
     let page =
         store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
-    let context = ProjectContext::of(app, project).await?;
+    let context = ProjectContext::load(app, project).await?;
     let ids: Vec<&ClusterId> = page.items.iter().map(|cluster| &cluster.id).collect();
     let overviews =
         store::overviews::read(&mut *app.store.read().await?, &ids, RECENT_DAYS).await?;
@@ -198,9 +200,9 @@ pub async fn list(
 /// The data that all clusters of a project have in common, read once for a whole list.
 struct ProjectContext {
     project: String,
-    kept: Vec<CopyLocation>,
+    copy_locations: Vec<CopyLocation>,
     storages: Vec<StorageRow>,
-    reach: RecoveryScope,
+    recovery_scope: RecoveryScope,
     /// `None` if the first host does not answer.
     description: Option<AgentDescription>,
     leaders: std::sync::Arc<leaders::StoredFailover>,
@@ -208,16 +210,16 @@ struct ProjectContext {
 }
 
 impl ProjectContext {
-    async fn of(app: &App, project: &ProjectId) -> Result<ProjectContext> {
+    async fn load(app: &App, project: &ProjectId) -> Result<ProjectContext> {
         let leaders = leaders::stored(app).await?;
-        let reach = RecoveryScope::load(app, project).await?;
+        let recovery_scope = RecoveryScope::load(app, project).await?;
         let mut conn = app.store.read().await?;
         let storages = store::storages::list(&mut conn, project).await?;
         Ok(ProjectContext {
             project: store::projects::get(&mut conn, project).await?.name.to_string(),
-            kept: storages.iter().cloned().map(copy_location).collect(),
+            copy_locations: storages.iter().cloned().map(copy_location).collect(),
             storages,
-            reach,
+            recovery_scope,
             description: app.first_host_description().await.ok(),
             leaders,
             has_machines: !store::machines::all(&mut conn).await?.is_empty(),
@@ -231,13 +233,13 @@ fn copy_location(row: StorageRow) -> CopyLocation {
 }
 
 /// Returns the cluster's view without probing the nodes again.
-pub async fn as_last_seen(app: &App, cluster: Cluster) -> Result<ClusterView> {
+pub async fn view_from_last_probes(app: &App, cluster: Cluster) -> Result<ClusterView> {
     view(app, cluster).await
 }
 
 /// Builds the view from the latest probes.
 async fn view(app: &App, cluster: Cluster) -> Result<ClusterView> {
-    let context = ProjectContext::of(app, &cluster.project).await?;
+    let context = ProjectContext::load(app, &cluster.project).await?;
     let mut overviews =
         store::overviews::read(&mut *app.store.read().await?, &[&cluster.id], RECENT_DAYS).await?;
     view_with(app, cluster, overviews.pop().unwrap_or_default(), &context).await
@@ -250,7 +252,8 @@ async fn view_with(
     mut overview: Overview,
     context: &ProjectContext,
 ) -> Result<ClusterView> {
-    let offsite = context.reach.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
+    let offsite =
+        context.recovery_scope.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
     if let Some(source) =
         cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none())
     {
@@ -260,19 +263,18 @@ async fn view_with(
     let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> =
         overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
-    let (nodes_status, alert_kind) = status_of(app, &cluster, &nodes).await?;
-    let is_operational = nodes_status.0 == ClusterStatus::Running;
+    let ((nodes_status, nodes_reason), alert_kind) = status_of(app, &cluster, &nodes).await?;
+    let is_operational = nodes_status == ClusterStatus::Running;
     let observed = || nodes.iter().map(|n| &n.observed);
-    let (status, status_reason, status_alert_kinds) = if is_operational && nodes_status.1.is_none()
-    {
+    let (status, status_reason, status_alert_kinds) = if is_operational && nodes_reason.is_none() {
         let (status, reason) = engine_warnings::status(observed(), app.now());
         (status, reason.map(Message::from), engine_warnings::alert_kinds(observed(), app.now()))
     } else {
-        (nodes_status.0, nodes_status.1, Vec::from_iter(alert_kind))
+        (nodes_status, nodes_reason, Vec::from_iter(alert_kind))
     };
-    let reported: Vec<Action> = observed().flat_map(NodeObservation::all_actions).collect();
-    let status_reason = status_reason.map(|reason| reason.with_quoted(&reported));
-    let facts = context
+    let reported_actions: Vec<Action> = observed().flat_map(NodeObservation::all_actions).collect();
+    let status_reason = status_reason.map(|reason| reason.with_quoted(&reported_actions));
+    let properties = context
         .description
         .as_ref()
         .and_then(|description| description.engine_properties.get(&cluster.engine));
@@ -286,10 +288,10 @@ async fn view_with(
         overview.last_good.as_ref(),
         &overview.recent_storages,
         &drills,
-        &context.kept,
+        &context.copy_locations,
         restorable_until,
     );
-    let mut notes = notes(app, &cluster, &nodes, context, overview.has_enabled_schedule);
+    let mut notes = owner_notes(app, &cluster, &nodes, context, overview.has_enabled_schedule);
     if let Ok(Some(lost)) = clusters::lost_endpoint::find(app, &cluster, &context.project).await {
         notes.insert(0, lost.warning().into());
     }
@@ -306,9 +308,9 @@ async fn view_with(
             .map(|row| row.name.to_string())
             .collect(),
         offsite,
-        url_form: UrlForms::new(&cluster, facts, None).usual,
-        extra_endpoint: facts
-            .and_then(|facts| facts.extra_endpoint.as_ref())
+        url_form: UrlForms::new(&cluster, properties, None).usual,
+        extra_endpoint: properties
+            .and_then(|properties| properties.extra_endpoint.as_ref())
             .map(|extra| (extra.title.clone(), UrlForms::of_extra_endpoint(&cluster, extra).usual)),
         maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
         next_window: windows::upcoming(&cluster, app.now()),
@@ -334,7 +336,7 @@ async fn view_with(
         status_alert_kinds,
         is_operational,
         nodes,
-        votes: facts.is_some_and(|facts| facts.needs_quorum),
+        votes: properties.is_some_and(|properties| properties.needs_quorum),
         recoverability,
         log,
         retention_warnings,
@@ -343,7 +345,7 @@ async fn view_with(
     })
 }
 
-fn notes(
+fn owner_notes(
     app: &App,
     cluster: &Cluster,
     nodes: &[NodeView],
@@ -405,26 +407,26 @@ async fn status_of(
         .map(|why| why.with_quoted(&[ActionKind::ReleaseDiskReserve.action()]))
         .or(collation_change);
     let mut status = status::cluster_status(cluster, &rows);
-    if let Some(better) = nodes
-        .iter()
-        .find(|better| nodes.iter().any(|n| n.observed.replicas_ahead.contains(&better.node.id)))
-    {
+    if let Some(replica_ahead) = nodes.iter().find(|replica_ahead| {
+        nodes.iter().any(|n| n.observed.replicas_ahead.contains(&replica_ahead.node.id))
+    }) {
         let hint = mainstay_model::remedy::repair_hint(cluster.name.as_str());
         let reason = format!(
             "the primary is held back, as the replica {} has writes that its files lack; {hint}",
-            better.node.name
+            replica_ahead.node.name
         );
         let reason = Message::new(reason, hint.actions);
         status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
     }
     if cluster.is_sharded() {
-        let is_worked_on = app
+        let has_running_operation = app
             .runner
             .lock_holder(cluster.id.as_str())
             .await?
             .is_some_and(|holder| holder.status != ExecutionStatus::Stuck);
         let probes: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
-        status = crate::plan::nodes::shards::status(cluster, &probes, is_worked_on, status);
+        status =
+            crate::plan::nodes::shards::status(cluster, &probes, has_running_operation, status);
     }
 
     // With any other status, the reason has more in it than the problem.
@@ -488,7 +490,7 @@ pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
     .await
 }
 
-pub async fn rotate(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
+pub async fn rotate_credentials(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::running(cluster)?;
     submit::<rotate_password::Rotate>(
         app,
@@ -539,7 +541,8 @@ pub async fn set_allow_list(
     submit::<set_allow_list::SetAllowList>(app, by, cluster, &state).await
 }
 
-pub async fn set_switch(
+/// Saves a change of settings that need no operation, such as automatic failover.
+pub async fn update_switches(
     app: &App,
     cluster: &Cluster,
     change: impl FnOnce(&mut Cluster),

@@ -1,4 +1,7 @@
 //! Hosts: list, change, drain and remove them.
+//!
+//! The first host is the one that runs the control plane. It has no `member` identity, and where a
+//! host is an `Option`, `None` means the first host.
 
 pub mod add;
 pub mod become_first;
@@ -71,7 +74,7 @@ pub async fn open(
             .address
             .filter(|former| Some(*former) != address && app.options.standby_secret.is_none())
         {
-            claims::note_move(app, former).await?;
+            claims::record_address_change(app, former).await?;
         }
         hosts::change(app, &first.id, |first| {
             (first.address, first.listen_address) = (address, listen_address)
@@ -119,7 +122,7 @@ pub async fn show(app: &App, host: Host) -> Result<HostView> {
 }
 
 async fn view(app: &App, host: Host) -> Result<HostView> {
-    let seen = match app.agent.joined_host(&host.id) {
+    let observation = match app.agent.joined_host(&host.id) {
         Some(entry) => entry.last_seen,
         None => match app.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await {
             Ok(now) => HostObservation {
@@ -133,15 +136,19 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
             }
         },
     };
-    let (status, status_reason) = match (&seen.health_error, seen.answered_at) {
+    let (status, status_reason) = match (&observation.health_error, observation.answered_at) {
         _ if let Some(replaced) = app.leadership.replaced() => {
             (HostStatus::Unknown, Some(replaced.describe().into()))
         }
-        (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
+        (Some(why), _) => (HostStatus::Unreachable, Some(unreachable_message(&host, why))),
         (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
         (None, Some(_)) => (
             if host.drained { HostStatus::Drained } else { HostStatus::Ready },
-            seen.tunnel_error.as_ref().or(seen.endpoint_error.as_ref()).map(Message::from),
+            observation
+                .tunnel_error
+                .as_ref()
+                .or(observation.endpoint_error.as_ref())
+                .map(Message::from),
         ),
     };
     let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
@@ -150,9 +157,12 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let database_problem = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
     let status_reason = status_reason
         .or(lacks_database.then(|| database_problem.into()))
-        .or_else(|| other_version(seen.description.as_ref()?));
-    let gateway =
-        if seen.health_error.is_none() { gateways::describe(app, &host).await.ok() } else { None };
+        .or_else(|| version_mismatch_warning(observation.description.as_ref()?));
+    let gateway = if observation.health_error.is_none() {
+        gateways::describe(app, &host).await.ok()
+    } else {
+        None
+    };
     let status_reason = status_reason.or_else(|| gateway.as_ref()?.advice(&host.name));
     let machine = match providers::machine_of(app, &host.id).await? {
         Some(machine) => {
@@ -167,14 +177,14 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         host,
         status,
         status_reason,
-        seen,
+        seen: observation,
         machine,
         has_network_endpoints,
         gateway,
     })
 }
 
-fn other_version(description: &AgentDescription) -> Option<Message> {
+fn version_mismatch_warning(description: &AgentDescription) -> Option<Message> {
     match description.protocol.cmp(&mainstay_rpc::PROTOCOL_VERSION) {
         Ordering::Less => {
             let upgrade = ActionKind::UpgradeHosts.action().with_args("--help");
@@ -190,7 +200,7 @@ fn other_version(description: &AgentDescription) -> Option<Message> {
     }
 }
 
-fn unreachable(host: &Host, why: &str) -> Message {
+fn unreachable_message(host: &Host, why: &str) -> Message {
     let Some(address) = host.address.filter(|_| host.member.is_some()) else { return why.into() };
     let remove = ActionKind::RemoveGoneHost.target(&host.name);
     let sentence = format!(
@@ -216,9 +226,9 @@ pub struct HostChange {
 pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> {
     let name = change.name.map(|name| fleet::parse_name("name", &name)).transpose()?;
     if let Some(name) = &name {
-        join::refuse_taken(&hosts::all(app).await?, name, Some(&host.id))?;
+        join::require_unused_name(&hosts::all(app).await?, name, Some(&host.id))?;
     }
-    let region = change.region.as_deref().map(join::region).transpose()?;
+    let region = change.region.as_deref().map(join::parse_region).transpose()?;
     let labels = change.labels.map(fleet::normalize_labels).transpose()?;
     if change.drained == Some(true) && app.agent.is_single_host() {
         let add = ActionKind::AddHost.action();

@@ -1,4 +1,7 @@
 //! Nodes: list, add, remove, promote, restart and rebuild them.
+//!
+//! A node is fenced if it must not start before it is rebuilt, such as a former primary after a
+//! forced promotion.
 
 pub mod shard_count;
 
@@ -25,7 +28,7 @@ use crate::{
         self,
         clusters::NodeView,
         hosts::machines,
-        submit::{submit, submit_to},
+        submit::{submit, submit_and_redirect},
     },
     services::{
         self,
@@ -53,7 +56,8 @@ pub async fn resync(
     nodes: &[String],
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    rebuild(app, by, cluster, nodes, confirm, false).await
+    let rewinds = false;
+    rebuild(app, by, cluster, nodes, confirm, rewinds).await
 }
 
 /// The nodes that are rebuilt if none is named. A rewind leaves the other replicas alone while
@@ -79,8 +83,8 @@ pub async fn rebuild(
 ) -> Result<OperationId> {
     services::clusters::running(cluster)?;
     app::require_confirmation(confirm, cluster.name.as_str())?;
-    let (state, copied) = plan_rebuild(app, cluster, nodes, rewinds).await?;
-    submit_to::<resync::Resync>(app, by, cluster, &state, copied.as_ref()).await
+    let (state, source) = plan_rebuild(app, cluster, nodes, rewinds).await?;
+    submit_and_redirect::<resync::Resync>(app, by, cluster, &state, source.as_ref()).await
 }
 
 /// Refuses what [`rebuild`] would refuse. With several primaries, it also returns the node whose
@@ -121,14 +125,14 @@ pub async fn plan_rebuild(
     chosen.sort_by_key(|node| {
         app.with_observed(node, |seen| seen.is_serving() && seen.link_up != Some(false))
     });
-    let copied = if cluster.is_multi_primary() {
+    let source = if cluster.is_multi_primary() {
         Some(multi_primary::rebuild_source(app, &topology, &chosen).await?)
     } else {
         None
     };
     let state =
         resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };
-    Ok((state, copied.cloned()))
+    Ok((state, source.cloned()))
 }
 
 /// The warnings before these nodes are rebuilt, by the latest probes.
@@ -146,12 +150,12 @@ pub async fn rebuild_warnings(
             |risk: String| format!("{risk}; its old data will be kept for {days} days");
         warnings.extend(risk.map(with_retention).map(Message::from));
     }
-    warnings.extend(nodes.iter().find_map(|node| too_few_copies(app, node)));
+    warnings.extend(nodes.iter().find_map(|node| too_few_copies_warning(app, node)));
     Ok(warnings)
 }
 
 /// Returns the node's latest warning about data with too few copies, which may be lost with it.
-pub fn too_few_copies(app: &App, node: &NodeId) -> Option<Message> {
+pub fn too_few_copies_warning(app: &App, node: &NodeId) -> Option<Message> {
     let warnings = app.observed(node).health.report?.warnings;
     let warning =
         warnings.into_iter().find(|warning| warning.kind == EngineWarningKind::TooFewCopies);
@@ -220,13 +224,13 @@ pub fn shard_for(cluster: &Cluster, number: Option<u32>) -> Result<Option<&Shard
 }
 
 /// The name of a host and the number of a shard, as far as a user chose them.
-pub type Where<'a> = (Option<&'a str>, Option<u32>);
+pub type HostAndShard<'a> = (Option<&'a str>, Option<u32>);
 
 /// Returns where a new node would be.
 pub async fn plan_add(
     app: &App,
     cluster: &Cluster,
-    (host, shard): Where<'_>,
+    (host, shard): HostAndShard<'_>,
     size: Option<&NodeSize>,
 ) -> Result<Placement> {
     services::clusters::running(cluster)?;
@@ -255,11 +259,11 @@ pub async fn add_on(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    at: Where<'_>,
+    at: HostAndShard<'_>,
     size: Option<NodeSize>,
 ) -> Result<(NodeId, OperationId)> {
     let host = plan_add(app, cluster, at, size.as_ref()).await?.hosts.remove(0);
-    let state = new_node(app, cluster, host, at.1, size).await?;
+    let state = add_node_state(app, cluster, host, at.1, size).await?;
     Ok((state.node.clone(), submit::<add_node::AddNode>(app, by, cluster, &state).await?))
 }
 
@@ -298,11 +302,12 @@ pub async fn plan_on_machine(
     };
     let size = Some(plan.node_size()).filter(|size| Some(size) != cluster.setup.plan.as_ref());
     let size = match size {
-        Some(size) => Some(requests::clusters::resize::of_size(app, cluster, size).await?),
+        Some(size) => Some(requests::clusters::resize::plan_node_size(app, cluster, size).await?),
         None => None,
     };
     let then =
-        new_node(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size).await?;
+        add_node_state(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size)
+            .await?;
     Ok((on_machines::State { hosts, nodes: vec![], is_placed: false, then }, sentence, warnings))
 }
 
@@ -315,7 +320,7 @@ pub async fn add_on_machine(
     submit::<on_machines::OnMachines<add_node::AddNode>>(app, by, cluster, state).await
 }
 
-async fn new_node(
+async fn add_node_state(
     app: &App,
     cluster: &Cluster,
     host: Option<HostId>,
@@ -412,7 +417,7 @@ pub async fn move_away(
 
 /// The node, if the cluster can do without it. Of several primaries, one may have to go before the
 /// others can start.
-pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Result<&'a Node> {
+pub async fn find_removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Result<&'a Node> {
     let cluster = &topology.cluster;
     match cluster.is_multi_primary() {
         true => services::clusters::alive(cluster)?,
@@ -464,7 +469,7 @@ pub async fn remove_with(
     removal: Removal<'_>,
 ) -> Result<OperationId> {
     let topology = shards::load(app, &cluster.id).await?;
-    let node = removable(app, &topology, node).await?;
+    let node = find_removable(app, &topology, node).await?;
     app::require_confirmation(removal.confirm, &node.name)?;
     let peer = topology.peer(node)?;
     let accepts_loss = removal.allow_data_loss;
@@ -475,12 +480,18 @@ pub async fn remove_with(
         ends_read_only: false,
         accepts_loss,
     };
-    let instead = multi_primary::instead_of(app, &topology, &node.id);
+    let new_target = multi_primary::instead_of(app, &topology, &node.id);
     let Some(machines) = removal.machines else {
-        return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await;
+        return submit_and_redirect::<remove_node::RemoveNode>(
+            app, by, cluster, &state, new_target,
+        )
+        .await;
     };
     let state = with_machines::State { first: state, machines };
-    submit_to::<WithMachines<remove_node::RemoveNode>>(app, by, cluster, &state, instead).await
+    submit_and_redirect::<WithMachines<remove_node::RemoveNode>>(
+        app, by, cluster, &state, new_target,
+    )
+    .await
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -500,7 +511,7 @@ pub async fn keeps_sessions(app: &App, cluster: &Cluster) -> Result<bool> {
 
 /// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other
 /// way.
-pub async fn promotion(
+pub async fn choose_promotion(
     app: &App,
     topology: &Topology,
     node: &Node,
@@ -509,7 +520,7 @@ pub async fn promotion(
     multi_primary::refuse_promotion(&topology.cluster)?;
     if topology.cluster.is_sharded() {
         return match in_shard::check(app, topology, &node.id, false) {
-            _ if topology.is_primary(node) => Err(already_primary(node)),
+            _ if topology.is_primary(node) => Err(already_primary_error(node)),
             Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
                 in_shard::check(app, topology, &node.id, true)
                     .map(|_| Promotion::Forced(DataLoss::default()))
@@ -523,7 +534,7 @@ pub async fn promotion(
     }
     services::clusters::preconditions::refuse_interrupted(&topology.cluster)?;
     if topology.is_primary(node) {
-        return Err(already_primary(node));
+        return Err(already_primary_error(node));
     }
     match planned {
         Ok(lag) => Ok(Promotion::Planned(lag)),
@@ -546,7 +557,7 @@ pub async fn promote(
     multi_primary::refuse_promotion(cluster)?;
     let topology = shards::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
-    let how = promotion(app, &topology, node, allow_data_loss).await?;
+    let how = choose_promotion(app, &topology, node, allow_data_loss).await?;
     app::require_confirmation(confirm, &node.name)?;
     if cluster.is_sharded() {
         let state = in_shard::State {
@@ -584,7 +595,7 @@ pub async fn promote(
     }
 }
 
-fn already_primary(node: &Node) -> Error {
+fn already_primary_error(node: &Node) -> Error {
     Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name))
 }
 
@@ -599,7 +610,7 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
         ));
     }
     if cluster.primary.as_ref() == Some(&node.id) {
-        refuse_before_replicas(app, &topology).await?;
+        require_replicas_restarted(app, &topology).await?;
     }
     let state =
         restart_node::State { is_alone: true, ..restart_node::State::new(&cluster.id, &node.id) };
@@ -607,7 +618,7 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
 }
 
 /// A replica stops following a primary that has restarted with a higher limit than its own.
-async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
+async fn require_replicas_restarted(app: &App, topology: &Topology) -> Result<()> {
     services::monitoring::probe::probe_cluster(app, topology).await?;
     for replica in topology.replicas() {
         let Some(limit) = app

@@ -19,19 +19,21 @@ pub mod tokens;
 pub mod users;
 
 pub use links::{
-    Accept, FIRST_SECONDS, LinkInfo, accept, ensure_first_link, invitations, invite, link_info,
-    password_link, withdraw,
+    FIRST_LINK_SECONDS, LinkForm, LinkInfo, accept_link, create_password_link, ensure_first_link,
+    invite, link_info, list_invitations, revoke_invitation,
 };
-pub use members::{add, members, remove, set_role};
+pub use members::{add_member, list_members, remove_member, set_member_role};
 pub use sessions::{
-    IDLE_SECONDS, authenticate, end, end_others, known_addresses, prune_sessions, sessions,
-    sign_in, stays, touch,
+    SESSION_IDLE_SECONDS, authenticate, end_other_sessions, end_session, is_still_authorized,
+    known_addresses, list_sessions, prune_sessions, sign_in, touch_session,
 };
-pub use users::{Profile, UserChange, change, delete, find, list, set_password, set_profile};
+pub use users::{
+    Profile, UserChange, change_user, delete_user, find_user, list_users, set_password, set_profile,
+};
 
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 
 /// The same message for a wrong name and a wrong password.
-pub(crate) fn wrong() -> Error {
+pub(crate) fn invalid_credentials_error() -> Error {
     Error::new(ErrorKind::Unauthenticated, ErrorCode::WrongPassword, "wrong user name or password")
 }

@@ -74,7 +74,7 @@ pub(crate) async fn start(
 ) -> Result<(Restore, OperationId)> {
     // The future is large, and a dry run of a remedy nests it deeply.
     let submit = || Box::pin(start_once(app, by, project, planned.clone()));
-    requests::submit::after_own_work(app, submit).await
+    requests::submit::retry_during_automatic_work(app, submit).await
 }
 
 async fn start_once(
@@ -130,7 +130,7 @@ impl PreparedRestore {
             Target::Existing(cluster) => services::clusters::unchanged(tx, cluster).await?,
             Target::New { cluster, nodes, accounts } => {
                 services::clusters::insert_rows(app, tx, cluster, nodes, accounts).await?;
-                schedules::insert_copies(app, tx, &backup.cluster, cluster).await?;
+                schedules::copy_to_restored_cluster(app, tx, &backup.cluster, cluster).await?;
             }
         }
         store::restores::insert(tx, &self.row).await?;
@@ -147,20 +147,20 @@ pub(crate) async fn prepare(
     group: Option<&str>,
 ) -> Result<PreparedRestore> {
     match planned.target.clone() {
-        Some(target) => prepare_into(app, by, planned, target, group, false),
+        Some(target) => prepare_in_place(app, by, planned, target, group, ReplacedData::Kept),
         None => prepare_new(app, by, project, planned, group).await,
     }
 }
 
-/// Builds the row of a restore that starts now.
-pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bool) -> Restore {
+/// Builds the row of a restore into a new cluster that starts now.
+pub(crate) fn new_running_row(app: &App, backup: &BackupId, target: &Cluster) -> Restore {
     Restore {
         id: RestoreId::new(),
         project: target.project.clone(),
         backup: backup.clone(),
         target: target.id.clone(),
         target_name: target.name.to_string(),
-        in_place,
+        in_place: false,
         status: RestoreStatus::Running,
         started_at: app.now(),
         finished_at: None,
@@ -179,16 +179,29 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
     }
 }
 
-/// With `refresh` the replaced data, which is itself a copy, is not kept.
-pub(crate) fn prepare_into(
+/// What happens to the data that a restore in place replaces.
+#[derive(Clone, Copy)]
+pub(crate) enum ReplacedData {
+    /// It is kept for an undo.
+    Kept,
+    /// The restore refreshes a copy, whose old data is not needed.
+    Discarded,
+}
+
+/// Prepares a restore into an existing cluster.
+pub(crate) fn prepare_in_place(
     app: &App,
     by: &Actor,
     planned: PlannedRestore,
     target: Cluster,
     group: Option<&str>,
-    refresh: bool,
+    replaced: ReplacedData,
 ) -> Result<PreparedRestore> {
-    let mut row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
+    let mut row = Restore {
+        until: planned.until,
+        in_place: true,
+        ..new_running_row(app, &planned.backup.id, &target)
+    };
     let state = restore_in_place::State {
         returning: vec![],
         delta: None,
@@ -211,7 +224,7 @@ pub(crate) fn prepare_into(
         was_stopped: false,
         refused: None,
         emptied: None,
-        refresh,
+        refresh: matches!(replaced, ReplacedData::Discarded),
         masking_revision: CopyConfig::MASKING_REVISION,
         voters: vec![],
         accepted: planned.accept_differences.then(Vec::new),
@@ -290,7 +303,8 @@ async fn prepare_new(
         services::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice())
             .await?;
     let accounts = services::clusters::new_accounts(app, &cluster).await?;
-    let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &cluster, false) };
+    let row =
+        Restore { until: planned.until, ..new_running_row(app, &planned.backup.id, &cluster) };
     let node = nodes[0].id.clone();
     let new = restore_new::State::new(
         cluster.id.clone(),
@@ -335,9 +349,12 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
     if let Some(planned) = plan_undo_by_backup(app, restore).await? {
         return Ok(start(app, by, &restore.project, planned).await?.1);
     }
-    let (cluster, state) = undoable(app, restore).await?;
+    let (cluster, state) = plan_undo(app, restore).await?;
     let to = Some(&state.node).filter(|_| cluster.is_multi_primary());
-    requests::submit::submit_to::<undo_restore::UndoRestore>(app, by, &cluster, &state, to).await
+    requests::submit::submit_and_redirect::<undo_restore::UndoRestore>(
+        app, by, &cluster, &state, to,
+    )
+    .await
 }
 
 /// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no
@@ -363,7 +380,7 @@ pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<
 
 /// A sentence about tables that are empty after an undo, as far as the backup of that data names
 /// them.
-pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<String>> {
+pub async fn emptied_tables_warning(app: &App, restore: &Restore) -> Result<Option<String>> {
     let id = if restore.status == RestoreStatus::Undone {
         Some(&restore.backup)
     } else {
@@ -375,7 +392,7 @@ pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<Stri
 }
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
-pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
+pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
     let cannot_undo = |why: &str| {
         Error::conflict(
             ErrorCode::NothingToUndo,
@@ -385,13 +402,13 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if !restore.in_place {
         return Err(cannot_undo("it created a new cluster; delete that cluster instead"));
     }
-    let aside = restore.previous_label.clone().zip(restore.previous_node.clone());
-    let backup = restore
+    let label_and_node = restore.previous_label.clone().zip(restore.previous_node.clone());
+    let backup_hint = restore
         .safety_backup
         .as_ref()
         .map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
-    if restore.status == RestoreStatus::Failed && aside.is_none() {
-        return Err(cannot_undo(&format!("it failed{backup}")));
+    if restore.status == RestoreStatus::Failed && label_and_node.is_none() {
+        return Err(cannot_undo(&format!("it failed{backup_hint}")));
     }
     if restore.skipped_safety_backup {
         return Err(cannot_undo(
@@ -401,21 +418,21 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if restore.status == RestoreStatus::Running {
         return Err(cannot_undo("it has not ended yet"));
     }
-    let Some((aside, node)) = aside else {
-        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup}")));
+    let Some((replaced_label, node)) = label_and_node else {
+        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup_hint}")));
     };
     if restore.previous_until.is_some_and(|until| until <= app.now()) {
-        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup}")));
+        return Err(cannot_undo(&format!("the replaced data is no longer kept{backup_hint}")));
     }
     let cluster = app.cluster(&restore.target).await?;
     services::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
         return Err(cannot_undo(&format!(
-            "the cluster was upgraded since, or an upgrade was undone{backup}"
+            "the cluster was upgraded since, or an upgrade was undone{backup_hint}"
         )));
     }
     if cluster.setup.converted_at.is_some_and(|at| at > restore.started_at) {
-        return Err(cannot_undo(&format!("the cluster was sharded since{backup}")));
+        return Err(cannot_undo(&format!("the cluster was sharded since{backup_hint}")));
     }
     if cluster.primary.as_ref() != Some(&node) && !cluster.has_own_failover() {
         return Err(Error::conflict(
@@ -430,15 +447,17 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
             || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))
         {
             return Err(cannot_undo(&format!(
-                "nodes were added or removed since, and the previous data needs the previous nodes{backup}"
+                "nodes were added or removed since, and the previous data needs the previous nodes{backup_hint}"
             )));
         }
     }
     // An abandoned restore may have ended before it set the data aside.
     let has_switched =
         restore.status != RestoreStatus::Failed && cluster.setup.interrupted_by.is_none();
-    if has_switched && replaced_data::is_gone(app, &cluster.id, &node, &aside).await? {
-        return Err(cannot_undo(&format!("the replaced data is not on the node's disk{backup}")));
+    if has_switched && replaced_data::is_gone(app, &cluster.id, &node, &replaced_label).await? {
+        return Err(cannot_undo(&format!(
+            "the replaced data is not on the node's disk{backup_hint}"
+        )));
     }
     let replaced_at = restore
         .previous_until
@@ -455,7 +474,7 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         cluster: cluster.id.clone(),
         restore: restore.id.clone(),
         node,
-        aside,
+        aside: replaced_label,
         voters,
         returning,
         coverages,

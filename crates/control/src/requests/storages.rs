@@ -1,4 +1,8 @@
 //! Backup storages: add, change, check and remove them.
+//!
+//! A storage's `place` is its location: a directory, a bucket or a server. The `rows` of a report
+//! are the results of its single checks. An edition is a numbered generation of the repositories in
+//! one location: each change of the encryption key begins the next one.
 
 pub mod contents;
 pub mod deleted;
@@ -9,7 +13,7 @@ pub mod rekey;
 mod repair;
 pub mod retire;
 
-pub use locations::{plain_host_key, sftp_path};
+pub use locations::{normalize_host_key, normalize_sftp_path};
 pub use rekey::{RekeyPlan, plan as rekey_plan, rekey};
 pub use repair::repair;
 
@@ -39,7 +43,7 @@ use mainstay_store as store;
 use mainstay_store::storages::StorageRow;
 
 /// The most backups that an error names.
-const MAX_NAMED: usize = 5;
+const MAX_NAMED_BACKUPS: usize = 5;
 
 /// The options of `storage add`.
 #[derive(Debug, Clone)]
@@ -88,7 +92,7 @@ fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
 }
 
 /// Creates the storage `local` of a new project.
-pub(crate) async fn put_local(app: &App, tx: &mut Tx, project: &Project) -> Result<()> {
+pub(crate) async fn insert_local(app: &App, tx: &mut Tx, project: &Project) -> Result<()> {
     let place = StorageLocation::Local { path: local_path(app, project) };
     store::storages::insert(tx, &storages::row(&project.id, DEFAULT, &place, None, app.now())?)
         .await
@@ -96,7 +100,7 @@ pub(crate) async fn put_local(app: &App, tx: &mut Tx, project: &Project) -> Resu
 
 /// Fails if the caller may not use this directory. Administrators may use any directory except
 /// Mainstay's own. Existing storages are not affected.
-pub async fn admit(
+pub async fn require_allowed_directory(
     app: &App,
     by: &Actor,
     project: &ProjectId,
@@ -106,7 +110,7 @@ pub async fn admit(
     let Some(path) = place.directory().filter(|path| !path.as_os_str().is_empty()) else {
         return Ok(());
     };
-    locations::admit_directory(locations::field(place), path)?;
+    locations::validate_directory(locations::address_field(place), path)?;
     let mut roots = vec![];
     let mut taken = vec![];
     if !by.administrator {
@@ -119,14 +123,14 @@ pub async fn admit(
     }
     let verb = CheckStorageDirectory { path: path.into(), roots, taken };
     app.agent.call(&verb).await.map(drop).map_err(|e| {
-        if e.kind == ErrorKind::Invalid { e.with_field(locations::field(place)) } else { e }
+        if e.kind == ErrorKind::Invalid { e.with_field(locations::address_field(place)) } else { e }
     })
 }
 
 /// Validates a place, and returns its specification without saving it.
-pub fn unlisted(new: &NewStorage) -> Result<StorageSpec> {
-    locations::admit(&new.place, new.secret.as_ref())?;
-    check_limits(&new.place, &new.limits)?;
+pub fn unsaved_spec(new: &NewStorage) -> Result<StorageSpec> {
+    locations::validate(&new.place, new.secret.as_ref())?;
+    validate_limits(&new.place, &new.limits)?;
     let name = new.name.clone();
     let place = new.place.clone();
     let secret = new.secret.clone();
@@ -155,10 +159,10 @@ pub async fn add(
     project: &ProjectId,
     new: NewStorage,
 ) -> Result<(StorageRow, StorageReport)> {
-    add_for(app, project, new, StoragePurpose::NewBackups).await
+    add_with_purpose(app, project, new, StoragePurpose::NewBackups).await
 }
 
-async fn add_for(
+async fn add_with_purpose(
     app: &App,
     project: &ProjectId,
     new: NewStorage,
@@ -166,11 +170,11 @@ async fn add_for(
 ) -> Result<(StorageRow, StorageReport)> {
     let name = Name::parse(&new.name)?;
     let new = NewStorage { place: with_default_path(app, new.place, &name), ..new };
-    locations::admit(&new.place, new.secret.as_ref())?;
-    check_limits(&new.place, &new.limits)?;
-    may_be_offsite(&new.place, new.offsite)?;
-    locations::not_ourselves(&new.place, &app.options.own_addresses).await?;
-    refuse_duplicate(app, project, &name, &new.place, purpose).await?;
+    locations::validate(&new.place, new.secret.as_ref())?;
+    validate_limits(&new.place, &new.limits)?;
+    validate_offsite(&new.place, new.offsite)?;
+    locations::validate_egress(&new.place, &app.options.own_addresses).await?;
+    require_unique(app, project, &name, &new.place, purpose).await?;
     let row = storages::row(project, name.as_str(), &new.place, new.region, app.now())?;
     let row = StorageRow { limits: new.limits, offsite: new.offsite, ..row };
     let secret = new.secret.clone();
@@ -184,7 +188,7 @@ async fn add_for(
         holds_backups: false,
     };
     let report = app.agent.call(&CheckStorage { storage }).await?;
-    refuse_unhealthy(&new.place, &report, purpose)?;
+    require_healthy(&new.place, &report, purpose)?;
     let row = StorageRow { last_check: Some(health_check_of(app, &report)), ..row };
     let mut tx = app.store.begin_write().await?;
     store::storages::insert(&mut tx, &row).await?;
@@ -196,7 +200,7 @@ async fn add_for(
 }
 
 /// Refuses a taken name or place. Two storages in the same place would make one copy look like two.
-async fn refuse_duplicate(
+async fn require_unique(
     app: &App,
     project: &ProjectId,
     name: &Name,
@@ -218,16 +222,15 @@ async fn refuse_duplicate(
                 "storage {} already uses this location, so a second copy there would not add protection; choose another location",
                 row.name
             );
-            return Err(
-                Error::conflict(ErrorCode::StorageTwice, why).with_field(locations::field(place))
-            );
+            return Err(Error::conflict(ErrorCode::StorageTwice, why)
+                .with_field(locations::address_field(place)));
         }
     }
     Ok(())
 }
 
 /// Snapshots share disk blocks with the data and need no bandwidth, so they have no such limits.
-fn check_limits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
+fn validate_limits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
     limits.validate()?;
     match (place, limits.bandwidth) {
         (StorageLocation::Reflink { .. }, Some(_)) => Err(Error::invalid(
@@ -238,7 +241,7 @@ fn check_limits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
     }
 }
 
-fn may_be_offsite(place: &StorageLocation, offsite: Option<bool>) -> Result<()> {
+fn validate_offsite(place: &StorageLocation, offsite: Option<bool>) -> Result<()> {
     if offsite == Some(true) && matches!(place, StorageLocation::Reflink { .. }) {
         return Err(Error::invalid(
             "offsite",
@@ -259,7 +262,7 @@ pub struct Login {
 }
 
 impl Login {
-    fn into(self, place: StorageLocation) -> Result<(StorageLocation, Option<Secret>)> {
+    fn apply_to(self, place: StorageLocation) -> Result<(StorageLocation, Option<Secret>)> {
         let no_such_setting = |field: &str, kind: &str| {
             Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")))
         };
@@ -302,9 +305,9 @@ impl Login {
 /// Saves new credentials after a check with them has passed.
 pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<StorageRow> {
     let old = storages::spec(&app.store, row).await?;
-    let (place, secret) = login.into(old.place)?;
+    let (place, secret) = login.apply_to(old.place)?;
     let secret = secret.or(old.secret);
-    locations::admit(&place, secret.as_ref())?;
+    locations::validate(&place, secret.as_ref())?;
     // A bucket is the same one for every key, and the key has to be replaced when somebody has
     // emptied it.
     let holds_backups = old.holds_backups && !matches!(place, StorageLocation::S3(_));
@@ -315,8 +318,8 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
         ..storages::spec(&app.store, row).await?
     };
     let mut report = app.agent.call(&CheckStorage { storage }).await?;
-    refuse_unhealthy(&place, &report, StoragePurpose::OldBackups)?;
-    report.rows.extend(deleted::alarm(row));
+    require_healthy(&place, &report, StoragePurpose::OldBackups)?;
+    report.rows.extend(deleted::last_failed_check(row));
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow {
@@ -338,18 +341,18 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
 
 /// Whether a check failed for another reason than a lack of space or damage that new backups avoid.
 pub(crate) fn is_broken(report: &StorageReport) -> bool {
-    report.rows.iter().any(|r| r.failed() && r.name != SPACE && r.name != damage::ROW)
+    report.rows.iter().any(|r| r.failed() && r.name != SPACE_CHECK && r.name != damage::ROW)
 }
 
-const SPACE: &str = "space";
+const SPACE_CHECK: &str = "space";
 
-fn refuse_unhealthy(
+fn require_healthy(
     place: &StorageLocation,
     report: &StorageReport,
     purpose: StoragePurpose,
 ) -> Result<()> {
     let is_fatal =
-        |r: &&Check| r.failed() && (r.name != SPACE || purpose == StoragePurpose::NewBackups);
+        |r: &&Check| r.failed() && (r.name != SPACE_CHECK || purpose == StoragePurpose::NewBackups);
     let Some(failed_check) = report.rows.iter().find(is_fatal) else { return Ok(()) };
     let message =
         format!("the storage failed the check \"{}\": {}", failed_check.name, failed_check.detail);
@@ -364,7 +367,7 @@ pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> 
 
 /// Records whether the storage survives the loss of this machine.
 pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<StorageRow> {
-    may_be_offsite(&location::place_of(row)?, Some(offsite))?;
+    validate_offsite(&location::place_of(row)?, Some(offsite))?;
     if offsite && row.name.as_str() == DEFAULT {
         let why = "the storage \"local\" is in Mainstay's data directory, so it cannot be off-site; add another storage";
         return Err(Error::invalid("offsite", why));
@@ -393,7 +396,7 @@ pub async fn set_limits(
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { limits: change(row.limits), ..row };
-    check_limits(&location::place_of(&row)?, &row.limits)?;
+    validate_limits(&location::place_of(&row)?, &row.limits)?;
     store::storages::update(&mut tx, &row).await?;
     store::commit(tx).await?;
     app.write_queue.set_limit(&row);
@@ -413,7 +416,7 @@ pub(crate) async fn add_edition(
     new: NewStorage,
     edition: u32,
 ) -> Result<StorageRow> {
-    let (row, _) = add_for(app, project, new, StoragePurpose::OldBackups).await?;
+    let (row, _) = add_with_purpose(app, project, new, StoragePurpose::OldBackups).await?;
     if edition == row.edition {
         Ok(row)
     } else {
@@ -450,7 +453,8 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let is_reached = checked
         .as_ref()
         .is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
-    let deleted = if is_reached { deleted::check(app, row).await? } else { deleted::alarm(row) };
+    let deleted =
+        if is_reached { deleted::check(app, row).await? } else { deleted::last_failed_check(row) };
     // An alarm comes first: alerts show the first row that failed.
     let (alarm, passed): (Vec<Check>, Vec<Check>) = deleted.into_iter().partition(Check::failed);
     let checked = checked.map(|report| StorageReport {
@@ -492,7 +496,7 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
     if contents::is_comparable(&row) {
         let findings = contents::compare(app, &row).await?;
         report.rows.retain(|check| check.name != damage::ROW);
-        report.rows.push(findings.row());
+        report.rows.push(findings.to_check());
         let damaged = damage::row(&mut *app.store.read().await?, &row).await?;
         report.rows.extend(damaged);
     }
@@ -547,11 +551,11 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     if !stored_backups.is_empty() {
         let named: Vec<String> = stored_backups
             .iter()
-            .take(MAX_NAMED)
+            .take(MAX_NAMED_BACKUPS)
             .map(|b| format!("{} ({})", b.id, b.cluster_name))
             .collect();
-        let more = if stored_backups.len() > MAX_NAMED {
-            format!(" and {} more", stored_backups.len() - MAX_NAMED)
+        let more = if stored_backups.len() > MAX_NAMED_BACKUPS {
+            format!(" and {} more", stored_backups.len() - MAX_NAMED_BACKUPS)
         } else {
             String::new()
         };

@@ -1,4 +1,7 @@
 //! Submits operations on a cluster that may have changed since it was read.
+//!
+//! Automatic work is a backup or a verification that Mainstay or a schedule has started. A user's
+//! request waits a little for it, instead of failing on its lock.
 
 use crate::{
     Actor, App,
@@ -26,20 +29,21 @@ pub(crate) async fn submit<O: Operation>(
     cluster: &Cluster,
     state: &O::State,
 ) -> Result<OperationId> {
-    submit_to::<O>(app, by, cluster, state, None).await
+    submit_and_redirect::<O>(app, by, cluster, state, None).await
 }
 
 /// Like [`submit`], and clients are sent to the node `to` from then on, if there is one. A refused
 /// request must not change that: the operation that is running may copy the data of the node that
 /// clients are sent to.
-pub(crate) async fn submit_to<O: Operation>(
+pub(crate) async fn submit_and_redirect<O: Operation>(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
     state: &O::State,
     to: Option<&NodeId>,
 ) -> Result<OperationId> {
-    after_own_work(app, || write::<O>(app, by, cluster, state, O::LOCK, to)).await
+    retry_during_automatic_work(app, || submit_once::<O>(app, by, cluster, state, O::LOCK, to))
+        .await
 }
 
 /// Submits an operation that locks a backup. One that Mainstay starts by itself does not wait for
@@ -48,12 +52,12 @@ pub(crate) async fn on_backup(app: &App, submit: Submission) -> Result<Operation
     if submit.requested_by == Actor::mainstay().name {
         return app.runner.submit(submit).await;
     }
-    after_own_work(app, || app.runner.submit(submit.clone())).await
+    retry_during_automatic_work(app, || app.runner.submit(submit.clone())).await
 }
 
 /// Submits again for a while, if the cluster or the backup is locked by something that nobody
 /// requested.
-pub(crate) async fn after_own_work<T, F: Future<Output = Result<T>>>(
+pub(crate) async fn retry_during_automatic_work<T, F: Future<Output = Result<T>>>(
     app: &App,
     submit: impl Fn() -> F,
 ) -> Result<T> {
@@ -64,7 +68,10 @@ pub(crate) async fn after_own_work<T, F: Future<Output = Result<T>>>(
     let mut has_cancelled = false;
     loop {
         match submit().await {
-            Err(refused) if Instant::now() < deadline && is_for_own_work(app, &refused).await => {
+            Err(refused)
+                if Instant::now() < deadline
+                    && is_locked_by_automatic_work(app, &refused).await =>
+            {
                 sleep(LOCK_TIMEOUT / 100).await
             }
             Err(refused) if !has_cancelled && cancel_first_backup(app, &refused).await? => {
@@ -77,17 +84,17 @@ pub(crate) async fn after_own_work<T, F: Future<Output = Result<T>>>(
 }
 
 /// Like [`submit`], but without waiting for the lock, and with another lock mode than usual.
-pub(crate) async fn submit_with<O: Operation>(
+pub(crate) async fn submit_with_lock<O: Operation>(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
     state: &O::State,
     lock: LockMode,
 ) -> Result<OperationId> {
-    write::<O>(app, by, cluster, state, lock, None).await
+    submit_once::<O>(app, by, cluster, state, lock, None).await
 }
 
-async fn write<O: Operation>(
+async fn submit_once<O: Operation>(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
@@ -112,7 +119,7 @@ async fn write<O: Operation>(
 }
 
 /// Whether the cluster is locked by a running backup or verification that nobody requested.
-async fn is_for_own_work(app: &App, refused: &Error) -> bool {
+async fn is_locked_by_automatic_work(app: &App, refused: &Error) -> bool {
     let Some(holder) = refused.operation.as_deref().and_then(OperationId::parse) else {
         return false;
     };

@@ -27,7 +27,7 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
 }
 
 /// Describes how a query is written for this engine.
-pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
+pub async fn query_syntax(app: &App, cluster: &Cluster) -> Result<String> {
     let description = app.first_host_description().await?;
     let facts = description.engine_properties.get(&cluster.engine);
     let unsupported = || {
@@ -40,12 +40,12 @@ pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
 }
 
 /// Parses the requested assertions. Fails if one is invalid or a name is used twice.
-pub async fn checked(
+pub async fn parse_all(
     app: &App,
     cluster: &Cluster,
     requests: &[AssertionRequest],
 ) -> Result<Vec<Assertion>> {
-    form(app, cluster).await?;
+    query_syntax(app, cluster).await?;
     if requests.len() > MAX_ASSERTIONS {
         return Err(Error::invalid(
             "assertions",
@@ -98,7 +98,7 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
 }
 
 /// Runs the assertions on the live data and returns one check for each, in order. Nothing is saved.
-pub async fn try_now(
+pub async fn run_on_live_data(
     app: &App,
     cluster: &Cluster,
     assertions: Vec<Assertion>,

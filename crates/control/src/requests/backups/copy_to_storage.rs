@@ -15,20 +15,28 @@ pub async fn add(app: &App, by: &Actor, backup: &Backup, storage: &str) -> Resul
 }
 
 pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submission> {
-    with_state(backup, &copy_backup::State::new(&backup.id, storage), by)
+    submission_from_state(backup, &copy_backup::State::new(&backup.id, storage), by)
 }
 
 /// Builds the submission of a copy that the backup must have. If the copy fails, the backup is
 /// partial, and the copy is retried.
-pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submission> {
-    with_state(
+pub(crate) fn required_submission(
+    backup: &Backup,
+    storage: &StorageId,
+    by: &str,
+) -> Result<Submission> {
+    submission_from_state(
         backup,
         &copy_backup::State { is_required: true, ..copy_backup::State::new(&backup.id, storage) },
         by,
     )
 }
 
-fn with_state(backup: &Backup, state: &copy_backup::State, by: &str) -> Result<Submission> {
+fn submission_from_state(
+    backup: &Backup,
+    state: &copy_backup::State,
+    by: &str,
+) -> Result<Submission> {
     let subject =
         submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     submit::submission::<copy_backup::CopyBackup>(state, Some(subject), LockMode::Exclusive, by)

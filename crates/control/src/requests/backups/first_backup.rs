@@ -1,5 +1,9 @@
 //! Gets the first backup of a new history off-site. Until then, a recovery finds only the data that
 //! the history began with, or none.
+//!
+//! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
+//! backup's provenance says which history it belongs to, and which control plane (by its claim)
+//! made it.
 
 use crate::{
     Actor, App,
@@ -76,7 +80,7 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     let is_running = cluster_backups.iter().any(|backup| backup.status == BackupStatus::Running);
     // The WAL archive of a new history asks for its base backup by itself.
     let awaits_base = cluster.pitr.is_some() && history.is_some();
-    if is_running || awaits_base || !may_retry(&progress, &offsite, app.now()) {
+    if is_running || awaits_base || !is_retry_due(&progress, &offsite, app.now()) {
         return Ok(false);
     }
     let mut storages = cluster_storages::ids(tx, cluster).await?;
@@ -108,7 +112,7 @@ fn has_provenance(backup: &Backup, wanted: &Provenance) -> bool {
             .is_some_and(|actual| actual.lineage == wanted.lineage && actual.claim == wanted.claim)
 }
 
-fn may_retry(progress: &FirstBackup, offsite: &[StorageRow], now: Time) -> bool {
+fn is_retry_due(progress: &FirstBackup, offsite: &[StorageRow], now: Time) -> bool {
     let Some((_, tried_at)) = progress.last else { return true };
     let mut checks = offsite.iter().filter_map(|row| row.last_check.as_ref());
     let has_passed_check = checks.any(|check| check.ok && check.at > tried_at);
@@ -125,15 +129,15 @@ async fn offsite_storages(
 ) -> Result<Vec<StorageRow>> {
     let mut rows = store::storages::list(conn, &cluster.project).await?;
     rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
-    let mut usual = cluster_storages::ids(conn, cluster).await?;
+    let mut configured = cluster_storages::ids(conn, cluster).await?;
     for schedule in store::schedules::of_cluster(conn, &cluster.id).await? {
-        usual.extend(schedule.storages.into_iter().filter(|_| schedule.enabled));
+        configured.extend(schedule.storages.into_iter().filter(|_| schedule.enabled));
     }
-    let used = newest_first.iter().map(|backup| {
+    let storages_by_backup = newest_first.iter().map(|backup| {
         let good = backup.copies.iter().filter(|copy| copy.is_good());
         good.map(|copy| copy.storage.clone()).collect()
     });
-    let mut candidates = std::iter::once(usual).chain(used);
+    let mut candidates = std::iter::once(configured).chain(storages_by_backup);
     let chosen = candidates.find(|ids| rows.iter().any(|row| ids.contains(&row.id)));
     rows.retain(|row| chosen.as_ref().is_some_and(|ids| ids.contains(&row.id)));
     Ok(rows)

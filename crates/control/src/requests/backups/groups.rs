@@ -1,4 +1,7 @@
 //! Groups: clusters that are backed up and restored as a whole.
+//!
+//! A group backup consists of one backup of each member, its parts. In a `GroupBackupView`, `whole`
+//! is the record of the group backup itself.
 
 use crate::{
     Actor, App,
@@ -212,7 +215,7 @@ pub(crate) async fn begin_scheduled(
         schedule.copy_retention.iter().map(|(id, days)| (id.to_string(), *days)).collect();
     let mut rows = vec![];
     for cluster in groups::members(tx, &group).await? {
-        let backup = requests::backups::scheduled(app, tx, &cluster, schedule).await?;
+        let backup = requests::backups::build_scheduled_row(app, tx, &cluster, schedule).await?;
         rows.push((cluster, backup));
     }
     begin(app, tx, &mut group_backup, rows, &format!("schedule {}", schedule.name)).await?;
@@ -260,7 +263,7 @@ async fn backup_view(app: &App, group_backup: GroupBackup) -> Result<GroupBackup
 }
 
 /// Summarizes the group's latest backups, for alerts.
-pub(crate) async fn found(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
+pub(crate) async fn summarize_backups(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
     let paging = Paging { limit: LOOKS_BACK, ..Paging::default() };
     let mut summary = GroupSummary::default();
     let mut is_newest = true;
@@ -300,7 +303,7 @@ pub async fn set_pinned(
     backup_view(app, group_backup.whole.clone()).await
 }
 
-pub async fn backups(
+pub async fn list_backups(
     app: &App,
     project: &ProjectId,
     group: Option<&GroupId>,

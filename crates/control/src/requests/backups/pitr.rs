@@ -1,4 +1,6 @@
 //! Point-in-time recovery: settings, state and recovery window of a cluster.
+//!
+//! The WAL archive is stored in parts, each of which covers a period.
 
 use crate::{
     Actor, App,
@@ -29,22 +31,25 @@ pub const DEFAULT_KEEP_DAYS: i64 = 7;
 /// The state of point-in-time recovery of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct View {
-    pub keeping: Option<PitrConfig>,
+    /// `None` if point-in-time recovery is off.
+    pub config: Option<PitrConfig>,
+    /// The periods that can be restored, oldest first.
     pub spans: Vec<Span>,
-    pub places: Vec<PlaceView>,
+    pub storages: Vec<StorageArchiveView>,
     /// Why the latest moments cannot be restored yet, and when that changes.
-    pub waiting: Option<String>,
+    pub pending_reason: Option<String>,
     /// Why WAL archiving does not work right now.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     pub breaks: Vec<WalChainBreak>,
 }
 
+/// The state of the WAL archive in one storage.
 #[derive(Debug, Clone)]
-pub struct PlaceView {
+pub struct StorageArchiveView {
     pub storage_name: String,
     /// The end of the WAL in this storage.
     pub to: Option<Time>,
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 impl View {
@@ -57,49 +62,49 @@ impl View {
 }
 
 pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
-    let view = view_of(app, &cluster.id, cluster.pitr.clone()).await?;
+    let view = view_by_id(app, &cluster.id, cluster.pitr.clone()).await?;
     // Nothing is archived while the cluster is stopped or deleted.
-    let waiting = view.waiting.filter(|_| clusters::running(cluster).is_ok());
-    Ok(View { waiting, ..view })
+    let pending_reason = view.pending_reason.filter(|_| clusters::running(cluster).is_ok());
+    Ok(View { pending_reason, ..view })
 }
 
 /// Like [`view`], for a cluster that may exist only in backups.
-pub(crate) async fn view_of(
+pub(crate) async fn view_by_id(
     app: &App,
     cluster: &ClusterId,
-    keeping: Option<PitrConfig>,
+    config: Option<PitrConfig>,
 ) -> Result<View> {
     let mut conn = app.store.read().await?;
     let catalogue = WalCatalogue::load(&mut conn, cluster).await?;
     let archive = catalogue.archive.unwrap_or_default();
-    let mut places = Vec::new();
-    for storage in keeping.iter().flat_map(|k| &k.storages) {
+    let mut storages = Vec::new();
+    for storage in config.iter().flat_map(|k| &k.storages) {
         let row = store::storages::get(&mut conn, storage).await?;
         let to = catalogue.parts.iter().filter(|p| &p.storage == storage).map(|p| p.until).max();
-        let trouble = archive
+        let error = archive
             .storages
             .get(storage)
             .and_then(|p| p.last_error.as_ref())
             .map(|t| t.sentence.clone());
-        places.push(PlaceView { storage_name: row.name.to_string(), to, trouble });
+        storages.push(StorageArchiveView { storage_name: row.name.to_string(), to, error });
     }
-    let waiting = keeping
+    let pending_reason = config
         .as_ref()
         .and_then(|_| pitr::awaited(&catalogue.bases, &catalogue.parts, archive.chain.as_ref()));
-    let trouble = archive.last_error.filter(|_| keeping.is_some()).map(|t| t.sentence);
+    let error = archive.last_error.filter(|_| config.is_some()).map(|t| t.sentence);
     Ok(View {
         spans: pitr::spans(&catalogue.bases, &catalogue.parts),
-        keeping,
-        places,
-        waiting,
-        trouble,
+        config,
+        storages,
+        pending_reason,
+        error,
         breaks: archive.breaks,
     })
 }
 
 /// The options of `cluster pitr`.
 #[derive(Debug, Clone, Default)]
-pub struct Wanted {
+pub struct PitrRequest {
     pub on: bool,
     /// Names or IDs. Empty keeps the current ones, or means the cluster's storages.
     pub storages: Vec<String>,
@@ -107,13 +112,17 @@ pub struct Wanted {
 }
 
 /// Returns the settings that the request leads to; `None` turns point-in-time recovery off.
-pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Option<PitrConfig>> {
+pub async fn resolve_config(
+    app: &App,
+    cluster: &Cluster,
+    request: &PitrRequest,
+) -> Result<Option<PitrConfig>> {
     clusters::running(cluster)?;
     if cluster.pitr.is_none() {
         wal_catalogue::require_pitr(app, &cluster.engine).await?;
     }
-    if !wanted.on {
-        if wanted.keep_days.is_some() || !wanted.storages.is_empty() {
+    if !request.on {
+        if request.keep_days.is_some() || !request.storages.is_empty() {
             return Err(Error::invalid(
                 "on",
                 "storages and days can only be set when point-in-time recovery is turned on",
@@ -126,15 +135,15 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
         return Err(Error::conflict(ErrorCode::NoPointInTime, why));
     }
     let before = cluster.pitr.as_ref();
-    let keep_days = wanted.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);
+    let keep_days = request.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);
     if !(1..=3650).contains(&keep_days) {
         return Err(Error::invalid("keep_days", "the recovery window must be 1 to 3650 days"));
     }
     let mut chosen: Vec<StorageId> = Vec::new();
-    if let (true, Some(before)) = (wanted.storages.is_empty(), before) {
+    if let (true, Some(before)) = (request.storages.is_empty(), before) {
         chosen.clone_from(&before.storages);
     } else {
-        for name in &copies::named_or_usual(app, cluster, &wanted.storages).await? {
+        for name in &copies::named_or_usual(app, cluster, &request.storages).await? {
             let row = storages::resolve(app, &cluster.project, name)
                 .await
                 .map_err(|e| e.with_field("storage"))?;
@@ -155,18 +164,18 @@ pub async fn set(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
-    request: &Wanted,
+    request: &PitrRequest,
 ) -> Result<OperationId> {
-    let keeping = wanted(app, cluster, request).await?;
-    let is_unnamed = request.storages.is_empty();
-    let optional = if is_unnamed {
+    let config = resolve_config(app, cluster, request).await?;
+    let uses_default_storages = request.storages.is_empty();
+    let optional = if uses_default_storages {
         cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?
     } else {
         vec![]
     };
     let state = set_pitr::State {
         cluster: cluster.id.clone(),
-        keeping,
+        keeping: config,
         before: None,
         began: false,
         base: None,
@@ -176,7 +185,7 @@ pub async fn set(
 }
 
 /// Deletes the parts that end before the oldest backup that is kept, as no restore needs them.
-pub async fn expire(app: &App, cluster: &Cluster) -> Result<usize> {
+pub async fn delete_expired_wal(app: &App, cluster: &Cluster) -> Result<usize> {
     let (catalogue, parts) = {
         let mut conn = app.store.read().await?;
         if wal_catalogue::is_in_use(&mut conn, &cluster.id).await? {

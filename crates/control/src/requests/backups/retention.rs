@@ -1,5 +1,9 @@
 //! Retention for users: why backups are kept, what a change would delete, and cancelled deletions.
 //! [`crate::plan::backups::retention`] makes the decisions.
+//!
+//! A deletion is first announced, and can be cancelled until its grace period ends. A `Clock` has
+//! the current time and that of the last run, so that a jump of the clock is noticed; previews pass
+//! the current time for both.
 
 pub mod catalogue;
 pub mod copies;
@@ -11,7 +15,7 @@ pub use catalogue::Catalogue;
 use crate::{
     App,
     plan::backups::retention::{self, Clock, CopyPlan, KeepReason, RetentionPlan},
-    requests::backups::retention::{catalogue::rules, marks::MarkedCounts},
+    requests::backups::retention::{catalogue::retention_rules, marks::AnnouncedCounts},
     services::backups::{self, group_backups},
 };
 use mainstay_model::{
@@ -42,7 +46,7 @@ pub struct RetentionExplanation {
 
 impl RetentionExplanation {
     /// Explains a backup without comparing it with other backups.
-    pub fn alone(backup: &Backup) -> RetentionExplanation {
+    pub fn of_backup_alone(backup: &Backup) -> RetentionExplanation {
         let keep_reason = match (backup.pinned, backup.expires_at) {
             _ if backup.status == BackupStatus::Running => KeepReason::Running.to_string(),
             _ if backup.deleting.is_some() => deletion_text(backup),
@@ -58,7 +62,7 @@ impl RetentionExplanation {
             keep_rule: None,
             expires_at: backup.expires_at,
             deleting_until,
-            copies: copies::explained(backup, None),
+            copies: copies::explain_copies(backup, None),
         }
     }
 }
@@ -75,7 +79,7 @@ pub async fn explain(app: &App, listed: &[Backup]) -> Result<Vec<RetentionExplan
     clusters.sort();
     clusters.dedup();
     if clusters.len() > MAX_EXPLAINED_CLUSTERS {
-        return Ok(listed.iter().map(RetentionExplanation::alone).collect());
+        return Ok(listed.iter().map(RetentionExplanation::of_backup_alone).collect());
     }
     let now = app.now();
     for id in clusters {
@@ -106,7 +110,7 @@ pub async fn explain(app: &App, listed: &[Backup]) -> Result<Vec<RetentionExplan
 
 fn explain_cluster(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, RetentionExplanation)> {
     let plan = catalogue.plan(Clock { now, last: Some(now) });
-    let copies = catalogue.copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
+    let copies = catalogue.plan_copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
     let awaited = if plan.to_confirm.is_some() {
         "a user to confirm that this many backups are deleted at once"
     } else {
@@ -133,16 +137,20 @@ fn explain_backup(
     keep_reason: String,
     copy_plan: &CopyPlan,
 ) -> RetentionExplanation {
-    let in_bin =
-        catalogue.cluster.bin.as_ref().filter(|_| !catalogue.is_held()).and_then(|bin| bin.until);
-    let expires_at = in_bin.or(rules(backup, &catalogue.policy).until);
+    let in_bin = catalogue
+        .cluster
+        .bin
+        .as_ref()
+        .filter(|_| !catalogue.has_held_backup())
+        .and_then(|bin| bin.until);
+    let expires_at = in_bin.or(retention_rules(backup, &catalogue.policy).until);
     let deleting_until = backup.deleting.as_ref().map(|d| d.until);
     RetentionExplanation {
         keep_reason,
         keep_rule: None,
         expires_at,
         deleting_until,
-        copies: copies::explained(backup, Some(copy_plan)),
+        copies: copies::explain_copies(backup, Some(copy_plan)),
     }
 }
 
@@ -168,6 +176,7 @@ fn keep_text(catalogue: &Catalogue, id: &BackupId, why: &KeepReason) -> String {
 #[derive(Debug, Clone, Default)]
 pub struct Preview {
     pub deletes: Vec<(Backup, String)>,
+    /// The number of good backups that the cluster has now.
     pub of: usize,
     /// Single copies that would be deleted, of backups that stay.
     pub copies: Vec<(Backup, StoredCopy)>,
@@ -185,7 +194,7 @@ pub async fn preview(app: &App, cluster: &ClusterId, policy: &BackupPolicy) -> R
     let catalogue = Catalogue::load(&mut *app.store.read().await?, cluster, app.now()).await?;
     let now = app.now();
     let plan = catalogue.plan_under(policy, Clock { now, last: Some(now) });
-    let copies = catalogue.copies(policy, &plan, Clock { now, last: Some(now) });
+    let copies = catalogue.plan_copies(policy, &plan, Clock { now, last: Some(now) });
     Ok(to_preview(&catalogue, plan, copies))
 }
 
@@ -208,7 +217,7 @@ pub async fn policy(app: &App, cluster: &ClusterId) -> Result<BackupPolicy> {
 }
 
 /// How long a manual backup is kept by default.
-pub async fn manual_default(app: &App, cluster: &ClusterId) -> Result<String> {
+pub async fn describe_manual_default(app: &App, cluster: &ClusterId) -> Result<String> {
     let days = || format!("{} days", backups::DEFAULT_RETENTION_DAYS);
     Ok(policy(app, cluster)
         .await?
@@ -216,7 +225,7 @@ pub async fn manual_default(app: &App, cluster: &ClusterId) -> Result<String> {
         .map_or_else(days, |n| format!("while it is one of the newest {n}")))
 }
 
-pub fn check(policy: &BackupPolicy) -> Result<()> {
+pub fn validate_policy(policy: &BackupPolicy) -> Result<()> {
     let range = 1..=1000;
     if policy.manual_keep_last.is_some_and(|n| !range.contains(&n)) {
         return Err(Error::invalid(
@@ -235,7 +244,7 @@ pub fn check(policy: &BackupPolicy) -> Result<()> {
 
 /// Saves the policy and applies it at once: the user has seen and confirmed what it deletes.
 pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> Result<()> {
-    check(policy)?;
+    validate_policy(policy)?;
     let mut tx = app.store.begin_write().await?;
     store::retention::put_policy(&mut tx, &cluster.id, policy).await?;
     store::commit(tx).await?;
@@ -251,12 +260,12 @@ pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> 
 }
 
 /// Announces the deletions, without a limit on their number.
-pub async fn apply(app: &App, cluster: &Cluster) -> Result<MarkedCounts> {
-    sweep::confirmed(app, &cluster.id).await
+pub async fn apply(app: &App, cluster: &Cluster) -> Result<AnnouncedCounts> {
+    sweep::run_confirmed(app, &cluster.id).await
 }
 
 /// Returns the backups that would be deleted now.
-pub async fn due(app: &App, cluster: &ClusterId) -> Result<Preview> {
+pub async fn preview_current_policy(app: &App, cluster: &ClusterId) -> Result<Preview> {
     let policy = store::retention::policy(&mut *app.store.read().await?, cluster).await?;
     preview(app, cluster, &policy).await
 }
@@ -301,7 +310,7 @@ async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Opti
 }
 
 /// Returns the group backup that the backup belongs to, if that can be restored completely.
-pub async fn whole_of(app: &App, backup: &Backup) -> Result<Option<GroupBackup>> {
+pub async fn restorable_group_backup(app: &App, backup: &Backup) -> Result<Option<GroupBackup>> {
     let Some(id) = &backup.part_of else { return Ok(None) };
     let group_backup = group_backups::find_backup(&mut *app.store.read().await?, id).await?;
     let is_part = |v: &group_backups::GroupBackupView| {

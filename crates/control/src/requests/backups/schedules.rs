@@ -26,7 +26,7 @@ use mainstay_store::{Page, Paging};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The default name, also that of a new cluster's schedule.
-pub const DEFAULT: &str = "default";
+pub const DEFAULT_NAME: &str = "default";
 /// The default time and retention of backups.
 const DEFAULT_HOUR: u8 = 3;
 const DEFAULT_DAYS_KEPT: i64 = 7;
@@ -76,7 +76,7 @@ pub struct ScheduleView {
     pub last_runs: Vec<(ScheduleRun, Option<BackupStatus>)>,
 }
 
-pub(crate) fn rules(app: &App) -> schedule::Rules {
+pub(crate) fn timing_rules(app: &App) -> schedule::Rules {
     schedule::Rules {
         catch_up_seconds: app.options.schedule_catch_up_seconds,
         jitter_seconds: app.options.schedule_jitter_seconds,
@@ -102,7 +102,7 @@ pub fn default_timing() -> Timing {
 }
 
 /// Describes the schedule that a new cluster would get, for the summary of its creation.
-pub(crate) async fn first_sentence(
+pub(crate) async fn describe_first_schedule(
     app: &App,
     cluster: &Cluster,
     request: SetSchedule,
@@ -158,7 +158,7 @@ async fn assign_storages(
 /// Copies the schedules and assertions to a restored cluster. The schedules are paused, so that a
 /// temporary cluster does not fill the storages. If the source was deleted, the new cluster gets
 /// the default schedule.
-pub(crate) async fn insert_copies(
+pub(crate) async fn copy_to_restored_cluster(
     app: &App,
     tx: &mut Tx,
     from: &ClusterId,
@@ -269,7 +269,7 @@ pub async fn preview(
     Ok((schedule, runs))
 }
 
-async fn may_stop_nodes(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<()> {
+async fn require_cold_backup_support(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<()> {
     let ScheduleOwner::Cluster { cluster, .. } = owner else {
         return Err(Error::invalid("stop_nodes", cold::NOT_IN_GROUPS));
     };
@@ -286,7 +286,7 @@ async fn apply_request(
     owner: ScheduleOwner,
     request: SetSchedule,
 ) -> Result<(Schedule, bool)> {
-    let name = Name::parse(request.name.as_deref().unwrap_or(DEFAULT))?;
+    let name = Name::parse(request.name.as_deref().unwrap_or(DEFAULT_NAME))?;
     let all = store::schedules::of_owner(tx, owner.id()).await?;
     let old = all.iter().find(|s| s.name == name).cloned();
     if old.is_none() && all.len() >= MAX_SCHEDULES {
@@ -320,19 +320,19 @@ async fn apply_request(
     schedule.overlap = request.overlap.unwrap_or(schedule.overlap);
     schedule.stop_nodes = request.stop_nodes.unwrap_or(schedule.stop_nodes);
     if request.stop_nodes == Some(true) {
-        may_stop_nodes(app, tx, &schedule.owner).await?;
+        require_cold_backup_support(app, tx, &schedule.owner).await?;
     }
     if let Some(retention) = request.retention {
         schedule.retention = retention;
     }
     schedule.retention.days = request.retention_days.or(schedule.retention.days);
     schedule.retention.keep_last = request.keep_last.or(schedule.retention.keep_last);
-    check_retention(&schedule.retention)?;
+    validate_retention(&schedule.retention)?;
     schedule.copy_retention = shorter_copy_retention(tx, &schedule, request.copy_retention).await?;
     // Always checked, as a time zone may have been removed from the database.
     schedule::zone(&schedule.timing.time_zone)?;
     if is_new || schedule.timing != before {
-        schedule::reset_due_times(&mut schedule, app.now(), rules(app))?;
+        schedule::reset_due_times(&mut schedule, app.now(), timing_rules(app))?;
     }
     Ok((schedule, is_new))
 }
@@ -360,7 +360,11 @@ async fn shorter_copy_retention(
             .map(|(id, days)| (id.to_string(), *days))
             .collect()
     });
-    copies::shorter_retentions(&storages.iter().collect::<Vec<_>>(), &named, Some(&schedule.retention))
+    copies::shorter_retentions(
+        &storages.iter().collect::<Vec<_>>(),
+        &named,
+        Some(&schedule.retention),
+    )
 }
 
 /// The storages of a new schedule that names none: those of its cluster, or those that all members
@@ -383,7 +387,7 @@ async fn usual_storages(
     }
 }
 
-fn check_retention(retention: &Retention) -> Result<()> {
+fn validate_retention(retention: &Retention) -> Result<()> {
     if retention.days.is_some_and(|d| !(1..=36_500).contains(&d)) {
         return Err(Error::invalid("retention_days", "the retention must be 1 to 36500 days"));
     }
@@ -412,7 +416,7 @@ pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Resul
     project_of(&mut tx, &schedule.owner).await?;
     if schedule.enabled != enabled {
         schedule.enabled = enabled;
-        schedule::reset_due_times(&mut schedule, app.now(), rules(app))?;
+        schedule::reset_due_times(&mut schedule, app.now(), timing_rules(app))?;
         store::schedules::update(&mut tx, &schedule).await?;
     }
     store::commit(tx).await?;

@@ -45,7 +45,7 @@ pub struct Attachment {
 }
 
 /// Checks that the cluster answers. Returns the rows as they would be, and whether they are new.
-pub async fn examine(
+pub async fn plan_attach(
     app: &App,
     project: &Project,
     attachment: &Attachment,
@@ -74,7 +74,7 @@ pub async fn examine(
     let cluster = &mut topology.cluster;
     cluster.settings.extend(plan::clusters::settings::read(&entry, &attachment.settings)?);
     cluster.settings.retain(|_, value| !value.is_empty());
-    cluster.read_write = check_addresses(app, &entry, &cluster.settings).await?;
+    cluster.read_write = validate_addresses(app, &entry, &cluster.settings).await?;
     if let Some((user, password)) = attachment.login.clone() {
         topology.accounts.user = Credentials { user, password, database: None };
     }
@@ -114,7 +114,7 @@ async fn new_rows(
 
 /// Checks the URLs in the settings against the egress policy, as users choose them. Returns the
 /// main address.
-async fn check_addresses(
+async fn validate_addresses(
     app: &App,
     entry: &EngineEntry,
     settings: &BTreeMap<String, String>,
@@ -150,7 +150,7 @@ pub async fn attach(
     project: &Project,
     attachment: Attachment,
 ) -> Result<(Topology, OperationId)> {
-    let (topology, is_new) = examine(app, project, &attachment).await?;
+    let (topology, is_new) = plan_attach(app, project, &attachment).await?;
     let Topology { cluster, nodes, accounts, .. } = &topology;
     let mut schedule = attachment.schedule;
     let keep_last =

@@ -35,7 +35,7 @@ pub async fn new_scope(
 ) -> Result<CopyScope> {
     alive(source)?;
     managed(source)?;
-    test_copies::check_scripts(app, source).await?;
+    test_copies::require_script_support(app, source).await?;
     if test_copies::is_empty_script(&new.script) {
         return Err(Error::invalid(
             "script",

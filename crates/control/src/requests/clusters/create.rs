@@ -63,7 +63,7 @@ pub struct NewCluster {
     pub storages: Option<Vec<String>>,
     pub schedule: schedules::SetSchedule,
     /// Where no storage is named, the WAL goes where the schedule's backups go.
-    pub pitr: pitr::Wanted,
+    pub pitr: pitr::PitrRequest,
 }
 
 /// Returns the mode and the number of replicas.
@@ -140,8 +140,10 @@ pub async fn plan_create(
             Some(engines::choose_build(app, &new.engine, new.version.as_deref(), mode).await?);
     }
     let new = &new;
+    // Whether the user allows the download is checked last, by `install_warning`.
+    let may_install = true;
     let (entry, version) =
-        engines::choose(app, &new.engine, new.version.as_deref(), mode, true).await?;
+        engines::choose(app, &new.engine, new.version.as_deref(), mode, may_install).await?;
     if new.locale.is_some() && !entry.capabilities.iter().any(|c| c == "locale") {
         return Err(Error::invalid(
             "locale",
@@ -159,7 +161,7 @@ pub async fn plan_create(
     if new.require_tls {
         gateways::check_can_require_tls(app, &ClusterId::new()).await?;
     }
-    maintenance_window::for_new(app, &entry.name, &new.maintenance_window).await?;
+    maintenance_window::for_new_cluster(app, &entry.name, &new.maintenance_window).await?;
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
     let download =
@@ -178,8 +180,8 @@ pub async fn plan_create(
         warnings: vec![],
     };
     let (rental, mut warnings) = match &new.machines {
-        Some(order) => (
-            Some(place_on_new_machines(app, &mut deployment, new, order).await?),
+        Some(rental_request) => (
+            Some(place_on_new_machines(app, &mut deployment, new, rental_request).await?),
             unreachable_warnings(app, new),
         ),
         None => (None, place_on_hosts(app, project, &mut deployment, new, &settings).await?),
@@ -211,8 +213,8 @@ async fn place_on_hosts(
     new: &NewCluster,
     settings: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
-    let Placement { mut warnings, hosts, .. } = hosts(app, project, deployment, new).await?;
-    requests::clusters::settings::check(
+    let Placement { mut warnings, hosts, .. } = choose_hosts(app, project, deployment, new).await?;
+    requests::clusters::settings::validate_on_hosts(
         app,
         (&deployment.engine, &deployment.version),
         &hosts,
@@ -241,7 +243,7 @@ async fn place_on_new_machines(
     app: &App,
     deployment: &mut Deployment,
     new: &NewCluster,
-    order: &RentalRequest,
+    rental_request: &RentalRequest,
 ) -> Result<PlannedRental> {
     if !new.hosts.is_empty() || new.plan.is_some() {
         return Err(Error::invalid(
@@ -252,7 +254,8 @@ async fn place_on_new_machines(
     deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
     let copies = deployment.replicas as usize + 1;
     let count = deployment.shards.unwrap_or(1) as usize * copies;
-    let rental = machines::plan(app, order, count, None, &SpreadRule::InRowsOf(copies)).await?;
+    let rental =
+        machines::plan(app, rental_request, count, None, &SpreadRule::InRowsOf(copies)).await?;
     deployment.plan = Some(rental.plan.node_size());
     Ok(rental)
 }
@@ -287,7 +290,7 @@ async fn install_warning(
 }
 
 /// Returns the hosts on which the cluster's nodes would be.
-pub async fn hosts(
+pub async fn choose_hosts(
     app: &App,
     project: &Project,
     deployment: &Deployment,
@@ -317,7 +320,7 @@ pub async fn submit_planned(
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     cluster.auto_failover = new.auto_failover.unwrap_or(true);
     cluster.setup.locale = new.locale.as_deref().map(locale::parse).transpose()?;
-    for recommendation in for_new(app, &deployment, &new).await? {
+    for recommendation in recommended_settings(app, &deployment, &new).await? {
         cluster.settings.insert(recommendation.name.clone(), recommendation.value);
         cluster.setup.reasons.insert(recommendation.name, recommendation.reason);
     }
@@ -325,12 +328,12 @@ pub async fn submit_planned(
         &engines::get(app, &deployment.engine).await?,
         &new.settings,
     )?);
-    cluster.setup.storages = storages(app, project, &new).await?;
-    cluster.pitr = wal_archive(app, &cluster, &new).await?;
+    cluster.setup.storages = choose_storages(app, project, &new).await?;
+    cluster.pitr = initial_pitr_config(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
     cluster.setup.maintenance_window =
-        maintenance_window::for_new(app, &cluster.engine, &new.maintenance_window)
+        maintenance_window::for_new_cluster(app, &cluster.engine, &new.maintenance_window)
             .await?
             .map(Box::new);
     let shards = deployment.shards;
@@ -383,7 +386,7 @@ pub async fn submit_planned(
     Ok((cluster, operation))
 }
 
-async fn storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<StorageId>> {
+async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<StorageId>> {
     let mut conn = app.store.read().await?;
     match &new.storages {
         Some(named) => cluster_storages::resolve(&mut conn, &project.id, named).await,
@@ -396,7 +399,11 @@ async fn storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<
 
 /// WAL archiving begins by itself when the cluster runs, and goes on trying where a storage cannot
 /// be reached: that is no reason to have no cluster.
-async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<Option<PitrConfig>> {
+async fn initial_pitr_config(
+    app: &App,
+    cluster: &Cluster,
+    new: &NewCluster,
+) -> Result<Option<PitrConfig>> {
     let mut wanted = new.pitr.clone();
     if !wanted.on {
         return Ok(None);
@@ -404,7 +411,7 @@ async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<O
     if wanted.storages.is_empty() {
         wanted.storages = new.schedule.storages.clone().unwrap_or_default();
     }
-    pitr::wanted(app, cluster, &wanted).await
+    pitr::resolve_config(app, cluster, &wanted).await
 }
 
 /// Describes how the cluster would be backed up.
@@ -415,9 +422,10 @@ pub async fn plan_backups(
     new: &NewCluster,
 ) -> Result<Vec<String>> {
     let mut cluster = clusters::cluster_row(app, project, deployment);
-    cluster.setup.storages = storages(app, project, new).await?;
-    let mut sentences = vec![schedules::first_sentence(app, &cluster, new.schedule.clone()).await?];
-    if let Some(PitrConfig { keep_days, .. }) = wal_archive(app, &cluster, new).await? {
+    cluster.setup.storages = choose_storages(app, project, new).await?;
+    let mut sentences =
+        vec![schedules::describe_first_schedule(app, &cluster, new.schedule.clone()).await?];
+    if let Some(PitrConfig { keep_days, .. }) = initial_pitr_config(app, &cluster, new).await? {
         sentences.push(format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {keep_days} days"));
     }
     Ok(sentences)
@@ -425,17 +433,17 @@ pub async fn plan_backups(
 
 /// Returns the recommendations for the plan or the machine, for those settings of a new cluster
 /// that the user did not choose.
-pub async fn for_new(
+pub async fn recommended_settings(
     app: &App,
     deployment: &Deployment,
     new: &NewCluster,
 ) -> Result<Vec<RecommendedSetting>> {
     let Deployment { engine, version, plan, hosts, .. } = deployment;
-    let mut all = requests::clusters::settings::recommended(
+    let mut all = requests::clusters::settings::recommend_for_hosts(
         app,
         (engine, version, plan.as_ref()),
         hosts,
-        true,
+        requests::clusters::settings::Nodes::New,
     )
     .await?;
     all.retain(|r| !new.settings.contains_key(&r.name));

@@ -75,7 +75,7 @@ pub(crate) fn find<'a>(
 }
 
 /// Returns the cluster's topology. Each node has access rules of its own, so all hosts must answer.
-async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
+async fn load_if_all_hosts_answer(app: &App, cluster: &Cluster) -> Result<Topology> {
     let topology = serving(app, cluster).await?;
     crate::services::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
     for node in topology.primary_first() {
@@ -122,7 +122,7 @@ fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
 
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
     user.validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
-    let topology = with_all_hosts(app, cluster).await?;
+    let topology = load_if_all_hosts_answer(app, cluster).await?;
     if user.name == topology.accounts.user.user || topology.accounts.has_login(&user.name) {
         return Err(set_db_user::exists(&user.name));
     }
@@ -167,11 +167,12 @@ pub async fn plan_set(
     name: &str,
     change: impl FnOnce(DbUser) -> DbUser,
 ) -> Result<(set_db_user::State, Vec<String>)> {
-    let topology = with_all_hosts(app, cluster).await?;
+    let topology = load_if_all_hosts_answer(app, cluster).await?;
     require_user_options(app, &topology)?;
     let before = find(cluster, &topology.accounts, name)?.user.clone();
     let after = change(before.clone());
-    after.validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
+    after
+        .validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
     let disconnects = !before.has_same_rights(&after);
     let did_replicate = before.is_replication_user();
     let notes = app
@@ -196,7 +197,7 @@ pub async fn plan_overlap(
     seconds: u32,
 ) -> Result<set_db_user::State> {
     check_overlap(seconds)?;
-    let topology = with_all_hosts(app, cluster).await?;
+    let topology = load_if_all_hosts_answer(app, cluster).await?;
     require_user_options(app, &topology)?;
     let user = find(cluster, &topology.accounts, name)?.user.clone();
     set_db_user::check_no_overlap(&user)?;
@@ -217,7 +218,7 @@ pub async fn plan_change(
     name: &str,
     change: Change,
 ) -> Result<(set_db_user::State, Vec<String>)> {
-    let topology = with_all_hosts(app, cluster).await?;
+    let topology = load_if_all_hosts_answer(app, cluster).await?;
     let account = find(cluster, &topology.accounts, name)?;
     if account.has_options() {
         require_user_options(app, &topology)?;
@@ -270,13 +271,13 @@ pub async fn set(
     submit::<SetDbUser>(app, by, cluster, state).await
 }
 
-pub async fn databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
+pub async fn list_databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
     app.agent.call(&ListDatabases { plan: serving(app, cluster).await?.primary_plan()? }).await
 }
 
-pub async fn check_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {
+pub async fn validate_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {
     check_name("name", name)?;
-    if databases(app, cluster).await?.iter().any(|database| database.name == name) {
+    if list_databases(app, cluster).await?.iter().any(|database| database.name == name) {
         let sentence = format!("the cluster has a database \"{}\" already", sanitize(name));
         return Err(Error::conflict(ErrorCode::DatabaseExists, sentence).with_field("name"));
     }
@@ -295,7 +296,7 @@ pub async fn removable_database(
     cluster: &Cluster,
     name: &str,
 ) -> Result<(Database, Vec<String>)> {
-    let all = databases(app, cluster).await?;
+    let all = list_databases(app, cluster).await?;
     let database_row = all
         .iter()
         .find(|database| database.name == name)
@@ -349,7 +350,7 @@ pub async fn delete_database(
     submit::<SetDatabase>(app, by, cluster, &state).await
 }
 
-pub async fn slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {
+pub async fn list_slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {
     slots::list(app, &serving(app, cluster).await?).await
 }
 
@@ -359,7 +360,7 @@ pub async fn remove_slot(
     name: &str,
     confirm: Option<&str>,
 ) -> Result<()> {
-    let all = slots(app, cluster).await?;
+    let all = list_slots(app, cluster).await?;
     if all.iter().all(|slot| slot.name != name) {
         return Err(not_found("replication slot", name, all.iter().map(|slot| &slot.name)));
     }

@@ -33,7 +33,7 @@ pub struct Deletion {
 }
 
 /// Fails if the cluster cannot be deleted now, or not in this way.
-pub async fn may_delete(app: &App, cluster: &Cluster, deletion: &Deletion) -> Result<()> {
+pub async fn require_deletable(app: &App, cluster: &Cluster, deletion: &Deletion) -> Result<()> {
     alive(cluster)?;
     unprotected(cluster, "deleted")?;
     if deletion.delete_backups && deletion.keep_backups {
@@ -50,7 +50,7 @@ pub async fn may_delete(app: &App, cluster: &Cluster, deletion: &Deletion) -> Re
     }
     if cluster.desired_state == DesiredState::Stopped {
         let skip = ActionKind::OptionSkipFinalBackup.on(&cluster.name);
-        let remedy = match crate::requests::backups::may_create(app, cluster).await {
+        let remedy = match crate::requests::backups::require_can_back_up(app, cluster).await {
             Ok(()) => {
                 let back_up = ActionKind::BackUp.on(&cluster.name).without_names();
                 let advice =
@@ -81,7 +81,7 @@ pub async fn delete(
     cluster: &Cluster,
     deletion: Deletion,
 ) -> Result<OperationId> {
-    may_delete(app, cluster, &deletion).await?;
+    require_deletable(app, cluster, &deletion).await?;
     app::require_confirmation(deletion.confirm.as_deref(), cluster.name.as_str())?;
     let state = cluster::State {
         cluster: cluster.id.clone(),
@@ -101,15 +101,17 @@ pub async fn delete(
             let state = with_machines::State { first: state, machines };
             return submit::<WithMachines<cluster::DeleteCluster>>(app, by, cluster, &state).await;
         }
-        None => idle_machines(app, cluster).await?.into_iter().map(|idle| idle.text).collect(),
+        None => {
+            idle_machine_warnings(app, cluster).await?.into_iter().map(|idle| idle.text).collect()
+        }
     };
     submit::<cluster::DeleteCluster>(app, by, cluster, &cluster::State { kept_machines, ..state })
         .await
 }
 
 /// A sentence for each rented machine that has no node without the cluster.
-pub async fn idle_machines(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
+pub async fn idle_machine_warnings(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
     let nodes = app.cluster_nodes(&cluster.id).await?;
     let leaving: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
-    machines::left_idle(app, &leaving).await
+    machines::idle_warnings(app, &leaving).await
 }

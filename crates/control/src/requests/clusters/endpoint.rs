@@ -14,7 +14,7 @@ use mainstay_model::{
 use std::net::IpAddr;
 
 /// Whether the endpoint is where a new cluster's would be.
-pub fn is_in_place(app: &App, cluster: &Cluster) -> bool {
+pub fn has_current_endpoint_address(app: &App, cluster: &Cluster) -> bool {
     if cluster.setup.attached {
         return true;
     }
@@ -23,7 +23,7 @@ pub fn is_in_place(app: &App, cluster: &Cluster) -> bool {
 }
 
 pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    may_move_endpoint(app, cluster)?;
+    require_movable_endpoint(app, cluster)?;
     let state = move_endpoint::State {
         cluster: cluster.id.clone(),
         placing: Default::default(),
@@ -35,12 +35,12 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
     submit::<move_endpoint::MoveEndpoint>(app, by, cluster, &state).await
 }
 
-pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
+pub fn require_movable_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     alive(cluster).and_then(|()| managed(cluster))?;
     if cluster.is_sharded() {
         crate::services::nodes::shards::check_endpoint_address(app.options.endpoint_address)?;
     }
-    match is_in_place(app, cluster) {
+    match has_current_endpoint_address(app, cluster) {
         false
             if !cluster.setup.node_endpoints.is_empty()
                 && cluster.desired_state == DesiredState::Running =>
@@ -71,8 +71,8 @@ pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
 }
 
 /// Returns the clusters whose endpoint is at another address. Each stays there until it is moved.
-pub async fn elsewhere(app: &App) -> Result<Vec<Cluster>> {
+pub async fn with_endpoint_elsewhere(app: &App) -> Result<Vec<Cluster>> {
     let mut all = app.live_clusters().await?;
-    all.retain(|cluster| !is_in_place(app, cluster));
+    all.retain(|cluster| !has_current_endpoint_address(app, cluster));
     Ok(all)
 }

@@ -32,7 +32,11 @@ pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Resul
 }
 
 /// Finds the extension. Fails if it is not available, and says how to install it.
-pub async fn check(app: &App, cluster: &Cluster, change: ExtensionChange<'_>) -> Result<Extension> {
+pub async fn find_available(
+    app: &App,
+    cluster: &Cluster,
+    change: ExtensionChange<'_>,
+) -> Result<Extension> {
     let extensions = list(app, cluster, change.database).await?;
     let available = || {
         extensions
@@ -77,7 +81,7 @@ pub async fn set(
     cluster: &Cluster,
     change: ExtensionChange<'_>,
 ) -> Result<OperationId> {
-    let name = check(app, cluster, change).await?.name;
+    let name = find_available(app, cluster, change).await?.name;
     let database = change.database.map(String::from);
     let state = set_extension::State {
         cluster: cluster.id.clone(),

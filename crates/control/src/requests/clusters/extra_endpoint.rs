@@ -15,7 +15,7 @@ use mainstay_model::{
 use mainstay_rpc::verbs::FindPort;
 
 /// Returns the port that the endpoint should get, or `None` if it is to be off.
-pub async fn check(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
+pub async fn plan_port(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
     alive(cluster)?;
     managed(cluster)?;
     if !enabled {
@@ -26,7 +26,7 @@ pub async fn check(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option
         let sentence = format!("the engine {} has no extra endpoint", cluster.engine);
         return Err(Error::conflict(ErrorCode::NotSupported, sentence));
     };
-    check_nodes_listen(app, cluster, &extra.title).await?;
+    require_nodes_listening(app, cluster, &extra.title).await?;
     Ok(Some(extra.default_port))
 }
 
@@ -34,7 +34,7 @@ pub async fn check(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option
 pub async fn set(app: &App, by: &Actor, cluster: &Cluster, enabled: bool) -> Result<OperationId> {
     let state = set_extra_endpoint::State {
         cluster: cluster.id.clone(),
-        wished_port: check(app, cluster, enabled).await?,
+        wished_port: plan_port(app, cluster, enabled).await?,
         before: None,
         after: None,
     };
@@ -42,7 +42,7 @@ pub async fn set(app: &App, by: &Actor, cluster: &Cluster, enabled: bool) -> Res
 }
 
 /// Nodes outlive an upgrade of Mainstay, so one may still run without the port behind the endpoint.
-async fn check_nodes_listen(app: &App, cluster: &Cluster, title: &str) -> Result<()> {
+async fn require_nodes_listening(app: &App, cluster: &Cluster, title: &str) -> Result<()> {
     let nodes = app.cluster_nodes(&cluster.id).await?;
     for node in nodes {
         if !app.observed(&node.id).is_serving() {

@@ -1,4 +1,6 @@
 //! Estimates the impact of an operation: closed connections, bytes to copy, remaining replicas.
+//!
+//! An estimate is `None` if a host or a node that it depends on does not answer.
 
 use crate::{
     App,
@@ -13,7 +15,7 @@ use mainstay_rpc::verbs::ListRouteStatuses;
 use mainstay_store as store;
 
 /// A sentence for each group that cannot be backed up after this member is deleted.
-pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+pub async fn broken_group_warnings(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
     let mut groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
     groups.retain(|group| group.members.contains(&cluster.id));
     let sentence = |group: &Group| {
@@ -26,7 +28,7 @@ pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> 
 }
 
 /// Returns the sessions of the cluster's endpoints, summed over all hosts that answer.
-pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
+pub async fn total_route_status(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
     let hosts = app.agent.reachable_hosts();
     let mut replies = futures::future::join_all(
         hosts.iter().map(|host| app.agent.on(host.as_ref()).call(&ListRouteStatuses {})),
@@ -48,8 +50,12 @@ pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
 }
 
 /// Open connections on both endpoints, or only on the one for writes.
-pub async fn sessions(app: &App, cluster: &ClusterId, writers_only: bool) -> Option<u64> {
-    let status = route(app, cluster).await?;
+pub async fn count_endpoint_sessions(
+    app: &App,
+    cluster: &ClusterId,
+    writers_only: bool,
+) -> Option<u64> {
+    let status = total_route_status(app, cluster).await?;
     Some(status.read_write_sessions + if writers_only { 0 } else { status.read_only_sessions })
 }
 
@@ -61,7 +67,11 @@ pub async fn seed_bytes(app: &App, topology: &Topology, nodes: usize) -> Option<
 }
 
 /// Connections to these nodes, as their engines count them.
-pub async fn clients(app: &App, topology: &Topology, nodes: &[NodeId]) -> Option<u64> {
+pub async fn count_node_connections(
+    app: &App,
+    topology: &Topology,
+    nodes: &[NodeId],
+) -> Option<u64> {
     probe::probe_cluster(app, topology).await.ok()?;
     nodes.iter().map(|n| app.observed(n).connections).sum()
 }
@@ -77,7 +87,7 @@ pub fn replicas_without(topology: &Topology, node: &NodeId) -> u64 {
 }
 
 /// The number of backups that can be restored.
-pub async fn restorable(app: &App, cluster: &ClusterId) -> Result<u64> {
+pub async fn count_restorable_backups(app: &App, cluster: &ClusterId) -> Result<u64> {
     let all = app.cluster_backups(cluster).await?;
     Ok(all.iter().filter(|b| b.is_restorable() && b.status != BackupStatus::Deleting).count()
         as u64)

@@ -76,9 +76,9 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             database: user.databases.into_iter().next().or(accounts.user.database),
         };
     }
-    let facts = app.first_host_description().await?.engine_properties;
-    let facts = facts.get(&cluster.engine);
-    let forms = UrlForms::new(cluster, facts, app.options.ca_certificate.as_deref());
+    let properties = app.first_host_description().await?.engine_properties;
+    let properties = properties.get(&cluster.engine);
+    let forms = UrlForms::new(cluster, properties, app.options.ca_certificate.as_deref());
     let account = &accounts.user;
     let path = forms.usual.database_path(account.database.as_deref());
     let login = format!("{}:{}", encoded(&account.user), account.password.reveal());
@@ -86,10 +86,11 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let shared = &app.options.shared_address;
     let endpoint = shared.apply_to(&cluster.read_write);
     let pooling = cluster.setup.pooling.as_ref().filter(|_| is_pooled);
-    let offers_tls = impact::route(app, &cluster.id).await.is_some_and(|route| route.tls);
-    let offers_tls = offers_tls || facts.is_some_and(|f| f.has_node_certificates);
-    let extra = facts
-        .and_then(|facts| facts.extra_endpoint.as_ref())
+    let offers_tls =
+        impact::total_route_status(app, &cluster.id).await.is_some_and(|route| route.tls);
+    let offers_tls = offers_tls || properties.is_some_and(|f| f.has_node_certificates);
+    let extra = properties
+        .and_then(|properties| properties.extra_endpoint.as_ref())
         .filter(|extra| name.is_none() || extra.admits_db_users)
         .zip(cluster.extra_endpoint())
         .map(|(extra, address)| {
@@ -110,7 +111,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     host_addresses.dedup();
     let host_list = host_addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let options =
-        facts.and_then(|f| f.multi_host_options.as_ref()).filter(|_| host_addresses.len() > 1);
+        properties.and_then(|f| f.multi_host_options.as_ref()).filter(|_| host_addresses.len() > 1);
     let nodes = app.cluster_nodes(&cluster.id).await?;
     Ok(Login {
         all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), host_list)),
@@ -127,18 +128,18 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             .map(|form| url_at(form, endpoint.to_string())),
         note: disabled
             .or_else(|| certificates::problem(app, &nodes).map(Message::from))
-            .or_else(|| login_note(facts?, &endpoint).map(Message::from)),
+            .or_else(|| login_note(properties?, &endpoint).map(Message::from)),
         endpoint,
         user: accounts.user,
     })
 }
 
 /// Clients that discover the nodes themselves begin with an address, and take no URL.
-fn login_note(facts: &EngineProperties, endpoint: &SocketAddress) -> Option<String> {
-    if facts.clients != ClientRouting::EveryNode {
-        return facts.login_note.clone();
+fn login_note(properties: &EngineProperties, endpoint: &SocketAddress) -> Option<String> {
+    if properties.clients != ClientRouting::EveryNode {
+        return properties.login_note.clone();
     }
-    let more = facts.login_note.as_ref().map(|note| format!("; {note}")).unwrap_or_default();
+    let more = properties.login_note.as_ref().map(|note| format!("; {note}")).unwrap_or_default();
     Some(format!(
         "client libraries do not read the URL: their bootstrap server is {endpoint}{more}"
     ))

@@ -27,7 +27,7 @@ pub struct WindowChange {
 
 pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<Cluster> {
     clusters::managed(cluster)?;
-    check_engine(app, &cluster.engine, change).await?;
+    require_auto_upgrade_support(app, &cluster.engine, change).await?;
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     clusters::alive(&row)?;
@@ -59,16 +59,20 @@ pub fn preview(
 }
 
 /// The window of a new cluster.
-pub async fn for_new(
+pub async fn for_new_cluster(
     app: &App,
     engine: &str,
     change: &WindowChange,
 ) -> Result<Option<MaintenanceWindow>> {
-    check_engine(app, engine, change).await?;
+    require_auto_upgrade_support(app, engine, change).await?;
     apply_change(app, None, change)
 }
 
-async fn check_engine(app: &App, engine: &str, change: &WindowChange) -> Result<()> {
+async fn require_auto_upgrade_support(
+    app: &App,
+    engine: &str,
+    change: &WindowChange,
+) -> Result<()> {
     if change.auto_upgrade != Some(true) || app.engine_supports(engine, "auto_upgrade").await? {
         return Ok(());
     }
@@ -131,7 +135,7 @@ fn apply_change(
 }
 
 /// Describes the window, for the summary of a plan.
-pub fn in_words(wanted: &MaintenanceWindow) -> String {
+pub fn describe_window(wanted: &MaintenanceWindow) -> String {
     let upgrades = if wanted.auto_upgrade {
         "patch releases are installed in it"
     } else {

@@ -100,7 +100,7 @@ pub async fn check(
     let topology = topology::load(app, &cluster.id).await?;
     let engine = engines::get(app, &cluster.engine).await?;
     let (source, warnings) = match &request.source {
-        Some(new) => Some(check_source(app, &topology, &engine, new).await?).unzip(),
+        Some(new) => Some(validate_source(app, &topology, &engine, new).await?).unzip(),
         None => (None, None),
     };
     let verb = CheckMigration { plan: topology.primary_plan()?, source };
@@ -222,7 +222,7 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
 
 /// Validates the source. Returns it with the address that is connected to from now on, and the
 /// warnings about its URL.
-async fn check_source(
+async fn validate_source(
     app: &App,
     target: &Topology,
     engine: &EngineEntry,

@@ -21,7 +21,7 @@ use mainstay_model::{
 use mainstay_rpc::verbs::{CheckFeatureLevel, PlanUpgrade};
 
 /// Fails unless every node can go to version `to`. `is_named` says whether the user chose it.
-pub(super) async fn check(
+pub(super) async fn require_upgradable_nodes(
     app: &App,
     topology: &Topology,
     to: &str,
@@ -29,7 +29,7 @@ pub(super) async fn check(
     is_named: bool,
 ) -> Result<()> {
     let cluster = &topology.cluster;
-    refuse_partial(cluster)?;
+    require_rolled_out(cluster)?;
     if !plan.can_downgrade && !is_named {
         let to = plain_version(to);
         let upgrade = ActionKind::UpgradeCluster.on(&cluster.name).target(to);
@@ -46,7 +46,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-fn refuse_partial(cluster: &Cluster) -> Result<()> {
+fn require_rolled_out(cluster: &Cluster) -> Result<()> {
     if cluster.pending_upgrade().is_none_or(|pending| pending.is_rolled_out) {
         return Ok(());
     }
@@ -64,7 +64,7 @@ fn refuse_partial(cluster: &Cluster) -> Result<()> {
 /// upgrade is pending: a package or an earlier release of Mainstay may have changed the version.
 pub async fn plan_finalize(app: &App, cluster: &Cluster) -> Result<String> {
     running(cluster)?;
-    refuse_partial(cluster)?;
+    require_rolled_out(cluster)?;
     let plan = topology::load(app, &cluster.id).await?.primary_plan()?;
     match app.agent.call(&CheckFeatureLevel { plan }).await? {
         Some(change) => Ok(change),

@@ -15,7 +15,7 @@ use mainstay_rpc::verbs::CheckPooler;
 
 /// Returns the mode and the pool size that the request leads to. Without a mode, pooling is turned
 /// off.
-pub async fn check(
+pub async fn plan_change(
     app: &App,
     cluster: &Cluster,
     mode: Option<PoolMode>,
@@ -53,7 +53,7 @@ pub async fn set(
 ) -> Result<OperationId> {
     let state = set_pooling::State {
         cluster: cluster.id.clone(),
-        wanted: check(app, cluster, mode, size).await?,
+        wanted: plan_change(app, cluster, mode, size).await?,
         before: None,
         after: None,
     };

@@ -1,5 +1,8 @@
 //! Finds the remedies of a cluster, and performs one. A remedy is offered only if the dry run of
 //! its request passes.
+//!
+//! A remedy is an action that may repair an unhealthy cluster, such as a restart, a promotion or a
+//! restore, together with the data that it would lose.
 
 use crate::{
     Actor, App,
@@ -48,7 +51,7 @@ const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_BACKUPS_TRIED: usize = 3;
 
 /// Operations whose completion discards what clients have written.
-const REPLACING: [&str; 9] = [
+const DATA_REPLACING_KINDS: [&str; 9] = [
     RestoreInPlace::KIND,
     DeltaRestore::KIND,
     RefreshLatest::KIND,
@@ -61,7 +64,7 @@ const REPLACING: [&str; 9] = [
 ];
 
 /// Operations that record a restore, which can be undone.
-const RESTORES: [&str; 4] =
+const UNDOABLE_RESTORE_KINDS: [&str; 4] =
     [RestoreInPlace::KIND, DeltaRestore::KIND, RefreshLatest::KIND, UndoRestore::KIND];
 
 /// Finds the remedies by the probes that `view` was made of. There are none if the cluster is
@@ -78,10 +81,10 @@ pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
         return Ok(vec![]);
     }
     let topology = shards::load(app, &cluster.id).await?;
-    let facts = Box::pin(remedy_facts(app, view, &topology, holder)).await?;
+    let facts = Box::pin(gather_cluster_state(app, view, &topology, holder)).await?;
     let candidates = remedies::candidates(&facts);
     let verdicts =
-        join_all(candidates.iter().map(|remedy| is_accepted(app, cluster, remedy))).await;
+        join_all(candidates.iter().map(|remedy| passes_dry_run(app, cluster, remedy))).await;
     let mut offered: Vec<Remedy> = vec![];
     for (remedy, _) in candidates.into_iter().zip(verdicts).filter(|(_, is_accepted)| *is_accepted)
     {
@@ -155,11 +158,13 @@ pub async fn perform(
     }
 }
 
-async fn is_accepted(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
+async fn passes_dry_run(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
     use RemedyAction::{Abandon, Cancel, ForceCancel, Manual, RemoveHost, Retry, Wait};
     // The runner has said which decisions it accepts, and any silent host can be removed.
-    if matches!(remedy.known_action(), Wait | Manual | RemoveHost | Retry | Cancel | ForceCancel | Abandon)
-    {
+    if matches!(
+        remedy.known_action(),
+        Wait | Manual | RemoveHost | Retry | Cancel | ForceCancel | Abandon
+    ) {
         return true;
     }
     let by = Actor::mainstay();
@@ -184,12 +189,13 @@ async fn submit(app: &App, by: &Actor, cluster: &Cluster, remedy: &Remedy) -> Re
         RemedyAction::StartEmpty => Box::pin(start_empty::start(app, by, cluster, name)).await,
         RemedyAction::RestartNode => Box::pin(nodes::reboot(app, by, cluster, target)).await,
         RemedyAction::Promote => {
-            Box::pin(nodes::promote(app, by, cluster, target, true, Some(target))).await
+            let allow_data_loss = true;
+            Box::pin(nodes::promote(app, by, cluster, target, allow_data_loss, Some(target))).await
         }
-        RemedyAction::Resync => {
-            Box::pin(nodes::rebuild(app, by, cluster, &node, name, false)).await
+        action @ (RemedyAction::Resync | RemedyAction::Rewind) => {
+            let rewinds = matches!(action, RemedyAction::Rewind);
+            Box::pin(nodes::rebuild(app, by, cluster, &node, name, rewinds)).await
         }
-        RemedyAction::Rewind => Box::pin(nodes::rebuild(app, by, cluster, &node, name, true)).await,
         RemedyAction::RemoveNode => {
             let removal = Removal {
                 confirm: Some(target),
@@ -246,7 +252,7 @@ async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
         choices: app.runner.allowed_actions(&operation.id).await?,
         is_stuck: operation.status == ExecutionStatus::Stuck,
         is_rolling_back: operation.status == ExecutionStatus::RollingBack,
-        replaces_data: REPLACING.contains(&operation.kind.as_str()),
+        replaces_data: DATA_REPLACING_KINDS.contains(&operation.kind.as_str()),
         only_starts: [StartCluster::KIND, RestartNode::KIND].contains(&operation.kind.as_str()),
         name: operation.name(),
         id: operation.id,
@@ -255,14 +261,15 @@ async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     }))
 }
 
-async fn remedy_facts<'a>(
+async fn gather_cluster_state<'a>(
     app: &App,
     view: &'a ClusterView,
     topology: &'a Topology,
     holder: Option<Holder>,
 ) -> Result<RemedyFacts<'a>> {
     let nodes =
-        join_all(topology.nodes.iter().map(|node| node_facts(app, view, topology, node))).await;
+        join_all(topology.nodes.iter().map(|node| gather_node_state(app, view, topology, node)))
+            .await;
     let mut facts = RemedyFacts {
         cluster: &topology.cluster,
         status: view.status,
@@ -280,7 +287,13 @@ async fn remedy_facts<'a>(
     {
         facts.restore_points = restore_points(app, view).await?;
     }
-    if facts.cluster.setup.interrupted_by.as_deref().is_some_and(|kind| RESTORES.contains(&kind)) {
+    if facts
+        .cluster
+        .setup
+        .interrupted_by
+        .as_deref()
+        .is_some_and(|kind| UNDOABLE_RESTORE_KINDS.contains(&kind))
+    {
         let filter =
             RestoreFilter { target: Some(facts.cluster.id.clone()), ..RestoreFilter::default() };
         let restores = store::restores::list(
@@ -294,7 +307,7 @@ async fn remedy_facts<'a>(
     Ok(facts)
 }
 
-async fn node_facts<'a>(
+async fn gather_node_state<'a>(
     app: &App,
     view: &ClusterView,
     topology: &Topology,

@@ -37,7 +37,7 @@ pub struct PlannedResize {
     state: resize::State,
 }
 
-pub async fn choose(app: &App, cluster: &Cluster, request: &SizeRequest) -> Result<SizePlan> {
+pub async fn choose_size(app: &App, cluster: &Cluster, request: &SizeRequest) -> Result<SizePlan> {
     running(cluster)?;
     request.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
 }
@@ -59,14 +59,14 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         .iter()
         .filter(|host| !size.shared && node_hosts.contains(&host.id_unless_first()))
     {
-        let facts = app
+        let resources = app
             .agent
             .on(host.id_unless_first().as_ref())
             .call(&MeasureNodes { nodes: vec![], with_traffic: false })
             .await?
             .host;
-        let Some(facts) = facts else { continue };
-        if let Some(why) = sizes::lacks(&size, &facts) {
+        let Some(resources) = resources else { continue };
+        if let Some(why) = sizes::lacks(&size, &resources) {
             let sentence = format!(
                 "host {} is too small: a node of this size {why}; choose a smaller size",
                 host.name
@@ -76,7 +76,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         warnings.extend(sizes::together(
             &size,
             node_hosts.iter().filter(|other| **other == host.id_unless_first()).count() as u32,
-            &facts,
+            &resources,
         ));
     }
     let mut settings = cluster.settings.clone();
@@ -89,7 +89,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
             reasons.insert(name, reason);
         }
     }
-    check_size(app, &topology, &size, &settings).await?;
+    require_data_fits(app, &topology, &size, &settings).await?;
     let parameters = engines::get(app, &cluster.engine).await?.parameters;
     let differs = |name: &String| {
         topology
@@ -98,7 +98,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
             .any(|node| cluster.settings_of(&node.id).get(name) != settings.get(name))
     };
     let needs_restart = parameters.iter().any(|p| p.needs_restart && differs(&p.name))
-        || !settings::waiting(app, cluster).is_empty();
+        || !settings::pending_restart(app, cluster).is_empty();
     let tuning = |settings: &BTreeMap<String, String>| EngineConfig {
         settings: settings.clone(),
         server_defaults: false,
@@ -141,24 +141,24 @@ async fn setting_changes(
 ) -> Result<BTreeMap<String, Option<RecommendedSetting>>> {
     let engine = cluster.engine.as_str();
     let version = cluster.version.as_str();
-    let old = settings::recommended(
+    let old = settings::recommend_for_hosts(
         app,
         (engine, version, cluster.setup.plan.as_ref()),
         node_hosts,
-        false,
+        settings::Nodes::Existing,
     )
     .await?;
-    let new = settings::recommended(
+    let new = settings::recommend_for_hosts(
         app,
         (engine, version, Some(size).filter(|size| !size.shared)),
         node_hosts,
-        false,
+        settings::Nodes::Existing,
     )
     .await?;
     Ok(plan::clusters::resize::changes(cluster, &old, &new))
 }
 
-async fn check_size(
+async fn require_data_fits(
     app: &App,
     topology: &Topology,
     size: &SizePlan,
@@ -186,19 +186,23 @@ pub async fn resize(
 
 /// Returns the source as a copy with this plan inherits it. Settings that depend on the size follow
 /// the plan, also if a user chose them.
-pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<Cluster> {
+pub(crate) async fn source_with_plan(app: &App, source: &Cluster, plan: &str) -> Result<Cluster> {
     let size = plans::choose(app, Some(plan)).await?;
     let engine = source.engine.as_str();
-    let old = settings::recommended(
+    let old = settings::recommend_for_hosts(
         app,
         (engine, source.version.as_str(), source.setup.plan.as_ref()),
         &[None],
-        false,
+        settings::Nodes::Existing,
     )
     .await?;
-    let new =
-        settings::recommended(app, (engine, source.version.as_str(), size.as_ref()), &[None], true)
-            .await?;
+    let new = settings::recommend_for_hosts(
+        app,
+        (engine, source.version.as_str(), size.as_ref()),
+        &[None],
+        settings::Nodes::New,
+    )
+    .await?;
     let mut sized = source.clone();
     // No recommendation means that the engine's default fits.
     sized.settings.retain(|name, _| {
@@ -217,7 +221,8 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
     if let Some(size) = size.as_ref().filter(|_| running(source).is_ok()) {
         // A source that does not answer can still be copied from its backup.
         let checked =
-            check_size(app, &topology::load(app, &source.id).await?, size, &sized.settings).await;
+            require_data_fits(app, &topology::load(app, &source.id).await?, size, &sized.settings)
+                .await;
         if let Some(too_small) = checked.err().filter(|e| e.code == ErrorCode::DoesNotFit) {
             return Err(too_small);
         }
@@ -227,7 +232,7 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
 }
 
 /// Returns the size of an added node, or `None` if it is like the others.
-pub async fn of_new_node(
+pub async fn size_for_new_node(
     app: &App,
     cluster: &Cluster,
     request: &SizeRequest,
@@ -235,10 +240,14 @@ pub async fn of_new_node(
     if request.is_empty() {
         return Ok(None);
     }
-    of_size(app, cluster, choose(app, cluster, request).await?).await.map(Some)
+    plan_node_size(app, cluster, choose_size(app, cluster, request).await?).await.map(Some)
 }
 
-pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Result<NodeSize> {
+pub(crate) async fn plan_node_size(
+    app: &App,
+    cluster: &Cluster,
+    size: SizePlan,
+) -> Result<NodeSize> {
     let topology = topology::load(app, &cluster.id).await?;
     let shared = engines::facts(app, &cluster.engine)
         .await?
@@ -255,7 +264,7 @@ pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Res
     let mut with_node = cluster.clone();
     let node = mainstay_model::NodeId::new();
     with_node.setup.node_sizes.insert(node.clone(), own.clone());
-    check_size(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
+    require_data_fits(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
 }
 
 /// Plans a resize for a window, or a restart if there is no size. It replaces what was planned

@@ -57,23 +57,31 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
             in_force = reply.ok().and_then(Result::ok).unwrap_or_default();
         }
     }
-    let mut recommended = recommended_for(app, cluster).await?;
+    let mut recommended = recommend_for_cluster(app, cluster).await?;
     recommended.retain(|r| cluster.settings.get(&r.name) != Some(&r.value));
-    Ok(SettingsView { parameters, in_force, waiting: waiting(app, cluster), recommended })
+    Ok(SettingsView { parameters, in_force, waiting: pending_restart(app, cluster), recommended })
 }
 
 /// Settings that wait for a restart, by the last probe of the primary.
-pub fn waiting(app: &App, cluster: &Cluster) -> Vec<PendingSetting> {
+pub fn pending_restart(app: &App, cluster: &Cluster) -> Vec<PendingSetting> {
     cluster.primary.iter().flat_map(|primary| app.observed(primary).pending_settings).collect()
 }
 
-/// Recommendations for nodes of this plan, or without one for the smallest of their hosts. With
-/// `are_new`, the nodes have no rows yet.
-pub async fn recommended(
+/// The nodes that a recommendation is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Nodes {
+    /// They have no rows yet, so they are counted in addition to the nodes on their host.
+    New,
+    Existing,
+}
+
+/// Returns the recommended settings for nodes of this size plan, or without one for the smallest of
+/// their hosts.
+pub async fn recommend_for_hosts(
     app: &App,
     (engine, version, plan): (&str, &str, Option<&SizePlan>),
     hosts: &[Option<HostId>],
-    are_new: bool,
+    planned_nodes: Nodes,
 ) -> Result<Vec<RecommendedSetting>> {
     let host = crate::services::hosts::smallest(app, hosts).await?;
     let existing_nodes = {
@@ -87,7 +95,8 @@ pub async fn recommended(
             .count()
     };
     let nodes = u32::try_from(
-        existing_nodes + hosts.iter().filter(|other| are_new && **other == host).count(),
+        existing_nodes
+            + hosts.iter().filter(|other| planned_nodes == Nodes::New && **other == host).count(),
     )
     .unwrap_or(u32::MAX);
     app.agent
@@ -101,12 +110,12 @@ pub async fn recommended(
         .await
 }
 
-async fn recommended_for(app: &App, cluster: &Cluster) -> Result<Vec<RecommendedSetting>> {
-    recommended(
+async fn recommend_for_cluster(app: &App, cluster: &Cluster) -> Result<Vec<RecommendedSetting>> {
+    recommend_for_hosts(
         app,
         (&cluster.engine, &cluster.version, cluster.setup.plan.as_ref()),
         &hosts_of(app, cluster).await?,
-        false,
+        Nodes::Existing,
     )
     .await
 }
@@ -116,7 +125,7 @@ async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
 }
 
 /// Fails if the smallest of the hosts does not have the resources for these settings.
-pub async fn check(
+pub async fn validate_on_hosts(
     app: &App,
     (engine, version): (&str, &str),
     hosts: &[Option<HostId>],
@@ -156,7 +165,7 @@ pub async fn needing_restart(
 }
 
 /// The settings after the change.
-pub async fn planned(
+pub async fn plan_change(
     app: &App,
     cluster: &Cluster,
     change: &SettingsChange,
@@ -167,7 +176,7 @@ pub async fn planned(
     let mut changes = change.settings.clone();
     reasons.retain(|name, _| !changes.contains_key(name));
     if change.recommended {
-        for recommendation in recommended_for(app, cluster).await? {
+        for recommendation in recommend_for_cluster(app, cluster).await? {
             if let Entry::Vacant(vacant) = changes.entry(recommendation.name) {
                 reasons.insert(vacant.key().clone(), recommendation.reason);
                 vacant.insert(Some(recommendation.value));
@@ -179,7 +188,7 @@ pub async fn planned(
     let set = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let set = plan::clusters::settings::read(&engine, &set)?;
     settings.extend(set.clone());
-    check(
+    validate_on_hosts(
         app,
         (&cluster.engine, &cluster.version),
         &hosts_of(app, cluster).await?,
@@ -215,7 +224,7 @@ pub async fn change(
     cluster: &Cluster,
     change: &SettingsChange,
 ) -> Result<OperationId> {
-    let state = planned(app, cluster, change).await?;
+    let state = plan_change(app, cluster, change).await?;
     let submission = submit::submission::<configure::Configure>(
         &state,
         Some(submit::subject(cluster)),

@@ -9,7 +9,7 @@ use crate::{
 use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
 
 /// Fails unless the hosts of all nodes confirm that they have no data.
-pub async fn check(app: &App, cluster: &Cluster) -> Result<()> {
+pub async fn require_no_data(app: &App, cluster: &Cluster) -> Result<()> {
     clusters::alive(cluster)?;
     clusters::managed(cluster)?;
     start_empty::refuse_with_data(app, &topology::load(app, &cluster.id).await?).await
@@ -21,7 +21,7 @@ pub async fn start(
     cluster: &Cluster,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    check(app, cluster).await?;
+    require_no_data(app, cluster).await?;
     app::require_confirmation(confirm, cluster.name.as_str())?;
     submit::<StartEmpty>(app, by, cluster, &start_empty::State { cluster: cluster.id.clone() })
         .await

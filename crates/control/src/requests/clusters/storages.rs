@@ -48,7 +48,7 @@ pub async fn add(
     cluster: &Cluster,
     storage: &StorageRow,
 ) -> Result<(BackupId, OperationId)> {
-    let existing = match backups::may_create(app, cluster).await {
+    let existing = match backups::require_can_back_up(app, cluster).await {
         Ok(()) => None,
         Err(stopped) => Some(backups::latest(app, &cluster.id, None).await.map_err(|_| stopped)?),
     };
@@ -58,7 +58,7 @@ pub async fn add(
     let started = match existing {
         Some(backup) => {
             services::backups::copies::may_add(&backup, storage)?;
-            let submit = copy_to_storage::required(&backup, &storage.id, &by.name)?;
+            let submit = copy_to_storage::required_submission(&backup, &storage.id, &by.name)?;
             (backup.id, app.runner.submit_in(&mut tx, submit).await?)
         }
         None => {

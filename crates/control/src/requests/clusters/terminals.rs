@@ -32,7 +32,8 @@ pub struct Terminal {
     pub opened: ConsoleOpened,
     output: ChunkStream,
     pub line: TerminalInput,
-    _seat: TerminalSlot,
+    /// Counts against the limit of open terminals until the terminal is dropped.
+    _slot: TerminalSlot,
 }
 
 /// Sends input to a terminal.
@@ -43,7 +44,7 @@ pub struct TerminalInput {
 }
 
 /// The node to open a terminal on, or why that is not possible.
-pub async fn check(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology, Node)> {
+pub async fn resolve_node(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology, Node)> {
     let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?.clone();
     clusters::running(cluster)?;
@@ -75,7 +76,7 @@ pub async fn open(
     database: Option<&str>,
     TerminalOptions { asks, full }: TerminalOptions,
 ) -> Result<Terminal> {
-    let (topology, node) = check(app, cluster, node).await?;
+    let (topology, node) = resolve_node(app, cluster, node).await?;
     let slot = app.terminals.register(&by.name, &node)?;
     let mut plan = topology.plan(&node)?;
     if let Some(database) = database {
@@ -92,19 +93,20 @@ pub async fn open(
         .agent
         .call_streaming(&OpenConsole { plan, console: slot.id.clone(), asks, full })
         .await?;
-    let ConsoleOutput::Opened(opened) = next(&mut output).await?.ok_or_else(closed_early)? else {
+    let ConsoleOutput::Opened(opened) = read_output(&mut output).await?.ok_or_else(closed_early)?
+    else {
         return Err(closed_early());
     };
     let line =
         TerminalInput { agent: app.agent.client(node.host.as_ref())?, console: slot.id.clone() };
-    Ok(Terminal { opened, output, line, _seat: slot })
+    Ok(Terminal { opened, output, line, _slot: slot })
 }
 
 fn closed_early() -> Error {
     Error::unavailable(ErrorCode::EngineUnreachable, "the console closed before it was ready")
 }
 
-async fn next(output: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
+async fn read_output(output: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
     let Some(chunk) = output.next().await else { return Ok(None) };
     serde_json::from_slice(&chunk?)
         .map(Some)
@@ -114,12 +116,12 @@ async fn next(output: &mut ChunkStream) -> Result<Option<ConsoleOutput>> {
 impl Terminal {
     /// The next output; `None` when the terminal has ended.
     pub async fn next(&mut self) -> Result<Option<ConsoleOutput>> {
-        next(&mut self.output).await
+        read_output(&mut self.output).await
     }
 }
 
 impl TerminalInput {
-    pub async fn tell(&self, line: String) -> Result<()> {
+    pub async fn send_line(&self, line: String) -> Result<()> {
         self.agent.call(&SendConsoleLine { console: self.console.clone(), line }).await.map(drop)
     }
 

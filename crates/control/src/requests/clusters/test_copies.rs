@@ -9,7 +9,7 @@ use crate::{
     },
     plan::backups::schedule,
     requests::{
-        backups::{may_create, schedules},
+        backups::{require_can_back_up, schedules},
         clusters::{copy_expiry, resize},
         restores::{self, PlannedRestore, PreparedRestore, RestoreRequest, planning},
     },
@@ -53,13 +53,13 @@ pub struct NewCopy {
 }
 
 /// The value of `refresh` for a copy that keeps its data.
-const OFF: &str = "off";
+const REFRESH_OFF: &str = "off";
 /// How long the backup is kept that gives a copy the present data.
-const BACKUP_DAYS: i64 = 1;
+const FRESH_BACKUP_RETENTION_DAYS: i64 = 1;
 
 /// Parses the refresh times. Returns `None` if the copy is refreshed only on request.
 fn parse_timing(refresh: Option<&str>) -> Result<Option<Timing>> {
-    let Some(text) = refresh.filter(|text| *text != OFF) else { return Ok(None) };
+    let Some(text) = refresh.filter(|text| *text != REFRESH_OFF) else { return Ok(None) };
     let invalid = |_| {
         let examples = "hourly, daily, weekly, mon-fri 06:00, off";
         Error::invalid(
@@ -135,18 +135,18 @@ async fn plan_restore(
         let backup = Some(newest_backup(app, source).await?.id.to_string());
         return restores::plan(app, &source.project, &RestoreRequest { backup, ..request }).await;
     }
-    may_create(app, source).await?;
+    require_can_back_up(app, source).await?;
     let copies = vec![backups::copy(&storage_for_latest(app, source).await?)];
     let backup = backups::row(
         app,
         source,
         BackupKind::Scheduled,
         format!("for the copy {name}"),
-        Some(BACKUP_DAYS),
+        Some(FRESH_BACKUP_RETENTION_DAYS),
         copies,
     );
     let shards = Some(source.setup.shards.len() as u32);
-    planning::plan_ahead(app, backup, &RestoreRequest { shards, ..request }).await
+    planning::plan_for_future_backup(app, backup, &RestoreRequest { shards, ..request }).await
 }
 
 /// Starts the restore, together with the new backup that it needs.
@@ -165,7 +165,7 @@ async fn submit(
     };
     let operation = prepared.write(app, &mut tx).await?;
     if let Some(scope) = &by.copy_scope {
-        check_quota(&mut tx, scope).await?;
+        require_within_quota(&mut tx, scope).await?;
     }
     store::commit(tx).await?;
     app.runner.wake();
@@ -174,7 +174,7 @@ async fn submit(
 
 /// The new copy is counted in its own transaction, so that simultaneous requests cannot exceed the
 /// limit.
-async fn check_quota(tx: &mut Tx, scope: &CopyScope) -> Result<()> {
+async fn require_within_quota(tx: &mut Tx, scope: &CopyScope) -> Result<()> {
     let count =
         store::clusters::all_alive(tx).await?.iter().filter(|cluster| scope.owns(cluster)).count();
     if count <= scope.max_copies as usize {
@@ -187,7 +187,7 @@ async fn check_quota(tx: &mut Tx, scope: &CopyScope) -> Result<()> {
     Err(Error::conflict(ErrorCode::TooManyCopies, sentence))
 }
 
-pub(crate) async fn check_scripts(app: &App, source: &Cluster) -> Result<()> {
+pub(crate) async fn require_script_support(app: &App, source: &Cluster) -> Result<()> {
     let engine = crate::services::hosts::engines::get(app, &source.engine).await?;
     if engine.capabilities.iter().any(|c| c == "scripts") {
         return Ok(());
@@ -217,7 +217,7 @@ pub async fn plan(
     new: &NewCopy,
 ) -> Result<(PlannedRestore, CopyConfig)> {
     if new.script.is_some() {
-        check_scripts(app, source).await?;
+        require_script_support(app, source).await?;
     }
     if !new.allow_no_changes && new.script.as_deref().is_some_and(is_empty_script) {
         return Err(Error::invalid(
@@ -251,7 +251,7 @@ pub async fn plan(
         RestoreRequest { new: Some(new.name.clone()), is_copy: true, ..RestoreRequest::default() };
     let mut planned = plan_restore(app, source, &new.name, new.latest, request).await?;
     if let Some(plan) = &new.plan {
-        planned.origin = Some(Box::pin(resize::for_copy(app, source, plan)).await?);
+        planned.origin = Some(Box::pin(resize::source_with_plan(app, source, plan)).await?);
     }
     // A script runs only on verified data, as a damaged page could hide rows from it.
     if new.latest && new.script.is_none() {
@@ -291,19 +291,23 @@ pub async fn create(
     new: &NewCopy,
 ) -> Result<(ClusterId, OperationId)> {
     if let Some(cluster) = find_repeated(app, source, new).await? {
-        return repeat(app, &cluster, new).await;
+        return extend_existing_copy(app, &cluster, new).await;
     }
-    match Box::pin(create_first(app, by, source, new)).await {
+    match Box::pin(create_new_copy(app, by, source, new)).await {
         // The same request may have been faster.
         Err(e) if e.code == ErrorCode::NameTaken => {
             let cluster = find_repeated(app, source, new).await?.ok_or(e)?;
-            repeat(app, &cluster, new).await
+            extend_existing_copy(app, &cluster, new).await
         }
         done => done,
     }
 }
 
-async fn repeat(app: &App, cluster: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
+async fn extend_existing_copy(
+    app: &App,
+    cluster: &Cluster,
+    new: &NewCopy,
+) -> Result<(ClusterId, OperationId)> {
     copy_expiry::extend(app, cluster, new.lifetime_seconds.unwrap_or_default()).await?;
     let kind = if new.latest { CopyLatest::KIND } else { RestoreNew::KIND };
     let filter = OperationFilter {
@@ -321,7 +325,7 @@ async fn repeat(app: &App, cluster: &Cluster, new: &NewCopy) -> Result<(ClusterI
     Ok((cluster.id.clone(), first.id))
 }
 
-async fn create_first(
+async fn create_new_copy(
     app: &App,
     by: &Actor,
     source: &Cluster,
@@ -360,14 +364,25 @@ pub async fn refresh(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
     let planned = plan_restore(app, &source, cluster.name.as_str(), latest, request).await?;
     let new_backup = latest.then(|| planned.backup.clone());
     let target = planned.target.clone().unwrap_or_else(|| cluster.clone());
-    let prepared = restores::prepare_into(app, by, planned, target, None, true)?;
+    let prepared = restores::prepare_in_place(
+        app,
+        by,
+        planned,
+        target,
+        None,
+        restores::ReplacedData::Discarded,
+    )?;
     let operation = submit(app, by, &source, new_backup, prepared).await?;
-    tell(app, cluster, None).await?;
+    set_refresh_problem(app, cluster, None).await?;
     Ok(operation)
 }
 
 /// Shows why the data of the copy is older than it should be.
-pub(crate) async fn tell(app: &App, cluster: &Cluster, problem: Option<String>) -> Result<()> {
+pub(crate) async fn set_refresh_problem(
+    app: &App,
+    cluster: &Cluster,
+    problem: Option<String>,
+) -> Result<()> {
     change_copy(app, cluster, |copy| copy.problem = problem).await.map(drop)
 }
 
@@ -380,7 +395,7 @@ pub async fn set_refresh(app: &App, cluster: &Cluster, wanted: &str) -> Result<C
 }
 
 /// Moves the next refresh forward, whatever comes of the one that is due now.
-pub(crate) async fn pass(app: &App, cluster: &Cluster) -> Result<()> {
+pub(crate) async fn schedule_next_refresh(app: &App, cluster: &Cluster) -> Result<()> {
     let next_at = next_refresh(
         cluster.setup.copy.as_ref().and_then(|copy| copy.refresh.as_ref()),
         app.now(),

@@ -21,15 +21,15 @@ pub struct TlsView {
 }
 
 pub async fn show(app: &App, cluster: &Cluster) -> Result<TlsView> {
-    has_endpoints(cluster)?;
+    require_endpoints(cluster)?;
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
     let gaps = gateways::tls_gaps(app, cluster).await?;
     Ok(TlsView { gaps, plain_text_clients: plain_text_clients(&reports, app.now()), left_out })
 }
 
-pub async fn check(app: &App, cluster: &Cluster, require_tls: bool) -> Result<()> {
+pub async fn validate_change(app: &App, cluster: &Cluster, require_tls: bool) -> Result<()> {
     alive(cluster)?;
-    has_endpoints(cluster)?;
+    require_endpoints(cluster)?;
     if require_tls { gateways::check_can_require_tls(app, &cluster.id).await } else { Ok(()) }
 }
 
@@ -39,7 +39,7 @@ pub async fn set(
     cluster: &Cluster,
     require_tls: bool,
 ) -> Result<OperationId> {
-    check(app, cluster, require_tls).await?;
+    validate_change(app, cluster, require_tls).await?;
     let state = set_tls::State {
         cluster: cluster.id.clone(),
         require_tls,
@@ -48,7 +48,7 @@ pub async fn set(
     submit::<set_tls::SetTls>(app, by, cluster, &state).await
 }
 
-pub(crate) fn has_endpoints(cluster: &Cluster) -> Result<()> {
+pub(crate) fn require_endpoints(cluster: &Cluster) -> Result<()> {
     if cluster.setup.attached {
         let sentence = format!(
             "cluster {} is attached: its clients do not connect through Mainstay, which can neither see them nor require TLS of them",

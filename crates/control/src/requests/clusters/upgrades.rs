@@ -1,11 +1,15 @@
 //! Plans and starts upgrades of clusters.
+//!
+//! An engine comes from the packages of the machine, or from a build that Mainstay installs. A
+//! pinned version names such a build. In a requested version, `+` introduces the tags of a build,
+//! such as its extensions.
 
 use crate::{
     Actor, App,
     ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
     requests::{
         clusters::minor_upgrades,
-        submit::{submit, submit_to, submit_with},
+        submit::{submit, submit_and_redirect, submit_with_lock},
     },
     services::{
         clusters::{
@@ -65,8 +69,9 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     running(cluster)?;
     // An upgrade that stopped halfway continues with the version that it has recorded.
     if cluster.pending_upgrade().is_some_and(|pending| !pending.is_rolled_out)
-        && version
-            .is_none_or(|typed| VersionRequirement::parse(typed).matches_version(&cluster.version))
+        && version.is_none_or(|requested| {
+            VersionRequirement::parse(requested).matches_version(&cluster.version)
+        })
     {
         let to = release_of(cluster);
         return Ok(CheckedUpgrade {
@@ -80,19 +85,27 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     let node = topology.primary()?.id.clone();
     let upgrade_plan = plan_target(app, &topology, version).await?;
     if upgrade_plan.version == cluster.version {
-        return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?));
+        return Err(same_version_error(cluster, &engines::get(app, &cluster.engine).await?));
     }
     if let Some(minor) = &upgrade_plan.minor {
-        minor_upgrades::check(app, &topology, &upgrade_plan.version, minor, version.is_some())
-            .await?;
+        minor_upgrades::require_upgradable_nodes(
+            app,
+            &topology,
+            &upgrade_plan.version,
+            minor,
+            version.is_some(),
+        )
+        .await?;
         // A backup is the only way back.
         if !minor.can_downgrade {
-            newest_backup(app, cluster).await?;
+            require_good_backup(app, cluster).await?;
         }
     }
     let how = match upgrade_plan.restart_only {
         true => UpgradeMethod::Restart,
-        false => UpgradeMethod::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
+        false => {
+            UpgradeMethod::Copy { node, backup: Box::new(require_good_backup(app, cluster).await?) }
+        }
     };
     Ok(CheckedUpgrade {
         to: VersionConfig { version: upgrade_plan.version, settings: upgrade_plan.settings },
@@ -103,51 +116,58 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
 }
 
 /// A cluster that runs on packages stays with packages wherever one matches.
-async fn plan_target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
+async fn plan_target(
+    app: &App,
+    topology: &Topology,
+    requested: Option<&str>,
+) -> Result<UpgradePlan> {
     let cluster = &topology.cluster;
     let plan = topology.primary_plan()?;
     let plan_verb = |version: Option<&str>| PlanUpgrade {
         plan: plan.clone(),
         version: version.map(Into::into),
     };
-    if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
-        match app.agent.call(&plan_verb(typed)).await {
-            Err(e) if e.code == ErrorCode::EngineNotInstalled && typed.is_some() => {}
+    if !is_pinned(&cluster.version) && !requested.is_some_and(|requested| requested.contains('+')) {
+        match app.agent.call(&plan_verb(requested)).await {
+            Err(e) if e.code == ErrorCode::EngineNotInstalled && requested.is_some() => {}
             upgrade_plan => return upgrade_plan,
         }
     }
     let entry = engines::get(app, &cluster.engine).await?;
-    let chosen = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, typed);
+    let chosen = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, requested);
     // Only a patch knows of newer libraries, and of a newer build that the engine needs, such as
     // Java.
-    let is_meant = |patch: &String| match typed {
-        Some(typed) => typed == patch,
+    let matches_request = |patch: &String| match requested {
+        Some(requested) => requested == patch,
         None => chosen.as_ref().is_none_or(|chosen| compare_versions(chosen, patch).is_le()),
     };
-    let patch = builds::newest(app, cluster).await?.filter(is_meant);
+    let patch = builds::newest(app, cluster).await?.filter(matches_request);
     let Some(version) = patch.or(chosen) else {
-        if typed.is_some_and(|typed| typed.contains('+')) {
-            return Err(no_build(&entry, cluster, typed));
+        if requested.is_some_and(|requested| requested.contains('+')) {
+            return Err(missing_build_error(&entry, cluster, requested));
         }
-        return app.agent.call(&plan_verb(typed.or(Some(&cluster.version)))).await.map_err(|e| {
-            match e.code {
-                ErrorCode::EngineNotInstalled if typed.is_some() || !entry.builds.is_empty() => {
-                    let Error { message, actions, .. } = no_build(&entry, cluster, typed);
+        return app.agent.call(&plan_verb(requested.or(Some(&cluster.version)))).await.map_err(
+            |e| match e.code {
+                ErrorCode::EngineNotInstalled
+                    if requested.is_some() || !entry.builds.is_empty() =>
+                {
+                    let Error { message, actions, .. } =
+                        missing_build_error(&entry, cluster, requested);
                     Error { message, actions, ..e }
                 }
                 _ => e,
-            }
-        });
+            },
+        );
     };
     if compare_versions(&version, &cluster.version).is_lt() {
-        return Err(no_downgrade(plain_version(&version), cluster));
+        return Err(downgrade_error(plain_version(&version), cluster));
     }
     // Checked before the download that it would waste.
     if engines::facts(app, &cluster.engine)
         .await?
         .is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers))
     {
-        newest_backup(app, cluster).await?;
+        require_good_backup(app, cluster).await?;
     }
     builds::require(
         app,
@@ -158,7 +178,7 @@ async fn plan_target(app: &App, topology: &Topology, typed: Option<&str>) -> Res
     app.agent.call(&plan_verb(Some(&version))).await
 }
 
-fn no_downgrade(to: &str, cluster: &Cluster) -> Error {
+fn downgrade_error(to: &str, cluster: &Cluster) -> Error {
     let from = plain_version(&cluster.version);
     let sentence = format!(
         "version {to} is older than {from}; there is no downgrade, only an upgrade can be undone"
@@ -166,12 +186,12 @@ fn no_downgrade(to: &str, cluster: &Cluster) -> Error {
     Error::invalid("to", sentence)
 }
 
-/// Whether every version that begins with `typed` is older than `current`.
-fn is_older(typed: &str, current: &str) -> bool {
-    let wanted = version_numbers(typed);
+/// Whether every version that begins with `requested` is older than `current`.
+fn is_older(requested: &str, current: &str) -> bool {
+    let wanted = version_numbers(requested);
     let mut current_version = version_numbers(current);
     current_version.truncate(wanted.len());
-    let is_number = typed.split('.').all(|part| part.parse::<u64>().is_ok());
+    let is_number = requested.split('.').all(|part| part.parse::<u64>().is_ok());
     is_number && wanted < current_version
 }
 
@@ -198,15 +218,16 @@ fn build_choices(entry: &EngineEntry, cluster: &Cluster, wants_extensions: bool)
         .into()
 }
 
-fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
-    let VersionRequirement { version, tags } = VersionRequirement::parse(typed.unwrap_or_default());
+fn missing_build_error(entry: &EngineEntry, cluster: &Cluster, requested: Option<&str>) -> Error {
+    let VersionRequirement { version, tags } =
+        VersionRequirement::parse(requested.unwrap_or_default());
     let version = if version.is_empty() {
         cluster.version.split('.').next().unwrap_or_default()
     } else {
         &version
     };
     if is_older(version, &cluster.version) {
-        return no_downgrade(version, cluster);
+        return downgrade_error(version, cluster);
     }
     let with = if tags.is_empty() {
         String::new()
@@ -230,7 +251,7 @@ fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Erro
     .with_actions(hint.actions)
 }
 
-fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
+fn same_version_error(cluster: &Cluster, entry: &EngineEntry) -> Error {
     let name = &cluster.name;
     let current_version = plain_version(&cluster.version);
     let extensions = entry
@@ -269,7 +290,7 @@ fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     Error::conflict(ErrorCode::SameVersion, Message::quoting(sentence, &[update]))
 }
 
-async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
+async fn require_good_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let name = &cluster.name;
     let back_up = ActionKind::BackUp.on(name);
     let sentence = format!("this upgrade needs a backup, and {name} has none; run {back_up} first");
@@ -298,12 +319,9 @@ pub async fn upgrade(
             submit::<minor::UpdateCluster>(app, by, cluster, &state).await
         }
         UpgradeMethod::Copy { node, backup } => {
-            refuse_second(app, cluster).await?;
+            require_no_other_upgrade(app, cluster).await?;
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
-            let away_from = None;
-            let away_until = None;
-            let warnings = planned.warnings;
-            let backup = None;
+
             let lock = if rehearse { LockMode::None } else { major::UpgradeCluster::LOCK };
             let state = major::State {
                 cluster: id,
@@ -311,20 +329,20 @@ pub async fn upgrade(
                 from,
                 to,
                 rehearsal,
-                away_from,
-                away_until,
-                warnings,
+                away_from: None,
+                away_until: None,
+                warnings: planned.warnings,
                 broken: vec![],
-                backup,
+                backup: None,
                 coverages: Default::default(),
             };
-            submit_with::<major::UpgradeCluster>(app, by, cluster, &state, lock).await
+            submit_with_lock::<major::UpgradeCluster>(app, by, cluster, &state, lock).await
         }
     }
 }
 
 /// Refuses a second upgrade, which would rehearse for nothing.
-async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
+async fn require_no_other_upgrade(app: &App, cluster: &Cluster) -> Result<()> {
     let kind = Some(major::UpgradeCluster::KIND.into());
     let others = OperationFilter {
         kind,
@@ -393,7 +411,7 @@ pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
 }
 
 /// Returns the version that an undo would return to, or why there is none.
-pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
+pub async fn plan_undo(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     running(cluster)?;
     let missing = || nothing_to_undo(cluster.name.as_str(), app.options.replaced_data_days);
     let previous = cluster.setup.previous_version.clone().ok_or_else(missing)?;
@@ -415,7 +433,7 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
         );
         return Err(Error::conflict(ErrorCode::NothingToUndo, sentence));
     }
-    refuse_missing(app, &cluster.engine, &previous.release.version).await?;
+    require_version_installed(app, &cluster.engine, &previous.release.version).await?;
     Ok(previous)
 }
 
@@ -429,7 +447,7 @@ fn nothing_to_undo(cluster: &str, undo_days: i64) -> Error {
 }
 
 /// Refuses a version that was removed from the host, as clients would wait for it in vain.
-async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
+async fn require_version_installed(app: &App, engine: &str, version: &str) -> Result<()> {
     if is_pinned(version) {
         return builds::require(app, version, &[]).await;
     }
@@ -453,7 +471,7 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
 }
 
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    let old = undoable(app, cluster).await?;
+    let old = plan_undo(app, cluster).await?;
     let new = release_of(cluster);
     let returning = crate::services::restores::db_users::returning_from(
         app,
@@ -473,7 +491,7 @@ pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationI
         coverages: Default::default(),
     };
     let to = Some(&state.old.node).filter(|_| cluster.is_multi_primary());
-    submit_to::<undo::UndoUpgrade>(app, by, cluster, &state, to).await
+    submit_and_redirect::<undo::UndoUpgrade>(app, by, cluster, &state, to).await
 }
 
 #[cfg(test)]
@@ -490,8 +508,8 @@ mod tests {
     fn the_beginning_of_the_current_version_is_no_downgrade() {
         assert!(is_older("4.1", "4.2.5+3fa9c1d2e4b5"));
         assert!(is_older("4.2.4", "4.2.5"));
-        for typed in ["4", "4.2", "4.2.5.1", "4.10", "new"] {
-            assert!(!is_older(typed, "4.2.5"), "{typed}");
+        for requested in ["4", "4.2", "4.2.5.1", "4.10", "new"] {
+            assert!(!is_older(requested, "4.2.5"), "{requested}");
         }
     }
 }

@@ -1,4 +1,7 @@
 //! Adding a host over SSH, and the login of a host.
+//!
+//! The first host is the one that runs the control plane. It has no `member` identity, and where a
+//! host is an `Option`, `None` means the first host.
 
 use crate::{
     Actor, App,
@@ -20,23 +23,28 @@ use mainstay_model::{
 use mainstay_operations::LockMode;
 use std::net::IpAddr;
 
+/// How to sign in to a machine over SSH.
 pub struct Access {
     pub login: SshLogin,
     /// Used if the machine does not accept Mainstay's own key yet.
-    pub once: Option<SshCredential>,
+    pub one_time_credential: Option<SshCredential>,
 }
 
 struct ReachedMachine {
     remote: Box<dyn RemoteMachine>,
-    facts: MachineInspection,
+    inspection: MachineInspection,
     has_own_key: bool,
 }
 
-async fn connect_and_inspect(app: &App, Access { login, once }: &Access) -> Result<ReachedMachine> {
-    let (remote, has_own_key) = match (ssh::connect(app, login).await, once) {
-        (Err(e), Some(once)) if e.code == ErrorCode::SshRefused => {
-            (app.ssh.connect(login, once, app.options.own_addresses.clone()).await?, false)
-        }
+async fn connect_and_inspect(
+    app: &App,
+    Access { login, one_time_credential }: &Access,
+) -> Result<ReachedMachine> {
+    let (remote, has_own_key) = match (ssh::connect(app, login).await, one_time_credential) {
+        (Err(e), Some(one_time_credential)) if e.code == ErrorCode::SshRefused => (
+            app.ssh.connect(login, one_time_credential, app.options.own_addresses.clone()).await?,
+            false,
+        ),
         (Err(e), None) if e.code == ErrorCode::SshRefused => {
             let why = format!(
                 "{login} does not accept Mainstay's key; give a key or password that it accepts, or add this line to that user's \
@@ -47,10 +55,10 @@ async fn connect_and_inspect(app: &App, Access { login, once }: &Access) -> Resu
         }
         (connected, _) => (connected?, true),
     };
-    Ok(ReachedMachine { facts: remote.inspect().await?, remote, has_own_key })
+    Ok(ReachedMachine { inspection: remote.inspect().await?, remote, has_own_key })
 }
 
-async fn authorize(app: &App, login: &SshLogin, reached: &ReachedMachine) -> Result<()> {
+async fn install_own_key(app: &App, login: &SshLogin, reached: &ReachedMachine) -> Result<()> {
     if !reached.has_own_key {
         reached.remote.authorize(&ssh::public_key(app).await?).await?;
         let hint = "it was added to ~/.ssh/authorized_keys, which sshd does not seem to read; `mainstay host ssh-key` prints it";
@@ -71,13 +79,13 @@ pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()>
     access.login.fingerprint =
         access.login.fingerprint.or(host.ssh.as_ref().and_then(|login| login.fingerprint.clone()));
     let reached = connect_and_inspect(app, &access).await?;
-    check_identity(host, &reached.facts)?;
-    authorize(app, &access.login, &reached).await?;
+    check_identity(host, &reached.inspection)?;
+    install_own_key(app, &access.login, &reached).await?;
     hosts::change(app, &host.id, |host| host.ssh = Some(access.login)).await
 }
 
 /// Returns the name as it is stored. Fails if a host or a machine has it.
-pub async fn free_name(app: &App, name: &str) -> Result<String> {
+pub async fn validate_unused_name(app: &App, name: &str) -> Result<String> {
     let name = fleet::parse_name("name", name)?;
     match taken_names(app).await?.contains(&name) {
         true => Err(Error::conflict(
@@ -115,16 +123,21 @@ pub struct PlannedHost {
 
 /// Signs in and checks the machine, and changes nothing there.
 pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<PlannedHost> {
-    let name = free_name(app, &new_host.name).await?;
+    let name = validate_unused_name(app, &new_host.name).await?;
     let labels = fleet::normalize_labels(new_host.labels)?;
-    let region = new_host.region.as_deref().map(super::join::region).transpose()?.flatten();
+    let region = new_host.region.as_deref().map(super::join::parse_region).transpose()?.flatten();
     let given_address =
         new_host.address.map(|address| fleet::check_reachable("address", address)).transpose()?;
     let reached = connect_and_inspect(app, &access).await?;
     let all = hosts::all(app).await?;
     let (local_address, remote_address) = reached.remote.addresses();
-    refuse_used(&all, &reached.facts, (local_address, remote_address), given_address)?;
-    plan::hosts::machines::check(&reached.facts, plan::hosts::machines::ARCH)?;
+    require_unused_machine(
+        &all,
+        &reached.inspection,
+        (local_address, remote_address),
+        given_address,
+    )?;
+    plan::hosts::machines::check(&reached.inspection, plan::hosts::machines::ARCH)?;
     let first_host_address = all.first().and_then(|first| first.address);
     if first_host_address.is_none()
         && (fleet::check_reachable("ssh", local_address).is_err()
@@ -154,7 +167,7 @@ pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<Planne
             .then(|| format!("other hosts will reach the first host at {local_address}")),
     );
     let warnings = reached
-        .facts
+        .inspection
         .host
         .iter()
         .map(|_| "the machine was a host before, here or in another installation".into())
@@ -183,9 +196,9 @@ pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
     !is_refused && app.options.external_etcd.is_none()
 }
 
-fn refuse_used(
+fn require_unused_machine(
     all: &[Host],
-    facts: &MachineInspection,
+    inspection: &MachineInspection,
     (local_address, remote_address): (IpAddr, IpAddr),
     given_address: Option<IpAddr>,
 ) -> Result<()> {
@@ -193,7 +206,7 @@ fn refuse_used(
         host.member.is_none() && local_address == remote_address && !remote_address.is_loopback()
     };
     if let Some(Host { name, .. }) =
-        all.iter().find(|host| facts.host.as_ref() == Some(&host.id) || is_first(host))
+        all.iter().find(|host| inspection.host.as_ref() == Some(&host.id) || is_first(host))
     {
         return Err(Error::conflict(
             ErrorCode::AlreadyMember,
@@ -211,7 +224,7 @@ fn refuse_used(
     }
     let why = "this machine has nodes of a host that was removed, or of another installation; stop them \
          there with `mainstay down --engines`, then delete /var/lib/mainstay";
-    if facts.has_nodes { Err(Error::conflict(ErrorCode::HasNodes, why)) } else { Ok(()) }
+    if inspection.has_nodes { Err(Error::conflict(ErrorCode::HasNodes, why)) } else { Ok(()) }
 }
 
 pub async fn add(
@@ -221,7 +234,7 @@ pub async fn add(
     PlannedHost { state, reached, first_address, .. }: PlannedHost,
 ) -> Result<OperationId> {
     if let Some(login) = &state.ssh {
-        authorize(app, login, &reached).await?;
+        install_own_key(app, login, &reached).await?;
     }
     let submitted = set_address_and_submit(app, by, project, &state, first_address).await;
     if submitted.is_err() {

@@ -1,5 +1,8 @@
 //! Makes this host the first host, the one that runs the active control plane. It runs before the
 //! control plane is opened.
+//!
+//! The first host is the one that runs the control plane. It has no `member` identity, and where a
+//! host is an `Option`, `None` means the first host.
 
 use crate::services::journal;
 use mainstay_model::{
@@ -13,11 +16,11 @@ use std::net::IpAddr;
 
 /// The key under which the first host's public key is stored. That host needs it when it is no
 /// longer the first.
-const PUBLIC_KEY: &str = "first_host_key";
+const FIRST_HOST_KEY_ENTRY: &str = "first_host_key";
 
 /// Copies an installation from its file to an empty store that several control planes can use, and
 /// returns its first host.
-pub async fn share(
+pub async fn copy_to_shared_store(
     file: &Store,
     shared: &Store,
     address: Option<IpAddr>,
@@ -68,7 +71,7 @@ pub async fn become_first(
     if let Some(old) = old {
         // Its certificate is renewed at once, for a host that is not the first.
         let member = HostIdentity {
-            public_key: store::kv::get(&mut tx, PUBLIC_KEY).await?.unwrap_or_default(),
+            public_key: store::kv::get(&mut tx, FIRST_HOST_KEY_ENTRY).await?.unwrap_or_default(),
             certificate_until: now,
         };
         move_endpoints(&mut tx, &new).await?;
@@ -81,13 +84,13 @@ pub async fn become_first(
             )
             .await?;
         }
-        store::audit::append(&mut tx, &entry(&old, &new, now)).await?;
+        store::audit::append(&mut tx, &audit_entry(&old, &new, now)).await?;
         store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
     }
     // Until now it may have had the name of the machine that the control plane ran on.
     let name = if new.name.is_empty() { name.into() } else { new.name.clone() };
     store::hosts::put(&mut tx, &Host { member: None, name, ..new }).await?;
-    store::kv::put(&mut tx, PUBLIC_KEY, public_key).await?;
+    store::kv::put(&mut tx, FIRST_HOST_KEY_ENTRY, public_key).await?;
     store::commit(tx).await
 }
 
@@ -109,7 +112,7 @@ async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
     Ok(())
 }
 
-fn entry(old: &Host, new: &Host, at: Time) -> AuditEntry {
+fn audit_entry(old: &Host, new: &Host, at: Time) -> AuditEntry {
     let sentence = format!(
         "the control plane on host {} stopped leading; host {} is now the first host",
         old.name, new.name

@@ -213,7 +213,7 @@ pub async fn verify(
 }
 
 /// Fails while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
-pub async fn refuse_in_use(app: &App, build: &EngineBuild) -> Result<()> {
+pub async fn require_unused(app: &App, build: &EngineBuild) -> Result<()> {
     let users = builds::users(app, &build.id).await?;
     if users.is_empty() {
         return Ok(());
@@ -237,7 +237,7 @@ pub async fn remove(
     project: &ProjectId,
     placed: BuildPlacement,
 ) -> Result<OperationId> {
-    refuse_in_use(app, &placed.build).await?;
+    require_unused(app, &placed.build).await?;
     let hosts = placed
         .hosts
         .into_iter()

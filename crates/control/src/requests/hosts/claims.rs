@@ -1,5 +1,9 @@
 //! Decides at each start whether this control plane leads, and lets an administrator make a
 //! replaced one lead again.
+//!
+//! A claim is the rank of a control plane, like a term in Raft. Hosts and storages remember the
+//! highest claim that they have seen, and a control plane that finds a higher one than its own
+//! steps down.
 
 use crate::{
     App, app,
@@ -28,13 +32,16 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// How long a usual start waits for hosts and storages. A storage that is slower is checked before
 /// its first use.
-const AT_START: Duration = Duration::from_secs(2);
+const USUAL_START_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long they are waited for before a new claim, which has to be higher than all of theirs.
-const BEFORE_CLAIM: Duration = Duration::from_secs(10);
+const NEW_CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 const ALERT_OBJECT: &str = "control_plane";
 
 /// Puts the stored claim in force. Call it before any host is called or any storage is used.
-pub async fn open(app: &App, storages: Option<Arc<dyn StorageClaims>>) -> Result<()> {
+pub async fn enforce_stored_claim(
+    app: &App,
+    storages: Option<Arc<dyn StorageClaims>>,
+) -> Result<()> {
     if let Some(storages) = storages {
         let _ = app.leadership.storage_claims.set(storages);
     }
@@ -58,7 +65,9 @@ async fn load(app: &App) -> Result<(Start, Record)> {
         // A recovery revokes this token, and the first start after it makes a new one.
         let tokens = store::tokens::list(&mut conn).await?;
         let has_run = tokens.iter().any(|token| {
-            token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none()
+            token.is_administrator
+                && token.name == tokens::ADMINISTRATOR_TOKEN_NAME
+                && token.revoked_at.is_none()
         });
         let earlier =
             recovered_at.as_deref().and_then(Time::parse).filter(|_| has_run && stored.is_none());
@@ -68,7 +77,7 @@ async fn load(app: &App) -> Result<(Start, Record)> {
 }
 
 /// Call it before the first host's new address is stored.
-pub(super) async fn note_move(app: &App, former: IpAddr) -> Result<()> {
+pub(super) async fn record_address_change(app: &App, former: IpAddr) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let record = claims::read(&mut tx).await?.unwrap_or_default();
     claims::write(&mut tx, &Record { moved_from: Some(former), ..record }).await?;
@@ -84,14 +93,16 @@ pub async fn former_address(app: &App) -> Result<Option<IpAddr>> {
 
 /// Call it before the runner and the tasks start. Afterwards this control plane has made its claim
 /// known, or has stepped down.
-pub async fn start(app: &App) -> Result<()> {
+pub async fn claim_or_step_down(app: &App) -> Result<()> {
     if app.leadership.replaced().is_some() {
         return Ok(());
     }
     let (start, record) = load(app).await?;
-    let highest_claim =
-        claims::find_highest(app, if start == Start::Recovered { BEFORE_CLAIM } else { AT_START })
-            .await?;
+    let highest_claim = claims::find_highest(
+        app,
+        if start == Start::Recovered { NEW_CLAIM_TIMEOUT } else { USUAL_START_TIMEOUT },
+    )
+    .await?;
     let machine = app.first_host_description().await?.host_name;
     match decide(start, &record.claim, highest_claim, app.now(), &machine) {
         Err(replaced) => app.leadership.step_down(replaced),
@@ -106,7 +117,7 @@ pub async fn start(app: &App) -> Result<()> {
             store::commit(tx).await?;
             claims::enforce(app, &claim);
             // The hosts get it with the first call.
-            claims::refresh_storages(app, Duration::ZERO, BEFORE_CLAIM).await?;
+            claims::refresh_storages(app, Duration::ZERO, NEW_CLAIM_TIMEOUT).await?;
         }
     }
     Ok(())
@@ -146,7 +157,7 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
     let replaced = app.leadership.replaced().ok_or_else(already_leads)?;
     app::require_confirmation(confirm, &first.name)?;
     let (_, record) = load(app).await?;
-    let mut highest = claims::find_highest(app, BEFORE_CLAIM)
+    let mut highest = claims::find_highest(app, NEW_CLAIM_TIMEOUT)
         .await?
         .map(|(claim, _)| claim)
         .unwrap_or_default()

@@ -11,7 +11,7 @@ use mainstay_model::{
 };
 
 /// Hosts of an earlier protocol always go by the default lease.
-const KNOWS_LEASE: u32 = 2;
+const MIN_PROTOCOL_FOR_LEASE: u32 = 2;
 
 pub struct CoordinationView {
     pub is_available: bool,
@@ -145,7 +145,7 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
     require_all_hosts(app)?;
     for entry in app.agent.joined_hosts() {
         hosts::check_health(app, &entry).await;
-        app.agent.require_protocol(Some(&entry.host.id), KNOWS_LEASE)?;
+        app.agent.require_protocol(Some(&entry.host.id), MIN_PROTOCOL_FOR_LEASE)?;
     }
     let set = |stored: &mut leaders::StoredFailover| {
         stored.next_lease_ms = Some(lease_ms);
@@ -155,9 +155,9 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
 }
 
 /// Fails if a host of this protocol would take over before the primary's lease has ended.
-pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
+pub(crate) async fn require_lease_support(app: &App, protocol: u32) -> Result<()> {
     let stored = leaders::stored(app).await?;
-    if protocol < KNOWS_LEASE
+    if protocol < MIN_PROTOCOL_FOR_LEASE
         && [stored.next_lease_ms, stored.coordination.lease_ms]
             .iter()
             .flatten()

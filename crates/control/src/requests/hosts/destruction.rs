@@ -8,7 +8,7 @@ use crate::{
         nodes::remove_node::RemoveNode,
     },
     plan::hosts::destruction::{obstacle, stays},
-    requests::hosts::{machines::check_destroy, remove},
+    requests::hosts::{machines::require_destroyable, remove},
     services::hosts::{
         self,
         duties::{Votes, duties},
@@ -17,14 +17,14 @@ use crate::{
 };
 use mainstay_model::{Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
 
-pub async fn with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Machines> {
+pub async fn plan_with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Machines> {
     let nodes = app.cluster_nodes(&cluster.id).await?;
     plan(app, by, &nodes, DeleteCluster::VOTES).await
 }
 
 /// Plans the destruction of the node's machine, and returns the warnings too. Fails if the machine
 /// has to stay.
-pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, Vec<String>)> {
+pub async fn plan_with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, Vec<String>)> {
     let machines = plan(app, by, std::slice::from_ref(node), RemoveNode::VOTES).await?;
     if let Some(sentence) = machines.kept.first() {
         return Err(Error::conflict(
@@ -41,7 +41,7 @@ pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, 
             format!("{} is not on a machine that Mainstay rents", node.name),
         ));
     };
-    let warnings = remove::ends_failover(app, host).await?.into_iter().collect();
+    let warnings = remove::failover_loss_warning(app, host).await?.into_iter().collect();
     Ok((machines, warnings))
 }
 
@@ -65,7 +65,7 @@ async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Mac
         match obstacle(&host_duties) {
             Some(why) => machines.kept.push(stays(&machine, &why)),
             None => {
-                check_destroy(app, &machine).await?;
+                require_destroyable(app, &machine).await?;
                 machines.destroyed.push(machine);
             }
         }

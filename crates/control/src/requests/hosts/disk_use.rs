@@ -21,7 +21,7 @@ use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Fewer bytes are not worth cancelling a query or deleting a replication slot.
-const LEAST_BYTES: u64 = 16 << 20;
+const MIN_BYTES_WORTH_FREEING: u64 = 16 << 20;
 
 pub struct DiskUse {
     pub cluster: String,
@@ -88,7 +88,7 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
                 DiskUseKind::Log => (!topology.accounts.has_replication_user())
                     .then(|| format!("mainstay disk free {cluster}")),
                 DiskUseKind::WalBuffer => Some(format!("mainstay cluster pitr off {cluster}")),
-                DiskUseKind::TemporaryFiles if disk_use.bytes < LEAST_BYTES => None,
+                DiskUseKind::TemporaryFiles if disk_use.bytes < MIN_BYTES_WORTH_FREEING => None,
                 DiskUseKind::TemporaryFiles => {
                     Some(format!("mainstay cluster activity {cluster} --cancel SESSION"))
                 }
@@ -107,7 +107,7 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
 /// connected.
 fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
     let slot = app.slots.get(&cluster.id)?.into_iter().max_by_key(|slot| slot.retained_bytes)?;
-    let is_worth_it = !slot.active && slot.retained_bytes? >= LEAST_BYTES;
+    let is_worth_it = !slot.active && slot.retained_bytes? >= MIN_BYTES_WORTH_FREEING;
     is_worth_it.then(|| format!("mainstay cluster slots {} --delete {}", cluster.name, slot.name))
 }
 

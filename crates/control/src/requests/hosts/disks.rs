@@ -1,4 +1,7 @@
 //! The disks of databases, local storages and Mainstay itself.
+//!
+//! The reserve is space that an agent sets aside, so that it can be released when the disk is full.
+//! A tenant is a project with its clusters and storages on one disk.
 
 use crate::{
     App,
@@ -31,12 +34,14 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         let mut conn = app.store.read().await?;
         (store::storages::all(&mut conn).await?, AllThresholds::read(&mut conn).await?)
     };
-    let places: Vec<(PathBuf, StorageRow)> =
-        storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
+    let directories: Vec<(PathBuf, StorageRow)> =
+        storages.into_iter().filter_map(|row| Some((local_directory(&row)?, row))).collect();
     let now = app.now();
     let mut disks = app
         .agent
-        .call(&verbs::ListDisks { places: places.iter().map(|(path, _)| path.clone()).collect() })
+        .call(&verbs::ListDisks {
+            places: directories.iter().map(|(path, _)| path.clone()).collect(),
+        })
         .await?;
     for entry in app.agent.joined_hosts() {
         let on_disk = app
@@ -61,12 +66,12 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         let on_disk: BTreeSet<usize> =
             disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
         for cluster in on_disk.into_iter().map(|index| &topologies[index].cluster) {
-            let limits = thresholds.holding(&cluster.project, Some(&cluster.id));
+            let limits = thresholds.effective(&cluster.project, Some(&cluster.id));
             let tenant = Tenant::among(&mut all, &cluster.project, &limits);
             tenant.clusters.push((cluster.id.clone(), cluster.name.to_string()));
         }
-        for (_, row) in places.iter().filter(|(path, _)| disk.places.contains(path)) {
-            let limits = thresholds.holding(&row.project, None);
+        for (_, row) in directories.iter().filter(|(path, _)| disk.places.contains(path)) {
+            let limits = thresholds.effective(&row.project, None);
             Tenant::among(&mut all, &row.project, &limits).storages.push(row.name.to_string());
         }
         all
@@ -83,7 +88,7 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     Ok(all.into_iter().map(|usage| DiskUsage { tenants: tenants(&usage.disk), ..usage }).collect())
 }
 
-fn directory(row: &StorageRow) -> Option<PathBuf> {
+fn local_directory(row: &StorageRow) -> Option<PathBuf> {
     match location::place_of(row).ok()? {
         StorageLocation::Local { path } | StorageLocation::Reflink { path } => Some(path),
         _ => None,
@@ -101,7 +106,7 @@ pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage
 }
 
 /// Reserves disk space, if there is plenty and none is reserved yet.
-pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
+pub(crate) async fn allocate_reserves(app: &App) -> Result<()> {
     for entry in app.agent.joined_hosts() {
         // A host that does not answer has an alert of its own.
         let _ = app.agent.on(Some(&entry.host.id)).call(&AllocateReserve {}).await;
@@ -111,7 +116,7 @@ pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
 
 /// Releases this many bytes of the first host's reserved space, or all of it on every host. Returns
 /// how many were released.
-pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
+pub async fn release_reserve(app: &App, bytes: Option<u64>) -> Result<u64> {
     let mut released = 0;
     for host in if bytes.is_some() { vec![None] } else { app.agent.reachable_hosts() } {
         released += app.agent.on(host.as_ref()).call(&ReleaseReserve { bytes }).await?.bytes;
@@ -122,7 +127,7 @@ pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
 /// Releases enough of the reserved space for Mainstay's database to record one request. `false` if
 /// none is left.
 pub async fn release_for_request(app: &App) -> bool {
-    release(app, Some(SPACE_FOR_REQUEST)).await.is_ok_and(|bytes| bytes > 0)
+    release_reserve(app, Some(SPACE_FOR_REQUEST)).await.is_ok_and(|bytes| bytes > 0)
 }
 
 /// Calls [`release_for_request`] before a request, if the disk with the first host's reserve had no

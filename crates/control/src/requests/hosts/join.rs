@@ -1,4 +1,7 @@
 //! Lets a machine join as a host with a token.
+//!
+//! The first host is the one that runs the control plane. It has no `member` identity, and where a
+//! host is an `Option`, `None` means the first host.
 
 use crate::{
     App,
@@ -29,21 +32,21 @@ pub async fn invite(
     host_tokens::issue(
         app,
         by,
-        region.map(self::region).transpose()?.flatten(),
+        region.map(self::parse_region).transpose()?.flatten(),
         fleet::normalize_labels(labels)?,
         None,
     )
     .await
 }
 
-pub(super) fn region(text: &str) -> Result<Option<String>> {
+pub(super) fn parse_region(text: &str) -> Result<Option<String>> {
     Some(text)
         .filter(|text| !text.trim().is_empty())
         .map(|text| fleet::parse_name("region", text))
         .transpose()
 }
 
-pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Result<()> {
+pub(super) fn require_unused_name(all: &[Host], name: &str, own: Option<&HostId>) -> Result<()> {
     match all.iter().any(|host| host.name.eq_ignore_ascii_case(name) && Some(&host.id) != own) {
         true => Err(Error::conflict(
             ErrorCode::NameTaken,
@@ -55,7 +58,7 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
 
 /// Adds the machine as a host. A refused request does not use the token up.
 pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<JoinedHost> {
-    crate::requests::hosts::coordination::admit(app, request.protocol).await?;
+    crate::requests::hosts::coordination::require_lease_support(app, request.protocol).await?;
     let first = hosts::first(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
@@ -129,7 +132,7 @@ fn host_row(
         return Err(Error::conflict(ErrorCode::HasNodes, why));
     }
     let name = fleet::parse_name("name", &request.name)?;
-    refuse_taken(all, &name, None)?;
+    require_unused_name(all, &name, None)?;
     let id = token.host.clone().unwrap_or_default();
     let drained = token.host.is_some();
     let region = token.region.clone();

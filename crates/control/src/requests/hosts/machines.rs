@@ -74,7 +74,7 @@ pub async fn plan(
 ) -> Result<PlannedRental> {
     let account = providers::resolve(app, &order.provider).await?;
     check_limit(&account, &providers::machines(app).await?, machines)?;
-    hosts::all(app).await?.iter().try_for_each(refuse_private)?;
+    hosts::all(app).await?.iter().try_for_each(require_public_address)?;
     let provider = providers::open(app, &account.id).await?;
     let (region, plans) =
         requests::hosts::provider_accounts::plans(app, &account.id, &order.region).await?;
@@ -83,7 +83,7 @@ pub async fn plan(
     })?;
     provider.image(&region, &plan.architecture).await?;
     let names = match name {
-        Some(name) => vec![add::free_name(app, name).await?],
+        Some(name) => vec![add::validate_unused_name(app, name).await?],
         None => plan::hosts::machines::names(
             &account.name,
             &region,
@@ -105,7 +105,8 @@ pub async fn plan(
     let mut rental = PlannedRental { hosts, plan, sentence, warnings };
     let mut existing = providers::machines(app).await?;
     existing.retain(|machine| machine.provider == account.id && machine.region == region);
-    match keep_apart(&spread, &mut rental.hosts, &existing, spread_rule) {
+    let are_apart = spread_machines(&spread, &mut rental.hosts, &existing, spread_rule);
+    match are_apart {
         Some(true) => {
             rental.sentence = format!("{}; {}", rental.sentence, spread::promise(&spread))
         }
@@ -151,8 +152,9 @@ fn host_to_add(app: &App, order: &RentalRequest, machine: Machine) -> add_host::
     }
 }
 
-/// Gives the new machines their groups or zones. Returns what [`spread::are_apart`] says of them.
-fn keep_apart(
+/// Gives the new machines their placement groups or zones. Returns whether all machines that should
+/// be on different servers are sure to be, or `None` if there is only one machine.
+fn spread_machines(
     strategy: &SpreadStrategy,
     hosts: &mut [add_host::State],
     existing: &[Machine],
@@ -179,7 +181,7 @@ fn keep_apart(
     spread::are_apart(strategy, &order, &placements)
 }
 
-fn refuse_private(host: &Host) -> Result<()> {
+fn require_public_address(host: &Host) -> Result<()> {
     let remedy = match host.member {
         _ if host.address.is_some_and(|address| address.is_ipv4() && fleet::is_public(address)) => {
             return Ok(());
@@ -257,7 +259,7 @@ pub async fn list(
             };
             let (status, reason) = match answer {
                 Err(e) => (MachineStatus::Unknown, Some(e.into())),
-                Ok(_) => status(row, found, has_nodes, is_adding),
+                Ok(_) => machine_status(row, found, has_nodes, is_adding),
             };
             let row = Some(row.clone());
             let found = found.cloned();
@@ -303,8 +305,9 @@ async fn active_host_addition(app: &App) -> Result<Option<OperationId>> {
         .map(|operation| operation.id))
 }
 
-/// `has_nodes` is `None` without a host.
-fn status(
+/// Returns the status and its reason. `found` is the machine as its provider lists it. `has_nodes`
+/// is `None` if the machine is no host.
+fn machine_status(
     row: &Machine,
     found: Option<&FoundMachine>,
     has_nodes: Option<bool>,
@@ -353,7 +356,7 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
 }
 
 /// Fails if the provider cannot be asked, or the machine has lost its labels or may hold backups.
-pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
+pub async fn require_destroyable(app: &App, machine: &Machine) -> Result<()> {
     let Some(remote_id) = &machine.remote_id else { return Ok(()) };
     let Some(found) = providers::open(app, &machine.provider)
         .await?
@@ -392,7 +395,7 @@ pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
             Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str())
         );
     }
-    check_destroy(app, machine).await
+    require_destroyable(app, machine).await
 }
 
 pub async fn destroy(
@@ -411,7 +414,7 @@ pub async fn destroy(
 }
 
 /// A sentence for each rented machine that has no node once these are gone.
-pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<Message>> {
+pub async fn idle_warnings(app: &App, leaving: &[NodeId]) -> Result<Vec<Message>> {
     let machines = providers::machines(app).await?;
     if machines.is_empty() {
         return Ok(vec![]);

@@ -17,7 +17,7 @@ use mainstay_store as store;
 
 const MAX_MACHINES: u32 = 1000;
 /// One order asks for the plans several times, and their list may have many pages.
-const PLANS_SECONDS: f64 = 60.0;
+const PLAN_CACHE_SECONDS: f64 = 60.0;
 
 /// A field that is `None` stays as it is, or gets the default.
 #[derive(Default)]
@@ -73,13 +73,13 @@ impl ProviderSettings {
             .or(account.image)
             .filter(|image| !image.is_empty());
         let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| {
-            keys.iter().map(|key| public_key(key)).collect()
+            keys.iter().map(|key| parse_public_key(key)).collect()
         })?;
         Ok((ProviderAccount { access_key, image, ssh_keys, max_machines, ..account }, secret))
     }
 }
 
-fn public_key(line: &str) -> Result<String> {
+fn parse_public_key(line: &str) -> Result<String> {
     let is_key = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.trim().starts_with(kind))
         && line.contains(" AAAA");
     match is_key && line.len() < 2000 && !line.trim().contains(char::is_control) {
@@ -209,16 +209,17 @@ pub async fn remove(
 /// The region as the provider writes it, and its plans, the cheapest first.
 pub async fn plans(app: &App, id: &ProviderId, region: &str) -> Result<(String, Vec<MachinePlan>)> {
     let cached = app.machine_plans.get(&(id.clone(), region.into()));
-    if let Some((_, plans)) = cached.filter(|(at, _)| app.now().seconds_since(*at) < PLANS_SECONDS)
+    if let Some((_, plans)) =
+        cached.filter(|(at, _)| app.now().seconds_since(*at) < PLAN_CACHE_SECONDS)
     {
         return Ok((region.into(), plans));
     }
-    let (region, plans) = ask_plans(&*providers::open(app, id).await?, region).await?;
+    let (region, plans) = fetch_plans(&*providers::open(app, id).await?, region).await?;
     app.machine_plans.set((id.clone(), region.clone()), (app.now(), plans.clone()));
     Ok((region, plans))
 }
 
-async fn ask_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec<MachinePlan>)> {
+async fn fetch_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec<MachinePlan>)> {
     let regions: Vec<String> =
         provider.regions().await?.into_iter().map(|region| region.name).collect();
     let Some(region) = regions.iter().find(|known| known.eq_ignore_ascii_case(region.trim()))
@@ -273,7 +274,7 @@ pub async fn check(
             .unwrap_or_default();
         format!("{} in {region}{from}", pluralize(plans.len(), "plan"))
     };
-    calls.push(("plans", ask_plans(&*provider, &region).await.map(describe)));
+    calls.push(("plans", fetch_plans(&*provider, &region).await.map(describe)));
     calls.push(("image", provider.image(&region, ARCH).await));
     calls.push((
         "machines",

@@ -1,4 +1,7 @@
 //! Removes a host, or replaces it by another one.
+//!
+//! The first host is the one that runs the control plane. It has no `member` identity, and where a
+//! host is an `Option`, `None` means the first host.
 
 use super::{HostView, drain_to, show};
 use crate::{
@@ -20,7 +23,7 @@ use mainstay_model::{
 /// Says what removing the host means for each of its nodes. Fails if it cannot be removed.
 pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
     let name = &host.name;
-    refuse_first(host)?;
+    require_not_first_host(host)?;
     let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
     if !nodes.is_empty() && (seen.health_error.is_none() || !is_gone) {
         let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
@@ -47,7 +50,7 @@ pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Me
     Ok(nodes.iter().map(loss_warning).collect())
 }
 
-fn refuse_first(host: &Host) -> Result<()> {
+fn require_not_first_host(host: &Host) -> Result<()> {
     match host.member {
         None => Err(Error::conflict(
             ErrorCode::FirstHost,
@@ -115,7 +118,7 @@ pub struct Replacement {
 
 /// Returns the current view of the old host. Fails if it cannot be replaced by the new one.
 pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
-    refuse_first(old)?;
+    require_not_first_host(old)?;
     if old.id == new.id {
         let add = ActionKind::AddHost.action();
         let why = format!("host {} cannot replace itself; add the new host with {add}", old.name);
@@ -181,7 +184,7 @@ pub async fn replace(
 }
 
 /// A warning if failover between hosts would end without this host.
-pub async fn ends_failover(app: &App, host: &Host) -> Result<Option<String>> {
+pub async fn failover_loss_warning(app: &App, host: &Host) -> Result<Option<String>> {
     let is_needed = leaders::stored(app).await?.coordination.etcd.contains(&host.id)
         && app.agent.joined_hosts().len() < 3;
     Ok(is_needed.then(|| {

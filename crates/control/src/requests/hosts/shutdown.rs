@@ -7,7 +7,7 @@
 use crate::{
     Actor, App,
     ops::nodes::{promote, shards::promote as in_shard},
-    requests::{nodes, submit::submit_with},
+    requests::{nodes, submit::submit_with_lock},
     services::{
         clusters::topology::{Topology, cached_clusters},
         hosts::{self, shutdowns},
@@ -27,28 +27,28 @@ use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// More than the waits below add up to.
-pub const LONGEST: Duration = Duration::from_secs(360);
+/// A hand-over takes at most this long, which is more than the waits below add up to.
+pub const MAX_HANDOVER_DURATION: Duration = Duration::from_secs(360);
 /// How long after the announcement the operations under way are waited for.
 const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(30);
 /// No promotion begins later than this after the announcement.
-const LAST_BEGIN: Duration = Duration::from_secs(180);
+const LATEST_PROMOTION_START: Duration = Duration::from_secs(180);
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
 const UNDO_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the other hosts get to learn of the new roles, and of the replicas that go.
 const HOSTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the hand-over, Mainstay stops on the host within this time.
 const STOPS_WITHIN_SECONDS: i64 = 30;
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of promotions at the same time. More of them would pause each one's clients for
 /// longer.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_PROMOTIONS: usize = 4;
 
 struct HostShutdown<'a> {
     app: &'a App,
     host: &'a Host,
     hosts: &'a [Host],
-    at: Instant,
+    announced_at: Instant,
 }
 
 /// `key` is `None` for the first host. Returns sentences for the host's journal.
@@ -58,19 +58,19 @@ pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
         .iter()
         .find(|host| host.id_unless_first() == key)
         .ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "this host was removed"))?;
-    let mut sentences = if app.agent.is_single_host() {
+    let mut messages = if app.agent.is_single_host() {
         vec!["no primary is handed over, as there is no other host".to_string()]
     } else {
-        shutdowns::note(app, key.clone(), LONGEST.as_secs().cast_signed());
-        let announced = HostShutdown { app, host, hosts: &all, at: Instant::now() };
-        let result = announced.all_clusters().await;
+        shutdowns::note(app, key.clone(), MAX_HANDOVER_DURATION.as_secs().cast_signed());
+        let announced = HostShutdown { app, host, hosts: &all, announced_at: Instant::now() };
+        let result = announced.hand_over_all().await;
         shutdowns::note(app, key, STOPS_WITHIN_SECONDS);
         result?
     };
-    if let Err(e) = audit(app, host, &sentences).await {
-        sentences.push(format!("the shutdown is not in the audit log: {e}"));
+    if let Err(e) = write_audit_entry(app, host, &messages).await {
+        messages.push(format!("the shutdown is not in the audit log: {e}"));
     }
-    Ok(sentences)
+    Ok(messages)
 }
 
 impl HostShutdown<'_> {
@@ -78,7 +78,7 @@ impl HostShutdown<'_> {
         topology.nodes.iter().any(|node| node.host == self.host.id_unless_first())
     }
 
-    async fn all_clusters(&self) -> Result<Vec<String>> {
+    async fn hand_over_all(&self) -> Result<Vec<String>> {
         let cache = cached_clusters(self.app).await?;
         let mut handovers = vec![];
         for topology in cache.not_deleting() {
@@ -86,61 +86,63 @@ impl HostShutdown<'_> {
             let is_concerned = self.host.id_unless_first().is_none() || self.has_node(topology);
             if is_concerned && !topology.cluster.setup.attached {
                 handovers.push(Box::pin(async move {
-                    let result = self.cluster(&topology.cluster.id).await;
+                    let result = self.hand_over_cluster(&topology.cluster.id).await;
                     result.unwrap_or_else(|e| {
                         vec![format!("cluster {} was not handed over: {e}", topology.cluster.name)]
                     })
                 }));
             }
         }
-        let mut sentences = stream::iter(handovers)
-            .buffer_unordered(AT_ONCE)
+        let mut messages = stream::iter(handovers)
+            .buffer_unordered(MAX_CONCURRENT_PROMOTIONS)
             .collect::<Vec<Vec<String>>>()
             .await
             .concat();
-        if sentences.is_empty() {
-            sentences.push("no primary had to be handed over".into());
+        if messages.is_empty() {
+            messages.push("no primary had to be handed over".into());
         }
-        sentences.extend(self.wait_for_hosts().await?);
-        Ok(sentences)
+        messages.extend(self.wait_for_hosts().await?);
+        Ok(messages)
     }
 
-    async fn cluster(&self, id: &ClusterId) -> Result<Vec<String>> {
-        while self.at.elapsed() < OPERATIONS_TIMEOUT && is_worked_on(self.app, id).await? {
-            sleep(CHECK_EVERY).await;
+    async fn hand_over_cluster(&self, id: &ClusterId) -> Result<Vec<String>> {
+        while self.announced_at.elapsed() < OPERATIONS_TIMEOUT
+            && has_running_operation(self.app, id).await?
+        {
+            sleep(POLL_INTERVAL).await;
         }
         let topology = shards::load(self.app, id).await?;
-        let mut sentences = vec![];
+        let mut messages = vec![];
         if topology.cluster.desired_state != DesiredState::Running
             || topology.cluster.is_multi_primary()
         {
-            return Ok(sentences);
+            return Ok(messages);
         }
         for old in &topology.nodes {
             if old.host == self.host.id_unless_first() && topology.is_primary(old) {
-                let result = self.replace(id, &old.id).await;
-                sentences.push(result.unwrap_or_else(|e| {
+                let result = self.replace_primary(id, &old.id).await;
+                messages.push(result.unwrap_or_else(|e| {
                     format!("the primary {} was not handed over: {e}", old.name)
                 }));
             }
         }
-        Ok(sentences)
+        Ok(messages)
     }
 
-    async fn replace(&self, id: &ClusterId, old: &NodeId) -> Result<String> {
+    async fn replace_primary(&self, id: &ClusterId, old: &NodeId) -> Result<String> {
         let app = self.app;
         let stored = app.cluster(id).await?;
         let topology = shards::load(app, id).await?;
         let old = topology.node(old)?;
-        let new = self.successor(&topology, old).await?;
-        if let Some(why) = self.objection(&topology) {
+        let new = self.choose_successor(&topology, old).await?;
+        if let Some(why) = self.reason_not_to_promote(&topology) {
             return Err(Error::conflict(ErrorCode::NotAllowed, why));
         }
         let by = Actor { name: format!("shutdown of {}", self.host.name), ..Actor::mainstay() };
         // A running backup must not keep the primary on a host that goes down.
         let operation = if stored.is_sharded() {
             let state = in_shard::State { cluster: id.clone(), node: new.id.clone(), force: false };
-            submit_with::<in_shard::PromoteInShard>(
+            submit_with_lock::<in_shard::PromoteInShard>(
                 app,
                 &by,
                 &stored,
@@ -153,7 +155,7 @@ impl HostShutdown<'_> {
                 backs_up_later: true,
                 ..promote::State::new(id, &new.id, &old.id)
             };
-            submit_with::<promote::Promote>(
+            submit_with_lock::<promote::Promote>(
                 app,
                 &by,
                 &stored,
@@ -162,9 +164,9 @@ impl HostShutdown<'_> {
             )
             .await?
         };
-        outcome(app, &operation, &by).await.map(|outcome| match outcome {
-            None => format!("{} has taken over from {}", new.name, old.name),
-            Some(why) => format!(
+        wait_for_promotion(app, &operation, &by).await.map(|outcome| match outcome {
+            PromotionOutcome::Succeeded => format!("{} has taken over from {}", new.name, old.name),
+            PromotionOutcome::Failed(why) => format!(
                 "the promotion of {} in place of {} ({operation}) {why}",
                 new.name, old.name
             ),
@@ -172,12 +174,15 @@ impl HostShutdown<'_> {
     }
 
     /// A promotion that a host leaves halfway would keep clients waiting until that host is back.
-    fn objection(&self, topology: &Topology) -> Option<String> {
+    fn reason_not_to_promote(&self, topology: &Topology) -> Option<String> {
         if !topology.cluster.auto_failover {
             return Some("automatic failover is turned off for its cluster".into());
         }
-        if self.at.elapsed() > LAST_BEGIN {
-            return Some(format!("other clusters took more than {} s", LAST_BEGIN.as_secs()));
+        if self.announced_at.elapsed() > LATEST_PROMOTION_START {
+            return Some(format!(
+                "other clusters took more than {} s",
+                LATEST_PROMOTION_START.as_secs()
+            ));
         }
         let is_needed = |host: &Host| {
             host.id_unless_first().is_none()
@@ -206,7 +211,7 @@ impl HostShutdown<'_> {
         let mut refusal =
             Error::conflict(ErrorCode::NoReplicaElsewhere, "it has no replica on another host");
         for replica in replicas {
-            match nodes::promotion(self.app, topology, replica, false).await {
+            match nodes::choose_promotion(self.app, topology, replica, false).await {
                 Ok(_) => return Ok(replica),
                 Err(e) => refusal = e,
             }
@@ -223,7 +228,7 @@ impl HostShutdown<'_> {
             for topology in cache.expected_running() {
                 if self.has_node(topology)
                     && !topology.cluster.setup.attached
-                    && !is_settled(self.app, topology)
+                    && !have_hosts_caught_up(self.app, topology)
                 {
                     unsettled.push(topology.cluster.name.to_string());
                 }
@@ -237,12 +242,12 @@ impl HostShutdown<'_> {
                     unsettled.join(", ")
                 )));
             }
-            sleep(CHECK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-async fn is_worked_on(app: &App, cluster: &ClusterId) -> Result<bool> {
+async fn has_running_operation(app: &App, cluster: &ClusterId) -> Result<bool> {
     Ok(app
         .runner
         .blocker(cluster.as_str(), LockMode::ExclusiveWithShared)
@@ -250,9 +255,19 @@ async fn is_worked_on(app: &App, cluster: &ClusterId) -> Result<bool> {
         .is_some_and(|holder| holder.status != ExecutionStatus::Stuck))
 }
 
-/// `None` if the promotion has succeeded. One that takes too long is cancelled, so that it holds no
+enum PromotionOutcome {
+    Succeeded,
+    /// The text completes a sentence about the promotion.
+    Failed(String),
+}
+
+/// Waits until the promotion ends. One that takes too long is cancelled, so that it holds no
 /// clients while the host is down.
-async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Option<String>> {
+async fn wait_for_promotion(
+    app: &App,
+    operation: &OperationId,
+    by: &Actor,
+) -> Result<PromotionOutcome> {
     if timeout(PROMOTION_TIMEOUT, app.runner.wait(operation)).await.is_err()
         && app.runner.cancel(operation, &by.name).await.is_ok()
     {
@@ -260,13 +275,15 @@ async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Optio
     }
     let view = app.runner.get(operation).await?;
     let why = view.error.map(|e| format!(": {e}")).unwrap_or_default();
-    Ok((view.status != ExecutionStatus::Succeeded)
-        .then(|| format!("has the status {}{why}", view.status.as_str())))
+    Ok(match view.status {
+        ExecutionStatus::Succeeded => PromotionOutcome::Succeeded,
+        status => PromotionOutcome::Failed(format!("has the status {}{why}", status.as_str())),
+    })
 }
 
 /// Whether all hosts have the cluster's roles and routes, and no leaving replica can confirm a
 /// write or take over.
-fn is_settled(app: &App, topology: &Topology) -> bool {
+fn have_hosts_caught_up(app: &App, topology: &Topology) -> bool {
     let leaving = shutdowns::leaving(app, topology);
     // In strict mode the primary never gives up its last replica.
     let does_without = |key: &LeaderRecord| {
@@ -281,8 +298,8 @@ fn is_settled(app: &App, topology: &Topology) -> bool {
         && cluster_state.record.as_ref().is_none_or(does_without)
 }
 
-async fn audit(app: &App, host: &Host, sentences: &[String]) -> Result<()> {
-    let sentence = format!("host {} is shutting down: {}", host.name, sentences.join("; "));
+async fn write_audit_entry(app: &App, host: &Host, messages: &[String]) -> Result<()> {
+    let sentence = format!("host {} is shutting down: {}", host.name, messages.join("; "));
     let detail = serde_json::json!({ "sentence": sentence });
     let entry = AuditEntry::new(app.now(), "hostShutdown", detail).with_object(
         "host",

@@ -1,4 +1,7 @@
 //! Upgrades hosts to the first host's version.
+//!
+//! The first host is the one that runs the control plane. It has no `member` identity, and where a
+//! host is an `Option`, `None` means the first host.
 
 use super::resolve;
 use crate::{

@@ -25,7 +25,7 @@ const MAX_EVENTS: usize = 10;
 const OPERATIONS_READ: usize = 50;
 
 /// Records a crash or a kill in the audit log, unless it is there.
-pub(crate) async fn note_crash(
+pub(crate) async fn record_crash(
     app: &App,
     cluster: &Cluster,
     node: &Node,
@@ -34,7 +34,7 @@ pub(crate) async fn note_crash(
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     // It may have been recorded before Mainstay was restarted.
-    let recorded = entries(&mut tx, cluster, action).await?;
+    let recorded = newest_audit_entries(&mut tx, cluster, action).await?;
     // Newer entries of other nodes may have pushed it out of those that were read.
     if recorded.len() == MAX_EVENTS && recorded.iter().all(|e| e.at > crash.at) {
         return Ok(());
@@ -55,7 +55,7 @@ pub(crate) async fn note_crash(
     store::commit(tx).await
 }
 
-async fn entries(
+async fn newest_audit_entries(
     conn: &mut sqlx::AnyConnection,
     cluster: &Cluster,
     action: &str,
@@ -80,7 +80,7 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
         let newest = Paging { limit: MAX_EVENTS as u32, cursor: None };
         let mut ends = vec![];
         for action in [CRASHED, KILLED, OUT_OF_MEMORY] {
-            ends.extend(entries(&mut conn, cluster, action).await?);
+            ends.extend(newest_audit_entries(&mut conn, cluster, action).await?);
         }
         (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
     };
@@ -88,7 +88,7 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
 }
 
 /// Returns the time and the kind of the events that a graph marks, oldest first.
-pub async fn marks(
+pub async fn graph_markers(
     app: &App,
     cluster: &Cluster,
     period: std::ops::RangeInclusive<Time>,
@@ -106,7 +106,7 @@ pub async fn marks(
         ("restore_delta", "restore"),
         ("resize", "resize"),
     ];
-    let crashes = entries(&mut *app.store.read().await?, cluster, CRASHED).await?;
+    let crashes = newest_audit_entries(&mut *app.store.read().await?, cluster, CRASHED).await?;
     let mut all: Vec<_> = crashes
         .iter()
         .map(|crash| (crash.at, "crash"))

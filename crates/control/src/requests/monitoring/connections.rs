@@ -1,6 +1,6 @@
 //! The log of a cluster's connections, of all hosts together.
 
-use crate::{App, requests::clusters::tls::has_endpoints, services::clusters::gateways};
+use crate::{App, requests::clusters::tls::require_endpoints, services::clusters::gateways};
 use mainstay_model::{
     Error, Result,
     cluster::Cluster,
@@ -30,7 +30,7 @@ pub async fn log(
             format!("the number of lines must be 1 to {MAX_ENTRIES}"),
         ));
     }
-    has_endpoints(cluster)?;
+    require_endpoints(cluster)?;
     let (reports, warnings) = gateways::connections(app, &cluster.id).await?;
     let mut entries: Vec<(String, LoggedConnections)> = vec![];
     for (host, report) in reports {

@@ -1,4 +1,7 @@
 //! `mainstay doctor`: the findings that a caller may see, and accepting one on purpose.
+//!
+//! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
+//! themselves do no I/O.
 
 mod clusters;
 mod installation;
@@ -24,8 +27,8 @@ use mainstay_store as store;
 use std::collections::HashSet;
 
 /// The prefix of the stored acceptances.
-const ACCEPTED: &str = "doctor_accepted/";
-const REASON_MAX: usize = 500;
+const ACCEPTANCE_KEY_PREFIX: &str = "doctor_accepted/";
+const MAX_REASON_CHARS: usize = 500;
 
 /// One check on one object.
 pub struct Target {
@@ -65,15 +68,19 @@ async fn with_facts<T>(
         ..DoctorFacts::default()
     };
     if by.administrator {
-        facts.hosts = installation::hosts(app, &description).await?;
+        facts.hosts = installation::gather_hosts(app, &description).await?;
         facts.installation = Some(installation::gather(app).await?);
     }
     Ok(judge(&facts))
 }
 
 async fn accepted_keys(app: &App) -> Result<HashSet<String>> {
-    let keys = store::kv::keys(&mut *app.store.read().await?, ACCEPTED).await?;
-    Ok(keys.iter().filter_map(|key| key.strip_prefix(ACCEPTED)).map(String::from).collect())
+    let keys = store::kv::keys(&mut *app.store.read().await?, ACCEPTANCE_KEY_PREFIX).await?;
+    Ok(keys
+        .iter()
+        .filter_map(|key| key.strip_prefix(ACCEPTANCE_KEY_PREFIX))
+        .map(String::from)
+        .collect())
 }
 
 async fn add_acceptances(app: &App, findings: &mut [DoctorFinding]) -> Result<()> {
@@ -88,7 +95,7 @@ async fn add_acceptances(app: &App, findings: &mut [DoctorFinding]) -> Result<()
 }
 
 fn stored_key(object: &str, check: &Check) -> String {
-    format!("{ACCEPTED}{}", acceptance_key(object, check.code))
+    format!("{ACCEPTANCE_KEY_PREFIX}{}", acceptance_key(object, check.code))
 }
 
 /// `name` is that of a cluster or a host. The object need not have the finding now.
@@ -99,7 +106,7 @@ pub async fn resolve(
     code: &str,
     name: Option<&str>,
 ) -> Result<Target> {
-    let check = check_with(code)?;
+    let check = find_check(code)?;
     let kind = check.test.object_kind();
     if !by.administrator && matches!(check.test, Test::Host(_) | Test::Installation(_)) {
         return Err(Error::forbidden(format!(
@@ -137,18 +144,18 @@ pub async fn resolve(
     Ok(Target { check, id, name })
 }
 
-fn check_with(code: &str) -> Result<&'static Check> {
+fn find_check(code: &str) -> Result<&'static Check> {
     if let Some(check) = CHECKS.iter().find(|check| check.code == code) {
         return Ok(check);
     }
     let unknown = Error::invalid("code", format!("no finding has the code \"{}\"", sanitize(code)));
     Err(match closest_name(code, CHECKS.iter().map(|check| check.code)) {
         Some(near) => unknown.with_hint(format!("did you mean {near}?")),
-        None => unknown.with_hint(doctor_shows("the codes")),
+        None => unknown.with_hint(doctor_hint("the codes")),
     })
 }
 
-fn doctor_shows(what: &str) -> Message {
+fn doctor_hint(what: &str) -> Message {
     let doctor = ActionKind::ShowFindings.action();
     Message::new(format!("{doctor} shows {what}"), [doctor])
 }
@@ -157,11 +164,11 @@ fn doctor_shows(what: &str) -> Message {
 pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>) -> Result<()> {
     let reason = reason.map(str::trim).filter(|reason| !reason.is_empty());
     if reason.is_some_and(|reason| {
-        reason.chars().count() > REASON_MAX || reason.contains(char::is_control)
+        reason.chars().count() > MAX_REASON_CHARS || reason.contains(char::is_control)
     }) {
         return Err(Error::invalid(
             "reason",
-            format!("the reason must be one line of at most {REASON_MAX} characters"),
+            format!("the reason must be one line of at most {MAX_REASON_CHARS} characters"),
         ));
     }
     if !with_facts(app, by, None, |facts| planner::applies(target.check, facts, &target.id)).await?
@@ -170,7 +177,7 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
             "{} does not have the finding {}, so there is nothing to accept",
             target.name, target.check.code
         );
-        return Err(Error::invalid("code", why).with_hint(doctor_shows("the findings")));
+        return Err(Error::invalid("code", why).with_hint(doctor_hint("the findings")));
     }
     let acceptance =
         Acceptance { by: by.name.clone(), at: app.now(), reason: reason.map(String::from) };
@@ -178,7 +185,7 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
     let orphans = orphaned_keys(app).await?;
     let mut tx = app.store.begin_write().await?;
     for key in orphans {
-        store::kv::delete(&mut tx, &format!("{ACCEPTED}{key}")).await?;
+        store::kv::delete(&mut tx, &format!("{ACCEPTANCE_KEY_PREFIX}{key}")).await?;
     }
     store::kv::put(&mut tx, &stored_key(&target.id, target.check), &text).await?;
     store::commit(tx).await

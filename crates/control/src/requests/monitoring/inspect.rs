@@ -30,7 +30,7 @@ const TOP_QUERIES: usize = 50;
 
 /// The replies of the nodes that answer, primary first, and a sentence for each of the others.
 /// Fails if none answers.
-pub(super) async fn ask_all<V: Verb>(
+pub(super) async fn call_all_nodes<V: Verb>(
     app: &App,
     cluster: &Cluster,
     verb: impl Fn(NodePlan) -> V,
@@ -64,7 +64,7 @@ pub async fn sessions(
     cluster: &Cluster,
     hides_queries: bool,
 ) -> Result<(Vec<DbSession>, Vec<String>)> {
-    let (replies, warnings) = ask_all(app, cluster, |plan| ListSessions { plan }).await?;
+    let (replies, warnings) = call_all_nodes(app, cluster, |plan| ListSessions { plan }).await?;
     // The gateways are asked after the nodes, so that they know every session that is still open.
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
     let clients = session_clients(&reports);
@@ -138,7 +138,7 @@ pub async fn end_session(
     }
 }
 
-pub(super) fn check_period(since: Time, until: Time) -> Result<()> {
+pub(super) fn validate_period(since: Time, until: Time) -> Result<()> {
     if since >= until {
         return Err(Error::invalid(
             "since",
@@ -155,9 +155,9 @@ pub async fn top_queries(
     (since, until): (Time, Time),
     hides_queries: bool,
 ) -> Result<(FoundQueries, Vec<String>)> {
-    check_period(since, until)?;
+    validate_period(since, until)?;
     let (replies, warnings) =
-        ask_all(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
+        call_all_nodes(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
     let covers =
         replies.iter().filter_map(|reply| reply.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
     let needs_setting = replies.iter().find_map(|reply| reply.needs_setting.clone());
@@ -176,7 +176,11 @@ pub async fn top_queries(
 }
 
 /// The name of a key can be a secret, such as a session token.
-pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<LargestItems> {
+pub async fn list_largest_items(
+    app: &App,
+    cluster: &Cluster,
+    hides_keys: bool,
+) -> Result<LargestItems> {
     let mut largest_items =
         app.agent.call(&ListLargest { plan: primary_plan(app, cluster).await? }).await?;
     largest_items
@@ -196,11 +200,11 @@ async fn primary_plan(app: &App, cluster: &Cluster) -> Result<NodePlan> {
     clusters::serving(app, cluster).await?.primary_plan()
 }
 
-pub async fn items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {
+pub async fn browse_items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {
     app.agent.call(&BrowseItems { plan: primary_plan(app, cluster).await?, request }).await
 }
 
-pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
+pub async fn browse_rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataRows> {
     let verb = BrowseRows { plan: primary_plan(app, cluster).await?, request };
     let page = app.agent.call(&verb).await?;
     page.check_selection(&verb.request.selection)?;
@@ -209,7 +213,7 @@ pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<
 
 /// Queries and values can be hidden only in a log whose format Mainstay knows. It is decided here,
 /// as an older agent returns any other log unchanged.
-async fn refuse_unfiltered(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
+async fn require_filterable_log(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
     if !filter.hides_queries
         || (!cluster.setup.attached && app.engine_supports(&cluster.engine, "log_filters").await?)
     {
@@ -236,7 +240,7 @@ pub async fn logs(
             format!("the number of lines must be 1 to {MAX_LOG_ENTRIES}"),
         ));
     }
-    refuse_unfiltered(app, cluster, &filter).await?;
+    require_filterable_log(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?;
     let is_plain = cursor.is_none()
@@ -266,7 +270,7 @@ pub async fn download_logs(
     node: &str,
     filter: LogFilter,
 ) -> Result<(String, ChunkStream)> {
-    refuse_unfiltered(app, cluster, &filter).await?;
+    require_filterable_log(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
     Ok((plan.name.clone(), app.agent.call_streaming(&DownloadLogs { plan, filter }).await?))

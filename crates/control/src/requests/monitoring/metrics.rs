@@ -14,7 +14,12 @@ use mainstay_store as store;
 use std::collections::BTreeMap;
 
 /// The curves of a cluster's nodes, by node number, for a range that ends at `end`.
-pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<ChartData> {
+pub async fn chart_until(
+    app: &App,
+    cluster: &Cluster,
+    range: Range,
+    end: Time,
+) -> Result<ChartData> {
     let topology = topology::load(app, &cluster.id).await?;
     let now = app.now().micros().div_euclid(1_000_000);
     let (to, times) = range.times(end.micros().div_euclid(1_000_000).min(now));

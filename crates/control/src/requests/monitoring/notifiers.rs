@@ -55,7 +55,7 @@ pub struct NotifierView {
 
 /// Returns where the channel sends to. A server that does not respond is accepted, but not an
 /// address that is not allowed.
-async fn check_target(app: &App, spec: &NotifierSpec) -> Result<String> {
+async fn validate_target(app: &App, spec: &NotifierSpec) -> Result<String> {
     let notifier = app.notifiers.open(spec, own_addresses(app).await?)?;
     match notifier.check().await {
         Err(e) if e.kind == ErrorKind::Invalid => return Err(e),
@@ -67,9 +67,9 @@ async fn check_target(app: &App, spec: &NotifierSpec) -> Result<String> {
 
 pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<NotifierRow> {
     let name = Name::parse(&new.name)?;
-    check_events(new.channel.kind(), &new.events)?;
+    validate_events(new.channel.kind(), &new.events)?;
     let spec = NotifierSpec { name: new.name, channel: new.channel, secret: new.secret };
-    let target = check_target(app, &spec).await?;
+    let target = validate_target(app, &spec).await?;
     let row = NotifierRow {
         id: NotifierId::new(),
         project: project.clone(),
@@ -92,12 +92,12 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
             ),
         ));
     }
-    store::notifiers::insert(&mut tx, app.store.sealer(), &row, &sealed(&spec)?).await?;
+    store::notifiers::insert(&mut tx, app.store.sealer(), &row, &spec_as_secret(&spec)?).await?;
     store::commit(tx).await?;
     Ok(row)
 }
 
-fn check_events(kind: &str, events: &EventFilter) -> Result<()> {
+fn validate_events(kind: &str, events: &EventFilter) -> Result<()> {
     match kind != "webhook" && events.includes_kind(NotificationKind::Heartbeat) {
         true => {
             Err(Error::invalid("events", "a heartbeat is sent every minute, and only to a webhook"))
@@ -106,11 +106,11 @@ fn check_events(kind: &str, events: &EventFilter) -> Result<()> {
     }
 }
 
-fn sealed(spec: &NotifierSpec) -> Result<Secret> {
+fn spec_as_secret(spec: &NotifierSpec) -> Result<Secret> {
     serde_json::to_string(spec).map(Secret::new).map_err(Error::internal)
 }
 
-pub(crate) async fn spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
+pub(crate) async fn decrypt_spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
     let text =
         store::notifiers::spec(&mut *app.store.read().await?, app.store.sealer(), id).await?;
     // Without the original error, as that would quote the secret.
@@ -121,7 +121,7 @@ pub(crate) async fn spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
 
 /// The notifier, ready to send.
 pub(crate) async fn open(app: &App, id: &NotifierId) -> Result<Arc<dyn Notifier>> {
-    app.notifiers.open(&spec(app, id).await?, own_addresses(app).await?)
+    app.notifiers.open(&decrypt_spec(app, id).await?, own_addresses(app).await?)
 }
 
 /// The manual's section about the alert that a notification reports. A resolved alert needs none.
@@ -160,13 +160,13 @@ pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notification) -> R
 
 /// The object of the alert about refused recipients. It is not the notifier itself, so the other
 /// recipients get this alert too.
-fn recipients_of(id: &NotifierId) -> String {
+fn recipients_alert_object(id: &NotifierId) -> String {
     format!("{id}/recipients")
 }
 
 /// Keeps an alert open for as long as the latest message did not reach all recipients.
 async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Result<()> {
-    let object = recipients_of(id);
+    let object = recipients_alert_object(id);
     let open_alert =
         store::alerts::open(&mut *app.store.read().await?, AlertKind::NotifierUnwell, &object)
             .await?;
@@ -243,7 +243,7 @@ pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
 }
 
 /// Returns the enabled notifiers of all projects that want this kind of notification.
-pub(crate) async fn wanting(app: &App, kind: NotificationKind) -> Result<Vec<NotifierRow>> {
+pub(crate) async fn subscribed_to(app: &App, kind: NotificationKind) -> Result<Vec<NotifierRow>> {
     let mut conn = app.store.read().await?;
     let mut all = vec![];
     for project in store::projects::list(&mut conn).await? {
@@ -266,7 +266,7 @@ async fn changed_spec(
     if changes.url.is_none() && changes.secret.is_none() {
         return Ok(None);
     }
-    let mut changed = spec(app, &row.id).await?;
+    let mut changed = decrypt_spec(app, &row.id).await?;
     if let Some(url) = &changes.url {
         let NotificationChannel::Webhook(webhook) = &mut changed.channel else {
             return Err(Error::invalid(
@@ -286,10 +286,10 @@ async fn changed_spec(
 
 /// Notifications that are still queued go to the new URL.
 pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Result<NotifierRow> {
-    changes.events.iter().try_for_each(|events| check_events(&row.kind, events))?;
+    changes.events.iter().try_for_each(|events| validate_events(&row.kind, events))?;
     let spec = changed_spec(app, row, &changes).await?;
     let target = match &spec {
-        Some(spec) if changes.url.is_some() => Some(check_target(app, spec).await?),
+        Some(spec) if changes.url.is_some() => Some(validate_target(app, spec).await?),
         Some(spec) => Some(app.notifiers.open(spec, vec![])?.target()),
         None => None,
     };
@@ -312,7 +312,8 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
     retry_now(app, &mut row);
     store::notifiers::update(&mut tx, &row).await?;
     if let Some(spec) = &spec {
-        store::notifiers::set_spec(&mut tx, app.store.sealer(), &row.id, &sealed(spec)?).await?;
+        store::notifiers::set_spec(&mut tx, app.store.sealer(), &row.id, &spec_as_secret(spec)?)
+            .await?;
     }
     store::commit(tx).await?;
     Ok(row)
@@ -329,7 +330,8 @@ pub async fn remove(app: &App, row: &NotifierRow) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, row.id.as_str()).await?;
     store::notifiers::delete(&mut tx, &row.id).await?;
-    alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_of(&row.id)).await?;
+    alerts::clear(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_alert_object(&row.id))
+        .await?;
     store::commit(tx).await
 }
 

@@ -1,6 +1,6 @@
 //! From a top query to its cause: its trend, its plan, and advice on indexes.
 
-use super::inspect::{ask_all, check_period, top_queries};
+use super::inspect::{call_all_nodes, top_queries, validate_period};
 use crate::{App, plan::monitoring::index_advice::combine, services::clusters};
 use mainstay_model::{
     Error, ErrorCode, Result, Time,
@@ -25,9 +25,10 @@ pub async fn trend(
     (since, until): (Time, Time),
     hides_queries: bool,
 ) -> Result<(QueryStats, Vec<NodeTrend>, Vec<String>)> {
-    check_period(since, until)?;
+    validate_period(since, until)?;
     let (replies, warnings) =
-        ask_all(app, cluster, |plan| GetQueryTrend { plan, id: id.into(), since, until }).await?;
+        call_all_nodes(app, cluster, |plan| GetQueryTrend { plan, id: id.into(), since, until })
+            .await?;
     let (figures, nodes): (Vec<QueryStats>, Vec<NodeTrend>) = replies.into_iter().flatten().unzip();
     let sum = figures.into_iter().reduce(|mut sum, more| {
         sum.add(&more);
@@ -50,7 +51,7 @@ pub async fn explain(
     values: Vec<String>,
     may_see_data: bool,
 ) -> Result<QueryPlan> {
-    check_texts(statement.as_deref(), &values)?;
+    validate_texts(statement.as_deref(), &values)?;
     require_support(app, cluster).await?;
     let topology = clusters::serving(app, cluster).await?;
     let primary = topology.primary()?;
@@ -75,7 +76,7 @@ pub async fn explain(
     Ok(plan)
 }
 
-fn check_texts(statement: Option<&str>, values: &[String]) -> Result<()> {
+fn validate_texts(statement: Option<&str>, values: &[String]) -> Result<()> {
     let texts = statement.map(|text| ("statement", text)).into_iter();
     for (field, text) in texts.chain(values.iter().map(|value| ("values", value.as_str()))) {
         if text.contains('\0') || text.chars().count() > MAX_STATEMENT_CHARS {
@@ -101,7 +102,8 @@ pub async fn index_advice(app: &App, cluster: &Cluster) -> Result<IndexAdvice> {
     let now = app.now();
     let (top, _) = top_queries(app, cluster, (now.plus_days(-1), now), false).await?;
     let (replies, mut left_out) =
-        ask_all(app, cluster, |plan| GetIndexAdvice { plan, queries: top.queries.clone() }).await?;
+        call_all_nodes(app, cluster, |plan| GetIndexAdvice { plan, queries: top.queries.clone() })
+            .await?;
     let topology = clusters::serving(app, cluster).await?;
     let answered =
         Vec::from_iter(replies.iter().flat_map(|reply| &reply.statistics).map(|age| &age.node));

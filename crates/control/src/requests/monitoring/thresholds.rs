@@ -10,15 +10,15 @@ use mainstay_store as store;
 use sqlx::AnyConnection;
 use std::collections::BTreeMap;
 
-const NAME: &str = "alert_thresholds";
+const STORE_KEY: &str = "alert_thresholds";
 
-/// By the ID of the project or cluster.
+/// The thresholds that users have set, by the ID of the project or cluster.
 #[derive(Default)]
 pub struct AllThresholds(BTreeMap<String, Thresholds>);
 
 impl AllThresholds {
     pub async fn read(conn: &mut AnyConnection) -> Result<AllThresholds> {
-        let stored = store::kv::get(conn, NAME).await?;
+        let stored = store::kv::get(conn, STORE_KEY).await?;
         stored.map_or(Ok(AllThresholds::default()), |text| {
             serde_json::from_str(&text).map(AllThresholds).map_err(Error::internal)
         })
@@ -29,7 +29,7 @@ impl AllThresholds {
     }
 
     /// The thresholds that apply to the project or the cluster.
-    pub fn holding(&self, project: &ProjectId, cluster: Option<&ClusterId>) -> Thresholds {
+    pub fn effective(&self, project: &ProjectId, cluster: Option<&ClusterId>) -> Thresholds {
         let own = cluster.map(|id| self.set_by(id.as_str())).unwrap_or_default();
         match self.0.get(project.as_str()) {
             Some(outer) => own.inheriting_from(outer),
@@ -81,6 +81,7 @@ pub async fn set(
     }
     all.0.insert(id.into(), own);
     all.0.retain(|_, set| !set.is_empty());
-    store::kv::put(&mut tx, NAME, &serde_json::to_string(&all.0).map_err(Error::internal)?).await?;
+    store::kv::put(&mut tx, STORE_KEY, &serde_json::to_string(&all.0).map_err(Error::internal)?)
+        .await?;
     store::commit(tx).await
 }

@@ -1,4 +1,6 @@
-//! The number of a cluster's shards.
+//! Changes the number of a cluster's shards. Giving shards to a cluster that has none is a
+//! conversion. `lower_sizes` are the memory settings that a conversion lowers, as more nodes share
+//! the hosts.
 
 use crate::{
     Actor, App, app,
@@ -47,7 +49,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     let cluster = &topology.cluster;
     let converts = !topology.cluster.is_sharded();
     let states = if converts {
-        check_conversion(app, &topology).await.map(|()| Default::default())?
+        require_convertible(app, &topology).await.map(|()| Default::default())?
     } else {
         shards::states(app, &topology)?
     };
@@ -133,7 +135,7 @@ async fn lower_sizes(
         return Ok(vec![]);
     }
     let kind = (cluster.engine.as_str(), cluster.version.as_str(), cluster.setup.plan.as_ref());
-    let recommended = settings::recommended(app, kind, hosts, true).await?;
+    let recommended = settings::recommend_for_hosts(app, kind, hosts, settings::Nodes::New).await?;
     Ok(plan::nodes::shards::lower_sizes(cluster, recommended))
 }
 
@@ -155,7 +157,7 @@ async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> R
     Ok(join_all(searches).await.concat())
 }
 
-async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
+async fn require_convertible(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let refuse = |why: String| {
         Err(Error::conflict(

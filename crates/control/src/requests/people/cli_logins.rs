@@ -31,7 +31,7 @@ pub fn start(
     client_ip: IpAddr,
     network: IpAddr,
 ) -> Result<(PendingLogin, Secret)> {
-    let secret = tokens::draw(POLL_PREFIX);
+    let secret = tokens::generate_secret(POLL_PREFIX);
     let code = (0..CODE_LENGTH)
         .map(|_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]))
         .collect();
@@ -100,10 +100,10 @@ async fn begin_session(
     let mut tx = app.store.begin_write().await?;
     let approving = store::sessions::get(&mut tx, approved_by).await?;
     let approving = approving
-        .filter(|session| sessions::is_good(session, now))
+        .filter(|session| sessions::is_active(session, now))
         .ok_or_else(approver_signed_out)?;
     let user = store::users::get(&mut tx, &approving.user).await?;
-    let secret = tokens::draw(SESSION_PREFIX);
+    let secret = tokens::generate_secret(SESSION_PREFIX);
     let user_agent = format!("Command line of {}", login.client);
     let session = UserSession {
         id: SessionId::new(),

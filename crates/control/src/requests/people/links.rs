@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App,
-    requests::people::{passwords, second_factors, sessions, tokens, wrong},
+    requests::people::{invalid_credentials_error, passwords, second_factors, sessions, tokens},
     services::people::{projects, sso},
 };
 use mainstay_model::{
@@ -16,8 +16,8 @@ use std::net::IpAddr;
 
 const PREFIX: &str = "msl_";
 /// Short, as the user who starts Mainstay uses it right away.
-pub const FIRST_SECONDS: i64 = 3600;
-const PASSWORD_SECONDS: i64 = 24 * 3600;
+pub const FIRST_LINK_SECONDS: i64 = 3600;
+const PASSWORD_LINK_SECONDS: i64 = 24 * 3600;
 const INVITATION_DAYS: i64 = 7;
 
 /// What the page shows about a link.
@@ -33,7 +33,7 @@ pub struct LinkInfo {
 
 /// What the user enters.
 #[derive(Debug, Clone)]
-pub struct Accept<'a> {
+pub struct LinkForm<'a> {
     pub name: Option<&'a str>,
     pub email: Option<&'a str>,
     pub password: &'a str,
@@ -41,7 +41,7 @@ pub struct Accept<'a> {
     pub agent: &'a str,
 }
 
-fn link_used() -> Error {
+fn link_used_error() -> Error {
     let why = "this link was already used or has expired; ask for a new one. The link for the first administrator is printed by \
                `mainstay up` on the host";
     Error::new(ErrorKind::NotFound, ErrorCode::LinkUsed, why)
@@ -49,14 +49,14 @@ fn link_used() -> Error {
 
 /// The sign-in that would ask for the second factor is refused too, so the link would only lock its
 /// user out.
-fn cannot_sign_in() -> Error {
+fn cannot_sign_in_error() -> Error {
     let why = "this link cannot sign you in, because you need a second factor and single sign-on is required. The link stays valid; ask \
                an administrator to accept passwords with `mainstay sso require off`";
     Error::forbidden(why).with_code(ErrorCode::SsoRequired)
 }
 
 async fn store_link(tx: &mut Tx, link: &OneTimeLink) -> Result<Secret> {
-    let secret = tokens::draw(PREFIX);
+    let secret = tokens::generate_secret(PREFIX);
     store::links::insert(tx, link, &tokens::hash(secret.reveal())).await?;
     Ok(secret)
 }
@@ -82,12 +82,14 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     if store::users::count(&mut tx).await? > 0 {
         return Ok(None);
     }
-    for old in store::links::without_project(&mut tx).await?.iter().filter(|l| l.kind == LinkKind::First)
+    for old in
+        store::links::without_project(&mut tx).await?.iter().filter(|l| l.kind == LinkKind::First)
     {
         store::links::remove(&mut tx, &old.id).await?;
     }
     let secret =
-        store_link(&mut tx, &new_link(app, LinkKind::First, FIRST_SECONDS, "mainstay")).await?;
+        store_link(&mut tx, &new_link(app, LinkKind::First, FIRST_LINK_SECONDS, "mainstay"))
+            .await?;
     store::commit(tx).await?;
     Ok(Some(secret))
 }
@@ -124,11 +126,11 @@ pub async fn invite(
 }
 
 /// Unused invitations to a project.
-pub async fn invitations(app: &App, project: &Project) -> Result<Vec<OneTimeLink>> {
+pub async fn list_invitations(app: &App, project: &Project) -> Result<Vec<OneTimeLink>> {
     store::links::of_project(&mut *app.store.read().await?, &project.id, app.now()).await
 }
 
-pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<OneTimeLink> {
+pub async fn revoke_invitation(app: &App, project: &Project, id: &str) -> Result<OneTimeLink> {
     let missing = || Error::not_found("invitation", id);
     let id = LinkId::parse(id).ok_or_else(missing)?;
     let mut tx = app.store.begin_write().await?;
@@ -143,15 +145,21 @@ pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<OneTimeL
 }
 
 /// A link for a user who forgot the password. The old password works until the link is used.
-pub async fn password_link(app: &App, actor: &Actor, user: &User) -> Result<(OneTimeLink, Secret)> {
+pub async fn create_password_link(
+    app: &App,
+    actor: &Actor,
+    user: &User,
+) -> Result<(OneTimeLink, Secret)> {
     let link = OneTimeLink {
         user: Some(user.id.clone()),
         email: Some(user.email.clone()),
-        ..new_link(app, LinkKind::Password, PASSWORD_SECONDS, &actor.name)
+        ..new_link(app, LinkKind::Password, PASSWORD_LINK_SECONDS, &actor.name)
     };
     let mut tx = app.store.begin_write().await?;
-    for old in
-        store::links::without_project(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&user.id))
+    for old in store::links::without_project(&mut tx)
+        .await?
+        .iter()
+        .filter(|l| l.user.as_ref() == Some(&user.id))
     {
         store::links::remove(&mut tx, &old.id).await?;
     }
@@ -164,7 +172,7 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
     let mut conn = app.store.read().await?;
     let link = store::links::by_hash(&mut conn, &tokens::hash(token), app.now())
         .await?
-        .ok_or_else(link_used)?;
+        .ok_or_else(link_used_error)?;
     let project = match &link.project {
         Some(id) => Some(store::projects::get(&mut conn, id).await?.name.to_string()),
         None => None,
@@ -179,15 +187,15 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
 }
 
 /// Does what the link is for, and signs the user in unless that needs a second factor.
-pub async fn accept(
+pub async fn accept_link(
     app: &App,
     token: &str,
-    answer: Accept<'_>,
+    form: LinkForm<'_>,
 ) -> Result<(User, Option<(UserSession, Secret)>)> {
     let link =
         store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now())
             .await?
-            .ok_or_else(link_used)?;
+            .ok_or_else(link_used_error)?;
     // The other links come from administrators, and are the way in if the identity provider fails.
     if link.kind == LinkKind::Invitation {
         sso::refuse_if_sso_required(app).await?;
@@ -199,75 +207,75 @@ pub async fn accept(
         _ => None,
     };
     if let Some((user, hash)) = &existing_user {
-        if !passwords::verify(answer.password, Some(hash)).await? || user.disabled_at.is_some() {
-            return Err(wrong());
+        if !passwords::verify(form.password, Some(hash)).await? || user.disabled_at.is_some() {
+            return Err(invalid_credentials_error());
         }
     } else {
-        check_new_password(app, &link, &answer).await?;
+        validate_new_password(app, &link, &form).await?;
     }
     let hash = if existing_user.is_some() {
         String::new()
     } else {
-        passwords::hash(answer.password).await?
+        passwords::hash(form.password).await?
     };
     let mut tx = app.store.begin_write().await?;
     // If the link is used twice at the same time, the second one fails.
     if !store::links::remove(&mut tx, &link.id).await? {
-        return Err(link_used());
+        return Err(link_used_error());
     }
     let user = match (link.kind, existing_user) {
         (LinkKind::Invitation, Some((user, _))) => user,
         (LinkKind::Password, _) => reset_password(&mut tx, &link, &hash).await?,
-        _ => create_user(app, &mut tx, &link, &answer, &hash).await?,
+        _ => create_user(app, &mut tx, &link, &form, &hash).await?,
     };
     if link.kind == LinkKind::Password {
         sso::unlink(&mut tx, &user, app.now()).await?;
     }
-    join(app, &mut tx, &link, &user).await?;
+    grant_role(app, &mut tx, &link, &user).await?;
     let session = match second_factors::is_needed(app, &mut tx, &user.id).await? {
         true if store::sso::settings(&mut tx).await?.is_some_and(|settings| settings.required) => {
-            return Err(cannot_sign_in());
+            return Err(cannot_sign_in_error());
         }
         true => None,
-        false => Some(sessions::begin(app, &mut tx, &user.id, answer.from, answer.agent).await?),
+        false => Some(sessions::begin(app, &mut tx, &user.id, form.from, form.agent).await?),
     };
     store::commit(tx).await?;
     Ok((user, session))
 }
 
-async fn check_new_password(app: &App, link: &OneTimeLink, answer: &Accept<'_>) -> Result<()> {
+async fn validate_new_password(app: &App, link: &OneTimeLink, form: &LinkForm<'_>) -> Result<()> {
     let Some(id) = &link.user else {
-        let email = link.email.as_deref().or(answer.email);
-        return passwords::check_new(
-            answer.password,
-            answer.name.unwrap_or_default(),
+        let email = link.email.as_deref().or(form.email);
+        return passwords::validate_new(
+            form.password,
+            form.name.unwrap_or_default(),
             email.unwrap_or_default(),
         )
         .await;
     };
     let user = store::users::get(&mut *app.store.read().await?, id).await?;
-    passwords::check_new(answer.password, &user.name, &user.email).await
+    passwords::validate_new(form.password, &user.name, &user.email).await
 }
 
 async fn create_user(
     app: &App,
     tx: &mut Tx,
     link: &OneTimeLink,
-    answer: &Accept<'_>,
+    form: &LinkForm<'_>,
     hash: &str,
 ) -> Result<User> {
     let needed = |field: &str| Error::invalid(field, "this field is required");
     if link.kind == LinkKind::First && store::users::count(tx).await? > 0 {
-        return Err(link_used());
+        return Err(link_used_error());
     }
     // An invitation is valid for one e-mail address.
     let email = match &link.email {
         Some(email) => email.clone(),
-        None => user::parse_email(answer.email.ok_or_else(|| needed("email"))?)?,
+        None => user::parse_email(form.email.ok_or_else(|| needed("email"))?)?,
     };
     let user = User {
         id: UserId::new(),
-        name: user::parse_name(answer.name.ok_or_else(|| needed("name"))?)?,
+        name: user::parse_name(form.name.ok_or_else(|| needed("name"))?)?,
         email,
         administrator: link.kind == LinkKind::First,
         created_at: app.now(),
@@ -281,10 +289,10 @@ async fn create_user(
 }
 
 async fn reset_password(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<User> {
-    let id = link.user.as_ref().ok_or_else(link_used)?;
+    let id = link.user.as_ref().ok_or_else(link_used_error)?;
     let user = store::users::get(tx, id).await?;
     if user.disabled_at.is_some() {
-        return Err(link_used());
+        return Err(link_used_error());
     }
     store::users::set_password(tx, id, hash).await?;
     store::sessions::end_of_user(tx, id, None).await?;
@@ -292,7 +300,12 @@ async fn reset_password(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<U
 }
 
 /// The first administrator owns the first project. An invitation never takes rights away.
-pub(super) async fn join(app: &App, tx: &mut Tx, link: &OneTimeLink, user: &User) -> Result<()> {
+pub(super) async fn grant_role(
+    app: &App,
+    tx: &mut Tx,
+    link: &OneTimeLink,
+    user: &User,
+) -> Result<()> {
     let (project, role) = match (link.kind, &link.project, link.role) {
         (LinkKind::First, ..) => {
             (store::projects::by_name(tx, projects::DEFAULT).await?.id, Role::Owner)

@@ -10,12 +10,12 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 use mainstay_store::members::Member;
 
-pub async fn members(app: &App, project: &ProjectId) -> Result<Vec<Member>> {
+pub async fn list_members(app: &App, project: &ProjectId) -> Result<Vec<Member>> {
     store::members::of_project(&mut *app.store.read().await?, project).await
 }
 
 /// Adds an existing user to the project.
-pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Result<Member> {
+pub async fn add_member(app: &App, project: &Project, user: &User, role: Role) -> Result<Member> {
     let mut tx = app.store.begin_write().await?;
     if store::members::of_project(&mut tx, &project.id).await?.iter().any(|m| m.user.id == user.id)
     {
@@ -33,14 +33,14 @@ pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Resul
 
 /// Finds a member of the project by ID, name or e-mail address. Other users stay hidden.
 async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
-    let all = members(app, project).await?;
-    if let Some(member) = all.into_iter().find(|m| is(&m.user, named)) {
+    let all = list_members(app, project).await?;
+    if let Some(member) = all.into_iter().find(|m| matches_user(&m.user, named)) {
         return Ok(member);
     }
     let mapped = sso_accounts::mapped_members(app, project).await?;
     let member = mapped
         .iter()
-        .find(|m| is(&m.user, named))
+        .find(|m| matches_user(&m.user, named))
         .ok_or_else(|| Error::not_found("member", named))?;
     let why = format!(
         "user {} has this role through a group of the identity provider; change the group or its \
@@ -50,7 +50,7 @@ async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Memb
     Err(Error::conflict(ErrorCode::NotAllowed, why))
 }
 
-async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Result<()> {
+async fn require_other_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Result<()> {
     let owners = store::members::of_project(tx, &project.id).await?;
     let has_other_owner = owners.iter().any(|m| {
         m.role == Role::Owner && m.user.id != leaving.user.id && m.user.disabled_at.is_none()
@@ -63,11 +63,16 @@ async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Resu
     Err(Error::new(ErrorKind::Conflict, ErrorCode::LastOwner, why))
 }
 
-pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> Result<Member> {
+pub async fn set_member_role(
+    app: &App,
+    project: &Project,
+    named: &str,
+    role: Role,
+) -> Result<Member> {
     let member = find_member(app, &project.id, named).await?;
     let mut tx = app.store.begin_write().await?;
     if role < Role::Owner {
-        keep_an_owner(&mut tx, project, &member).await?;
+        require_other_owner(&mut tx, project, &member).await?;
     }
     store::members::put(&mut tx, &project.id, &member.user.id, role, app.now()).await?;
     store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, Some(role), app.now())
@@ -77,10 +82,10 @@ pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> 
 }
 
 /// Also deletes the user's tokens for the project. A user without any project is signed out.
-pub async fn remove(app: &App, project: &Project, named: &str) -> Result<Member> {
+pub async fn remove_member(app: &App, project: &Project, named: &str) -> Result<Member> {
     let member = find_member(app, &project.id, named).await?;
     let mut tx = app.store.begin_write().await?;
-    keep_an_owner(&mut tx, project, &member).await?;
+    require_other_owner(&mut tx, project, &member).await?;
     store::members::remove(&mut tx, &project.id, &member.user.id).await?;
     store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, None, app.now()).await?;
     if !member.user.administrator
@@ -93,19 +98,19 @@ pub async fn remove(app: &App, project: &Project, named: &str) -> Result<Member>
 }
 
 /// Fails if the user is the only owner of a project.
-pub(crate) async fn may_leave(tx: &mut Tx, user: &UserId) -> Result<()> {
+pub(crate) async fn require_not_sole_owner(tx: &mut Tx, user: &UserId) -> Result<()> {
     for (id, _) in store::members::of_user(tx, user).await? {
         let project = store::projects::get(tx, &id).await?;
         let members = store::members::of_project(tx, &id).await?;
         if let Some(member) = members.into_iter().find(|m| &m.user.id == user) {
-            keep_an_owner(tx, &project, &member).await?;
+            require_other_owner(tx, &project, &member).await?;
         }
     }
     Ok(())
 }
 
 /// Whether `named` is the user's ID, name or e-mail address.
-pub(crate) fn is(user: &User, named: &str) -> bool {
+pub(crate) fn matches_user(user: &User, named: &str) -> bool {
     let named = lookup_key(named);
     user.id.as_str() == named || lookup_key(&user.name) == named || lookup_key(&user.email) == named
 }

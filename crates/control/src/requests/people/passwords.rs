@@ -13,18 +13,18 @@ use mainstay_model::{
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
-static TURNS: Semaphore = Semaphore::const_new(2);
+static HASHING_PERMITS: Semaphore = Semaphore::const_new(2);
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A hash to check against if the user does not exist, so that it takes as long.
-static NO_USER: OnceCell<String> = OnceCell::const_new();
+static DUMMY_HASH: OnceCell<String> = OnceCell::const_new();
 
 /// Fails unless a user with this name and e-mail address may choose the password.
-pub async fn check_new(password: &str, name: &str, email: &str) -> Result<()> {
+pub async fn validate_new(password: &str, name: &str, email: &str) -> Result<()> {
     user::check_password(password)?;
     let password = password.to_string();
     // These are not validated yet when a user is created.
     let about_user = [name, email].map(|text| text.chars().take(256).collect::<String>());
-    in_turn(move || refuse_common(&password, &about_user)).await?
+    run_with_permit(move || refuse_common(&password, &about_user)).await?
 }
 
 /// What the store holds for a user without a password.
@@ -37,7 +37,7 @@ pub fn is_set(hash: &str) -> bool {
 
 pub async fn hash(password: &str) -> Result<String> {
     let password = password.to_string();
-    in_turn(move || {
+    run_with_permit(move || {
         Argon2::default()
             .hash_password(password.as_bytes())
             .map(|h| h.to_string())
@@ -59,10 +59,12 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     let has_hash = hash.is_some();
     let hash = match hash {
         Some(hash) => hash.to_string(),
-        None => NO_USER.get_or_try_init(|| self::hash("nobody has this password")).await?.clone(),
+        None => {
+            DUMMY_HASH.get_or_try_init(|| self::hash("nobody has this password")).await?.clone()
+        }
     };
     let password = password.to_string();
-    let is_right = in_turn(move || -> Result<bool> {
+    let is_right = run_with_permit(move || -> Result<bool> {
         let hash = PasswordHash::new(&hash)
             .map_err(|e| Error::integrity(format!("the password hash is not readable: {e}")))?;
         Ok(Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
@@ -70,14 +72,16 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     Ok(is_right.await?? && has_hash)
 }
 
-async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+async fn run_with_permit<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
     let busy = || {
         Error::unavailable(
             ErrorCode::SignInBusy,
             "too many sign-ins at the same time; try again in a moment",
         )
     };
-    let turn = tokio::time::timeout(QUEUE_TIMEOUT, TURNS.acquire())
+    let turn = tokio::time::timeout(QUEUE_TIMEOUT, HASHING_PERMITS.acquire())
         .await
         .map_err(|_| busy())?
         .map_err(Error::internal)?;

@@ -21,7 +21,7 @@ pub async fn create(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     let mut tx = app.store.begin_write().await?;
     store::projects::insert(&mut tx, &project).await?;
     ensure_recovery_key(app, &mut tx, &project.id).await?;
-    storages::put_local(app, &mut tx, &project).await?;
+    storages::insert_local(app, &mut tx, &project).await?;
     if let Some(person) = &actor.signed_in {
         store::members::put(&mut tx, &project.id, person.user_id(), Role::Owner, app.now()).await?;
     }

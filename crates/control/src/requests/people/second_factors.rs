@@ -7,7 +7,7 @@
 use crate::{
     App,
     app::SignedInUser,
-    requests::people::{passwords, users, wrong},
+    requests::people::{invalid_credentials_error, passwords, users},
     services::people::sso,
 };
 use mainstay_identity::{
@@ -22,7 +22,7 @@ pub use mainstay_identity::second_factor::CodeKind;
 
 const SECRET_KIND: &str = "second_factor";
 /// The key exists while every password needs a second factor.
-const REQUIRED: &str = "second_factor_required";
+const REQUIRED_KEY: &str = "second_factor_required";
 
 #[derive(Debug, Clone)]
 pub struct Status {
@@ -67,7 +67,7 @@ pub(super) async fn is_needed(app: &App, tx: &mut Tx, user: &UserId) -> Result<b
 
 /// The second step of a sign-in with the right password. The inner error is the refusal: commit
 /// before you return it, or wrong codes are not counted.
-pub(super) async fn admit(
+pub(super) async fn verify_at_sign_in(
     app: &App,
     tx: &mut Tx,
     user: &UserId,
@@ -75,7 +75,7 @@ pub(super) async fn admit(
 ) -> Result<Result<Option<CodeKind>>> {
     let mut factor = load(app, tx, user).await?;
     let required = is_required(tx).await?;
-    let verdict = match (factor.is_enabled(), required, given(code)) {
+    let verdict = match (factor.is_enabled(), required, non_blank(code)) {
         (false, false, _) => return Ok(Ok(None)),
         (false, true, None) => return Ok(Err(setup_needed())),
         (true, _, None) => return Ok(Err(code_needed())),
@@ -93,8 +93,9 @@ pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<
     let user_row = store::users::named(&mut *app.store.read().await?, name).await?;
     let is_right =
         passwords::verify(password, user_row.as_ref().map(|(_, hash)| hash.as_str())).await?;
-    let (user, _) =
-        user_row.filter(|(user, _)| is_right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+    let (user, _) = user_row
+        .filter(|(user, _)| is_right && user.disabled_at.is_none())
+        .ok_or_else(invalid_credentials_error)?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
     if factor.is_enabled() || !is_required(&mut tx).await? {
@@ -116,10 +117,10 @@ pub async fn set_up(
     password: &str,
     code: Option<&str>,
 ) -> Result<Enrolment> {
-    users::prove(app, &user.id, password).await?;
+    users::require_password(app, &user.id, password).await?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
-    let setup = check_if_enabled(app, &mut factor, code).map(|()| factor.set_up(app.now()));
+    let setup = verify_if_enabled(app, &mut factor, code).map(|()| factor.set_up(app.now()));
     save(app, &mut tx, &user.id, &factor).await?;
     store::commit(tx).await?;
     enrolment(app, user, setup?).await
@@ -143,7 +144,7 @@ pub async fn confirm(app: &App, person: &SignedInUser, code: &str) -> Result<u64
 }
 
 pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str>) -> Result<()> {
-    users::prove(app, user, password).await?;
+    users::require_password(app, user, password).await?;
     let mut tx = app.store.begin_write().await?;
     if is_required(&mut tx).await? {
         let why =
@@ -151,7 +152,7 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
         return Err(Error::conflict(ErrorCode::SecondFactorRequired, why));
     }
     let mut factor = load(app, &mut tx, user).await?;
-    let verdict = check_if_enabled(app, &mut factor, code);
+    let verdict = verify_if_enabled(app, &mut factor, code);
     match verdict {
         Ok(()) => delete(&mut tx, user).await?,
         Err(_) => save(app, &mut tx, user, &factor).await?,
@@ -161,10 +162,10 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
 }
 
 /// Uses up a code if the user has a second factor. A wrong code is counted.
-pub(super) async fn prove(app: &App, user: &UserId, code: Option<&str>) -> Result<()> {
+pub(super) async fn require_code(app: &App, user: &UserId, code: Option<&str>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, user).await?;
-    let verdict = check_if_enabled(app, &mut factor, code);
+    let verdict = verify_if_enabled(app, &mut factor, code);
     save(app, &mut tx, user, &factor).await?;
     store::commit(tx).await?;
     verdict
@@ -188,13 +189,13 @@ pub async fn policy(app: &App) -> Result<Policy> {
 }
 
 /// When the requirement begins, all who could have signed in with a password alone are signed out.
-pub async fn require(app: &App, required: bool) -> Result<Policy> {
+pub async fn set_required(app: &App, required: bool) -> Result<Policy> {
     let mut tx = app.store.begin_write().await?;
     let without = users_without(app, &mut tx).await?;
     if !required {
-        store::kv::delete(&mut tx, REQUIRED).await?;
+        store::kv::delete(&mut tx, REQUIRED_KEY).await?;
     } else if !is_required(&mut tx).await? {
-        store::kv::put(&mut tx, REQUIRED, "true").await?;
+        store::kv::put(&mut tx, REQUIRED_KEY, "true").await?;
         for user in &without {
             store::sessions::end_of_user(&mut tx, &user.id, None).await?;
         }
@@ -214,11 +215,11 @@ async fn users_without(app: &App, conn: &mut Tx) -> Result<Vec<User>> {
     Ok(without)
 }
 
-fn check_if_enabled(app: &App, factor: &mut SecondFactor, code: Option<&str>) -> Result<()> {
+fn verify_if_enabled(app: &App, factor: &mut SecondFactor, code: Option<&str>) -> Result<()> {
     if !factor.is_enabled() {
         return Ok(());
     }
-    let code = given(code).ok_or_else(|| Error::invalid("code", ENTER_CODE))?;
+    let code = non_blank(code).ok_or_else(|| Error::invalid("code", ENTER_CODE))?;
     factor.check(code, app.now()).map(drop)
 }
 
@@ -230,7 +231,7 @@ async fn enrolment(app: &App, user: &User, setup: Setup) -> Result<Enrolment> {
 }
 
 async fn is_required(conn: &mut Tx) -> Result<bool> {
-    Ok(store::kv::get(conn, REQUIRED).await?.is_some())
+    Ok(store::kv::get(conn, REQUIRED_KEY).await?.is_some())
 }
 
 async fn load(app: &App, conn: &mut Tx, user: &UserId) -> Result<SecondFactor> {
@@ -257,7 +258,7 @@ pub(super) async fn delete(tx: &mut Tx, user: &UserId) -> Result<()> {
     store::secrets::delete(tx, user.as_str(), SECRET_KIND).await
 }
 
-fn given(code: Option<&str>) -> Option<&str> {
+fn non_blank(code: Option<&str>) -> Option<&str> {
     code.filter(|code| !code.trim().is_empty())
 }
 

@@ -4,9 +4,9 @@ use crate::{
     Actor, App,
     app::SignedInUser,
     requests::people::{
-        passwords,
+        invalid_credentials_error, passwords,
         second_factors::{self, CodeKind},
-        tokens, wrong,
+        tokens,
     },
     services::people::sso,
 };
@@ -19,11 +19,11 @@ use std::net::IpAddr;
 
 const PREFIX: &str = "mss_";
 /// A session ends if it was not used for this long.
-pub const IDLE_SECONDS: i64 = 12 * 3600;
+pub const SESSION_IDLE_SECONDS: i64 = 12 * 3600;
 /// A session ends after this many days at the latest.
-const DAYS: i64 = 7;
+const MAX_SESSION_DAYS: i64 = 7;
 /// How much of the browser's name is stored.
-const AGENT_MAX: usize = 200;
+const MAX_USER_AGENT_CHARS: usize = 200;
 
 /// Returns the session and its secret, which is not stored, and the second factor if one was
 /// needed.
@@ -39,10 +39,11 @@ pub async fn sign_in(
     let stored = store::users::named(&mut *app.store.read().await?, name).await?;
     let is_right =
         passwords::verify(password, stored.as_ref().map(|(_, hash)| hash.as_str())).await?;
-    let (user, _) =
-        stored.filter(|(user, _)| is_right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+    let (user, _) = stored
+        .filter(|(user, _)| is_right && user.disabled_at.is_none())
+        .ok_or_else(invalid_credentials_error)?;
     let mut tx = app.store.begin_write().await?;
-    let proof = match second_factors::admit(app, &mut tx, &user.id, code).await? {
+    let proof = match second_factors::verify_at_sign_in(app, &mut tx, &user.id, code).await? {
         Ok(proof) => proof,
         Err(refusal) => return store::commit(tx).await.and(Err(refusal)),
     };
@@ -59,16 +60,16 @@ pub(crate) async fn begin(
     from: IpAddr,
     agent: &str,
 ) -> Result<(UserSession, Secret)> {
-    let secret = tokens::draw(PREFIX);
+    let secret = tokens::generate_secret(PREFIX);
     let now = app.now();
     let session = UserSession {
         id: SessionId::new(),
         user: user.clone(),
         created_at: now,
         last_seen_at: now,
-        expires_at: now.plus_days(DAYS),
+        expires_at: now.plus_days(MAX_SESSION_DAYS),
         from: from.to_string(),
-        user_agent: agent.chars().filter(|c| !c.is_control()).take(AGENT_MAX).collect(),
+        user_agent: agent.chars().filter(|c| !c.is_control()).take(MAX_USER_AGENT_CHARS).collect(),
     };
     store::sessions::insert(tx, &session, &tokens::hash(secret.reveal())).await?;
     let mut user = store::users::get(tx, user).await?;
@@ -77,8 +78,8 @@ pub(crate) async fn begin(
     Ok((session, secret))
 }
 
-pub(super) fn is_good(session: &UserSession, now: Time) -> bool {
-    now < session.expires_at && now < session.last_seen_at.plus_seconds(IDLE_SECONDS)
+pub(super) fn is_active(session: &UserSession, now: Time) -> bool {
+    now < session.expires_at && now < session.last_seen_at.plus_seconds(SESSION_IDLE_SECONDS)
 }
 
 /// The user of the session with this secret. For the role in a project, see [`Actor::role_in`].
@@ -92,7 +93,7 @@ pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) ->
     };
     let mut conn = app.store.read().await?;
     let session = store::sessions::by_hash(&mut conn, &tokens::hash(secret)).await?;
-    let session = session.filter(|s| is_good(s, app.now())).ok_or_else(ended)?;
+    let session = session.filter(|s| is_active(s, app.now())).ok_or_else(ended)?;
     let user = store::users::get(&mut conn, &session.user).await?;
     if user.disabled_at.is_some() {
         return Err(ended());
@@ -113,7 +114,7 @@ pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) ->
 
 /// Whether an open stream or terminal of this user may continue: the session has not ended, and the
 /// user still has the role that is needed.
-pub async fn stays(
+pub async fn is_still_authorized(
     app: &App,
     actor: &Actor,
     project: &mainstay_model::ProjectId,
@@ -151,7 +152,7 @@ pub async fn known_addresses(app: &App, name: &str) -> Result<Vec<IpAddr>> {
 }
 
 /// Records that the session was used.
-pub async fn touch(app: &App, session: &SessionId) -> Result<()> {
+pub async fn touch_session(app: &App, session: &SessionId) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     if let Some(stored) = store::sessions::get(&mut tx, session).await? {
@@ -163,13 +164,13 @@ pub async fn touch(app: &App, session: &SessionId) -> Result<()> {
 }
 
 /// Active sessions, newest first.
-pub async fn sessions(app: &App, user: &UserId) -> Result<Vec<UserSession>> {
+pub async fn list_sessions(app: &App, user: &UserId) -> Result<Vec<UserSession>> {
     let all = store::sessions::of_user(&mut *app.store.read().await?, user).await?;
-    Ok(all.into_iter().filter(|s| is_good(s, app.now())).collect())
+    Ok(all.into_iter().filter(|s| is_active(s, app.now())).collect())
 }
 
 /// Ends a session of the user.
-pub async fn end(app: &App, user: &UserId, id: &SessionId) -> Result<()> {
+pub async fn end_session(app: &App, user: &UserId, id: &SessionId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     match store::sessions::get(&mut tx, id).await? {
         Some(stored) if &stored.user == user => store::sessions::end(&mut tx, id).await?,
@@ -178,7 +179,7 @@ pub async fn end(app: &App, user: &UserId, id: &SessionId) -> Result<()> {
     store::commit(tx).await
 }
 
-pub async fn end_others(app: &App, user: &UserId, kept: Option<&SessionId>) -> Result<u64> {
+pub async fn end_other_sessions(app: &App, user: &UserId, kept: Option<&SessionId>) -> Result<u64> {
     let mut tx = app.store.begin_write().await?;
     let ended = store::sessions::end_of_user(&mut tx, user, kept).await?;
     store::commit(tx).await?;
@@ -189,7 +190,7 @@ pub async fn end_others(app: &App, user: &UserId, kept: Option<&SessionId>) -> R
 pub async fn prune_sessions(app: &App) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
-    store::sessions::forget_ended(&mut tx, now, now.plus_seconds(-IDLE_SECONDS)).await?;
+    store::sessions::forget_ended(&mut tx, now, now.plus_seconds(-SESSION_IDLE_SECONDS)).await?;
     store::links::forget_expired(&mut tx, now).await?;
     store::commit(tx).await
 }

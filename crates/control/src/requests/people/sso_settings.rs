@@ -36,7 +36,7 @@ pub async fn get(app: &App) -> Result<Option<SsoSettings>> {
 /// linked accounts.
 pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     let before = get(app).await?;
-    let mut after = changed(before.as_ref(), &change)?;
+    let mut after = apply_change(before.as_ref(), &change)?;
     let is_new_client = before
         .as_ref()
         .is_none_or(|before| before.issuer != after.issuer || before.client_id != after.client_id);
@@ -80,7 +80,7 @@ fn as_invalid_issuer(e: Error) -> Error {
     if e.is_transient() { Error::invalid("issuer", &e).with_code(e.code) } else { e }
 }
 
-fn changed(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoSettings> {
+fn apply_change(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoSettings> {
     let mut settings = before.cloned().unwrap_or_else(|| SsoSettings {
         name: "SSO".into(),
         issuer: String::new(),
@@ -91,12 +91,12 @@ fn changed(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoS
         required: false,
         mappings: vec![],
     });
-    settings.issuer = line("issuer", change.issuer.as_ref().unwrap_or(&settings.issuer))?;
+    settings.issuer = parse_line("issuer", change.issuer.as_ref().unwrap_or(&settings.issuer))?;
     settings.client_id =
-        line("client_id", change.client_id.as_ref().unwrap_or(&settings.client_id))?;
-    settings.name = line("name", change.name.as_ref().unwrap_or(&settings.name))?;
+        parse_line("client_id", change.client_id.as_ref().unwrap_or(&settings.client_id))?;
+    settings.name = parse_line("name", change.name.as_ref().unwrap_or(&settings.name))?;
     settings.groups_claim =
-        line("groups_claim", change.groups_claim.as_ref().unwrap_or(&settings.groups_claim))?;
+        parse_line("groups_claim", change.groups_claim.as_ref().unwrap_or(&settings.groups_claim))?;
     if let Some(scopes) = &change.scopes {
         let is_word = |scope: &String| {
             (1..=TEXT_MAX).contains(&scope.len())
@@ -122,7 +122,7 @@ fn changed(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoS
     Ok(settings)
 }
 
-fn line(field: &str, text: &str) -> Result<String> {
+fn parse_line(field: &str, text: &str) -> Result<String> {
     let text = text.trim();
     if text.is_empty() {
         return Err(Error::invalid(field, "this field is required"));
@@ -186,7 +186,8 @@ pub async fn set_required(app: &App, required: bool) -> Result<()> {
 
 /// Replaces the role that the group had in the same project.
 pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
-    let mapping = GroupMapping { group: line("group", &mapping.group)?, grant: mapping.grant };
+    let mapping =
+        GroupMapping { group: parse_line("group", &mapping.group)?, grant: mapping.grant };
     let mut tx = app.store.begin_write().await?;
     let mut settings = sso::settings(&mut tx).await?;
     settings

@@ -70,7 +70,7 @@ pub struct SignedIn {
 
 pub async fn join_purpose(app: &App, token: &Secret) -> Result<Purpose> {
     let hash = tokens::hash(token.reveal());
-    invitation(app, &mut *app.store.read().await?, &hash).await?;
+    find_invitation(app, &mut *app.store.read().await?, &hash).await?;
     Ok(Purpose::Join(hash))
 }
 
@@ -82,9 +82,9 @@ pub async fn link_purpose(
     password: &Secret,
     code: Option<&str>,
 ) -> Result<Purpose> {
-    refuse_if_linked(&mut *app.store.read().await?, &person.user).await?;
-    users::prove(app, person.user_id(), password.reveal()).await?;
-    second_factors::prove(app, person.user_id(), code).await?;
+    require_not_linked(&mut *app.store.read().await?, &person.user).await?;
+    users::require_password(app, person.user_id(), password.reveal()).await?;
+    second_factors::require_code(app, person.user_id(), code).await?;
     Ok(Purpose::Link(person.session_id().clone()))
 }
 
@@ -117,19 +117,19 @@ pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
     let (settings, provider) = sso::provider(app).await?;
     // The code of one provider is never sent to another one.
     if settings.issuer != pending.issuer {
-        return Err(start_again("the identity provider was changed during this sign-in"));
+        return Err(start_again_error("the identity provider was changed during this sign-in"));
     }
     let (identity, refresh_token) = provider.sign_in(&pending.authorization, code).await?;
     let mut tx = app.store.begin_write().await?;
     let current = sso::settings(&mut tx).await?;
     if current.issuer != settings.issuer || current.client_id != settings.client_id {
-        return Err(start_again("the identity provider was changed during this sign-in"));
+        return Err(start_again_error("the identity provider was changed during this sign-in"));
     }
     let (user, account) = find_account(app, &mut tx, &current, &pending, &identity).await?;
     if let Purpose::Join(hash) = &pending.purpose {
-        let link = invitation(app, &mut tx, hash).await?;
+        let link = find_invitation(app, &mut tx, hash).await?;
         store::links::remove(&mut tx, &link.id).await?;
-        links::join(app, &mut tx, &link, &user).await?;
+        links::grant_role(app, &mut tx, &link, &user).await?;
     }
     let account = LinkedAccount { signed_in_at: app.now(), ..account };
     let rights = sso::confirm(&mut tx, &account, &identity, app.now()).await?;
@@ -139,7 +139,7 @@ pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
     if rights.is_empty() {
         // The loss of the groups is kept, although the sign-in is refused.
         store::commit(tx).await?;
-        return Err(no_role(&identity, &current));
+        return Err(no_role_error(&identity, &current));
     }
     let (session, secret) =
         sessions::begin(app, &mut tx, &user.id, callback.from, callback.agent).await?;
@@ -158,7 +158,7 @@ fn open_pending(app: &App, callback: &Callback<'_>) -> Result<PendingSignIn> {
         pending.filter(|pending| pending.authorization.state == callback.state && is_open(pending));
     let minutes = PENDING_SECONDS / 60;
     pending.ok_or_else(|| {
-        start_again(&format!(
+        start_again_error(&format!(
             "this sign-in was not started in this browser, or took more than {minutes} minutes"
         ))
     })
@@ -176,13 +176,13 @@ async fn find_account(
     let known = sso::account_of_person(tx, &settings.issuer, identity).await?;
     if let Some(account) = known {
         let user = store::users::get(tx, &account.user).await?;
-        check_known(&user, &account, pending)?;
+        require_usable_account(&user, &account, pending)?;
         return Ok((user, account));
     }
     let has_mapped_role = !settings.rights_of_groups(&identity.groups).is_empty();
     let user = match &pending.purpose {
         Purpose::Link(session) => drop_password(app, tx, session).await?,
-        Purpose::SignIn if !has_mapped_role => return Err(no_role(identity, settings)),
+        Purpose::SignIn if !has_mapped_role => return Err(no_role_error(identity, settings)),
         Purpose::SignIn | Purpose::Join(_) => create_user(app, tx, identity).await?,
     };
     let message =
@@ -203,10 +203,16 @@ async fn find_account(
     Ok((user, account))
 }
 
-fn check_known(user: &User, account: &LinkedAccount, pending: &PendingSignIn) -> Result<()> {
+fn require_usable_account(
+    user: &User,
+    account: &LinkedAccount,
+    pending: &PendingSignIn,
+) -> Result<()> {
     // This refuses a replay, even if the provider accepts a code twice.
     if pending.started_at < account.signed_in_at {
-        return Err(start_again("this sign-in was already used, or a later one has replaced it"));
+        return Err(start_again_error(
+            "this sign-in was already used, or a later one has replaced it",
+        ));
     }
     if matches!(pending.purpose, Purpose::Link(_)) {
         let why = format!(
@@ -230,16 +236,16 @@ async fn drop_password(app: &App, tx: &mut Tx, session: &SessionId) -> Result<Us
     let session =
         store::sessions::get(tx, session).await?.filter(|session| app.now() < session.expires_at);
     let session = session
-        .ok_or_else(|| start_again("the session that began to link the account has ended"))?;
+        .ok_or_else(|| start_again_error("the session that began to link the account has ended"))?;
     let user = store::users::get(tx, &session.user).await?;
-    refuse_if_linked(tx, &user).await?;
+    require_not_linked(tx, &user).await?;
     store::users::set_password(tx, &user.id, NO_PASSWORD).await?;
     second_factors::delete(tx, &user.id).await?;
     store::sessions::end_of_user(tx, &user.id, None).await?;
     Ok(user)
 }
 
-async fn refuse_if_linked(conn: &mut Tx, user: &User) -> Result<()> {
+async fn require_not_linked(conn: &mut Tx, user: &User) -> Result<()> {
     match store::sso::account(conn, &user.id).await? {
         Some(_) => Err(Error::conflict(
             ErrorCode::AlreadyExists,
@@ -298,7 +304,7 @@ async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
     Ok(name)
 }
 
-async fn invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<OneTimeLink> {
+async fn find_invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<OneTimeLink> {
     let link = store::links::by_hash(conn, hash, app.now())
         .await?
         .filter(|link| link.kind == LinkKind::Invitation);
@@ -311,7 +317,7 @@ async fn invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<OneTimeLink>
     })
 }
 
-fn start_again(why: &str) -> Error {
+fn start_again_error(why: &str) -> Error {
     Error::new(
         ErrorKind::Unauthenticated,
         ErrorCode::SsoStateInvalid,
@@ -320,7 +326,7 @@ fn start_again(why: &str) -> Error {
 }
 
 /// Names some of the groups, so that an administrator sees how the provider spells them.
-fn no_role(identity: &Identity, settings: &SsoSettings) -> Error {
+fn no_role_error(identity: &Identity, settings: &SsoSettings) -> Error {
     let name = sanitize(identity.name.as_ref().unwrap_or(&identity.subject));
     let groups: Vec<String> =
         identity.groups.iter().take(10).map(|group| sanitize(group)).collect();

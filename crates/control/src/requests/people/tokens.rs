@@ -14,7 +14,7 @@ use std::net::IpAddr;
 const PREFIX: &str = "mst_";
 const LIMITED_PREFIX: &str = "mst_copies_";
 /// The name of the token in the data directory's file.
-pub(crate) const FILE: &str = "administrator";
+pub(crate) const ADMINISTRATOR_TOKEN_NAME: &str = "administrator";
 
 pub fn hash(token: &str) -> String {
     hex::encode(Sha256::digest(token.as_bytes()))
@@ -49,7 +49,7 @@ pub async fn create_with_scope(
     if new.expires_days.is_some_and(|d| !(1..=3650).contains(&d)) {
         return Err(Error::invalid("expires", "a token can expire after 1 to 3650 days"));
     }
-    let secret = draw(if copies.is_some() { LIMITED_PREFIX } else { PREFIX });
+    let secret = generate_secret(if copies.is_some() { LIMITED_PREFIX } else { PREFIX });
     let row = TokenRow {
         id: TokenId::new(),
         name: name.as_str().into(),
@@ -69,7 +69,7 @@ pub async fn create_with_scope(
 }
 
 /// 43 random characters after the prefix.
-pub(crate) fn draw(prefix: &str) -> Secret {
+pub(crate) fn generate_secret(prefix: &str) -> Secret {
     Secret::new(format!("{prefix}{}", Secret::generate(43, rand::random::<u8>).reveal()))
 }
 
@@ -88,10 +88,10 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
     {
         return Ok(None);
     }
-    let secret = draw(PREFIX);
+    let secret = generate_secret(PREFIX);
     let row = TokenRow {
         id: TokenId::new(),
-        name: FILE.into(),
+        name: ADMINISTRATOR_TOKEN_NAME.into(),
         project: None,
         role: Role::Owner,
         is_administrator: true,

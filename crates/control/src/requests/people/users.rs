@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    requests::people::{members, passwords, wrong},
+    requests::people::{invalid_credentials_error, members, passwords},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, SessionId, UserId,
@@ -30,19 +30,19 @@ pub struct Profile {
     pub preferences: Option<Map<String, Value>>,
 }
 
-pub async fn list(app: &App) -> Result<Vec<User>> {
+pub async fn list_users(app: &App) -> Result<Vec<User>> {
     store::users::list(&mut *app.store.read().await?).await
 }
 
-pub async fn find(app: &App, named: &str) -> Result<User> {
-    list(app)
+pub async fn find_user(app: &App, named: &str) -> Result<User> {
+    list_users(app)
         .await?
         .into_iter()
-        .find(|u| members::is(u, named))
+        .find(|u| members::matches_user(u, named))
         .ok_or_else(|| Error::not_found("user", named))
 }
 
-async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
+async fn require_other_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
     let others = store::users::list(tx).await?;
     let others =
         others.iter().any(|u| u.administrator && u.disabled_at.is_none() && u.id != leaving.id);
@@ -59,7 +59,7 @@ async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
     ))
 }
 
-pub async fn change(app: &App, id: &UserId, change: UserChange) -> Result<User> {
+pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<User> {
     let mut tx = app.store.begin_write().await?;
     let before = store::users::get(&mut tx, id).await?;
     let disabled_at = match change.disabled {
@@ -74,10 +74,10 @@ pub async fn change(app: &App, id: &UserId, change: UserChange) -> Result<User> 
     };
     let is_off = after.disabled_at.is_some();
     if is_off || !after.administrator {
-        keep_an_administrator(&mut tx, &before).await?;
+        require_other_administrator(&mut tx, &before).await?;
     }
     if is_off {
-        members::may_leave(&mut tx, id).await?;
+        members::require_not_sole_owner(&mut tx, id).await?;
         store::sessions::end_of_user(&mut tx, id, None).await?;
     }
     store::users::update(&mut tx, &after).await?;
@@ -86,11 +86,11 @@ pub async fn change(app: &App, id: &UserId, change: UserChange) -> Result<User> 
 }
 
 /// Deletes the user's memberships, sessions and tokens too. The audit log keeps the name.
-pub async fn delete(app: &App, id: &UserId) -> Result<()> {
+pub async fn delete_user(app: &App, id: &UserId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let user = store::users::get(&mut tx, id).await?;
-    keep_an_administrator(&mut tx, &user).await?;
-    members::may_leave(&mut tx, id).await?;
+    require_other_administrator(&mut tx, &user).await?;
+    members::require_not_sole_owner(&mut tx, id).await?;
     store::tokens::revoke_made_by(&mut tx, id, app.now()).await?;
     store::secrets::delete_owner(&mut tx, id.as_str()).await?;
     store::users::delete(&mut tx, id).await?;
@@ -108,7 +108,7 @@ pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     if email != before.email {
         let needed =
             || Error::invalid("password", "enter your password to change the e-mail address");
-        prove(app, id, new.password.as_deref().ok_or_else(needed)?).await?;
+        require_password(app, id, new.password.as_deref().ok_or_else(needed)?).await?;
     }
     let mut tx = app.store.begin_write().await?;
     let current = store::users::get(&mut tx, id).await?;
@@ -132,9 +132,13 @@ pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     Ok(after)
 }
 
-pub(super) async fn prove(app: &App, id: &UserId, password: &str) -> Result<()> {
+pub(super) async fn require_password(app: &App, id: &UserId, password: &str) -> Result<()> {
     let hash = store::users::password(&mut *app.store.read().await?, id).await?;
-    if passwords::verify(password, Some(&hash)).await? { Ok(()) } else { Err(wrong()) }
+    if passwords::verify(password, Some(&hash)).await? {
+        Ok(())
+    } else {
+        Err(invalid_credentials_error())
+    }
 }
 
 /// Ends all other sessions, as someone with the old password may be using one. Returns how many
@@ -146,9 +150,9 @@ pub async fn set_password(
     current: &str,
     new: &str,
 ) -> Result<u64> {
-    prove(app, id, current).await?;
+    require_password(app, id, current).await?;
     let user = store::users::get(&mut *app.store.read().await?, id).await?;
-    passwords::check_new(new, &user.name, &user.email)
+    passwords::validate_new(new, &user.name, &user.email)
         .await
         .map_err(|e| if e.field.is_some() { e.with_field("new") } else { e })?;
     let hash = passwords::hash(new).await?;

@@ -25,7 +25,7 @@ pub async fn make(app: &App) -> Result<(Project, Kit)> {
     let project = projects::resolve(app, projects::DEFAULT).await?;
     let key = control_plane_key::keys(app).await?.key;
     let rows = self_backup::all_storages(app).await?;
-    let storages = recovery_kit::places(app, &rows).await?;
+    let storages = recovery_kit::current_storage_specs(app, &rows).await?;
     Ok((project, Kit { made_at: app.now(), key, storages, borg: vec![], by_hand: vec![] }))
 }
 

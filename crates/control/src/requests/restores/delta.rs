@@ -23,7 +23,7 @@ pub(super) struct Overwrite {
 impl Overwrite {
     /// Turns the plan of an ordinary restore in place into that of a delta restore, or says why a
     /// delta restore is not possible.
-    pub async fn complete(
+    pub async fn adapt_plan(
         &self,
         app: &App,
         topology: &Topology,

@@ -61,7 +61,7 @@ pub trait Watcher: Sync {
 }
 
 /// Waits for the operation. Fails unless it succeeds.
-async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Result<()> {
+async fn wait_for_success(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Result<()> {
     let mut waiting = std::pin::pin!(app.runner.wait(operation));
     let ended = loop {
         match tokio::time::timeout(Duration::from_millis(200), &mut waiting).await {

@@ -6,9 +6,9 @@ use crate::{
     requests::{
         self,
         restores::{
-            planning::check_engine_for_rows,
+            planning::require_engine_for_rows,
             source::{self, RestoreRequest, Source},
-            space::refuse_without_space,
+            space::require_space,
         },
         submit::submit,
     },
@@ -48,7 +48,7 @@ pub struct Extraction {
 }
 
 /// Fails if the engine cannot restore parts, before anything is restored for nothing.
-pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
+pub(super) async fn require_extract_support(app: &App, engine: &str) -> Result<()> {
     let entry = engines::get(app, engine).await?;
     if entry.capabilities.iter().any(|c| c == "extract") {
         return Ok(());
@@ -62,7 +62,7 @@ pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
 
 /// Whether the engine restores only the needed part. Only the agent can then find out how much
 /// space that takes.
-pub(super) async fn restores_in_part(app: &App, engine: &str) -> Result<bool> {
+pub(super) async fn supports_partial_restore(app: &App, engine: &str) -> Result<bool> {
     Ok(engines::get(app, engine).await?.capabilities.iter().any(|c| c == "partial_restore"))
 }
 
@@ -84,13 +84,13 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     crate::services::clusters::masking::accepts_unmasked(app, &target, Some(&backup.cluster))
         .await?;
     crate::services::clusters::accepts_backup_of(app, &target, &backup.cluster).await?;
-    check_engine_for_rows(&backup, &target.engine, &target.version)?;
-    supported(app, &backup.engine).await?;
+    require_engine_for_rows(&backup, &target.engine, &target.version)?;
+    require_extract_support(app, &backup.engine).await?;
     let copy =
         source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
     let host = hosts::of_primary(app, &target.id).await?;
-    if copy.kind != REFLINK_KIND && !restores_in_part(app, &backup.engine).await? {
-        refuse_without_space(
+    if copy.kind != REFLINK_KIND && !supports_partial_restore(app, &backup.engine).await? {
+        require_space(
             app,
             host.as_ref(),
             backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes),

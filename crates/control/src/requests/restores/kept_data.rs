@@ -45,7 +45,7 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
 
 /// A warning for each replica that may have more than the primary. Nodes that vote or form shards
 /// keep their data like the primary.
-pub(super) async fn of_replicas(
+pub(super) async fn replica_warnings(
     app: &App,
     topology: &Topology,
     is_given_up: bool,

@@ -4,9 +4,9 @@ use crate::{
     Actor, App,
     ops::{restores::open_backup, submit},
     requests::restores::{
-        extract::{restores_in_part, supported},
+        extract::{require_extract_support, supports_partial_restore},
         source::{self, RestoreRequest, Source},
-        space::refuse_without_space,
+        space::require_space,
     },
     services::clusters::topology,
 };
@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep};
 pub const OPEN_SECONDS: u64 = 30 * 60;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request waits for an instance that is starting. Proxies often give up after a minute.
-const STARTS_WITHIN: Duration = Duration::from_secs(50);
+const START_TIMEOUT: Duration = Duration::from_secs(50);
 
 pub async fn open(
     app: &App,
@@ -41,7 +41,7 @@ pub async fn open(
     seconds: u64,
 ) -> Result<(Cluster, OperationId)> {
     let Source { backup, replay } = source::find(app, project, request).await?;
-    supported(app, &backup.engine).await?;
+    require_extract_support(app, &backup.engine).await?;
     let missing = || {
         Error::conflict(
             ErrorCode::NoCluster,
@@ -53,9 +53,9 @@ pub async fn open(
     };
     let cluster = app.cluster(&backup.cluster).await.optional()?.ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
-    let is_partial = subset.is_some() && restores_in_part(app, &backup.engine).await?;
+    let is_partial = subset.is_some() && supports_partial_restore(app, &backup.engine).await?;
     if copy.kind != REFLINK_KIND && !is_partial {
-        refuse_without_space(
+        require_space(
             app,
             None,
             backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes),
@@ -89,7 +89,7 @@ pub struct OpenedDatabase {
     label: String,
 }
 
-pub async fn opened(
+pub async fn find_opened(
     app: &App,
     project: &ProjectId,
     id: &str,
@@ -117,7 +117,7 @@ impl OpenedDatabase {
     /// Waits for the instance, which only begins to start with the step `open`.
     pub async fn contents(self, app: &App) -> Result<BackupContents> {
         let list = ListContents { plan: self.plan, label: self.label };
-        let until = Instant::now() + STARTS_WITHIN;
+        let until = Instant::now() + START_TIMEOUT;
         loop {
             let error = match app.agent.call(&list).await {
                 Err(e) if e.code == ErrorCode::NotOpen || e.kind == ErrorKind::Unavailable => e,

@@ -1,4 +1,7 @@
 //! Plans a restore, and checks whether it is possible.
+//!
+//! The hash of a plan covers what the user has confirmed. The restore starts only if a new plan has
+//! the same hash.
 
 use crate::{
     App,
@@ -97,7 +100,7 @@ pub async fn plan(
     let copy =
         source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
     let mut planned = match (&request.to, &request.new) {
-        (Some(to), None) => plan_into(app, project, source, copy, to, request).await,
+        (Some(to), None) => plan_in_place(app, project, source, copy, to, request).await,
         (None, Some(new)) => plan_new(app, project, source, copy, new, request).await,
         _ => Err(neither_nor_both()),
     }?;
@@ -130,7 +133,8 @@ pub async fn plan(
     }
     // Data restored from a snapshot on this host shares its disk blocks.
     if planned.copy_kind != REFLINK_KIND && !request.delta && planned.shares_with.is_none() {
-        space::check(app, planned.target.as_ref(), &mut planned.plan, request.is_copy).await?;
+        space::check_and_warn(app, planned.target.as_ref(), &mut planned.plan, request.is_copy)
+            .await?;
     }
     Ok(planned)
 }
@@ -188,7 +192,7 @@ fn base_plan(
     }
 }
 
-async fn plan_into(
+async fn plan_in_place(
     app: &App,
     project: &ProjectId,
     source: Source,
@@ -208,9 +212,9 @@ async fn plan_into(
     let upgrade =
         if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     if upgrade.is_none() {
-        refuse_unreadable(app, backup, &target).await?;
+        require_readable_backup(app, backup, &target).await?;
     }
-    refuse_lost_extensions(app, backup, &target, upgrade.as_ref()).await?;
+    require_extensions(app, backup, &target, upgrade.as_ref()).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
     let mut plan = base_plan(
         &source,
@@ -246,10 +250,10 @@ async fn plan_into(
     });
     probe::probe_cluster(app, &topology).await?;
     match &overwrite {
-        Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
+        Some(overwrite) => overwrite.adapt_plan(app, &topology, backup, &mut plan).await?,
         None => kept_data::describe(app, &topology, &mut plan).await?,
     }
-    plan.warn_all(kept_data::of_replicas(app, &topology, request.skip_safety_backup).await?);
+    plan.warn_all(kept_data::replica_warnings(app, &topology, request.skip_safety_backup).await?);
     let accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning =
@@ -304,7 +308,7 @@ async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<
 }
 
 /// Fails unless the engine and the version of the cluster can read the backup.
-async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Result<()> {
+async fn require_readable_backup(app: &App, backup: &Backup, target: &Cluster) -> Result<()> {
     match engines::facts(app, &target.engine).await? {
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => Ok(()),
         Some(facts)
@@ -330,12 +334,12 @@ async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Resu
             Err(Error::invalid("to", Message::quoting(why, &[undo]))
                 .with_code(ErrorCode::WrongVersion))
         }
-        _ => check_engine(backup, &target.engine, &target.version),
+        _ => require_compatible_engine(backup, &target.engine, &target.version),
     }
 }
 
 /// The restore would succeed, and the tables that use the extension could not be read.
-async fn refuse_lost_extensions(
+async fn require_extensions(
     app: &App,
     backup: &Backup,
     target: &Cluster,
@@ -359,7 +363,7 @@ async fn refuse_lost_extensions(
 
 /// Plans the restore of a backup that has yet to be made. Whatever depends on its content is
 /// checked by the restore itself.
-pub(crate) async fn plan_ahead(
+pub(crate) async fn plan_for_future_backup(
     app: &App,
     backup: Backup,
     request: &RestoreRequest,
@@ -370,7 +374,7 @@ pub(crate) async fn plan_ahead(
         backup.copies.first().cloned().ok_or_else(|| Error::internal("a backup has no storage"))?;
     let source = Source { backup, replay: None };
     match &request.to {
-        Some(to) => plan_into(app, &project, source, copy, to, request).await,
+        Some(to) => plan_in_place(app, &project, source, copy, to, request).await,
         None => {
             plan_new(
                 app,
@@ -447,7 +451,7 @@ async fn plan_new(
         request.use_installed,
     )
     .await?;
-    check_engine(&source.backup, &source.backup.engine, &version)?;
+    require_compatible_engine(&source.backup, &source.backup.engine, &version)?;
     let mut plan = base_plan(
         &source,
         &copy,
@@ -458,7 +462,11 @@ async fn plan_new(
     plan.warn_all(source.emptied());
     plan.warn_all(restore::other_build(&source.backup.engine_version, &version));
     let origin = app.cluster(&source.backup.cluster).await.optional()?;
-    restore::add_inherited_settings(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
+    restore::add_inherited_settings(
+        &mut plan,
+        source.backup.cluster_name.as_str(),
+        origin.as_ref(),
+    );
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes
             .push("the database users get new passwords, and deleted ones are disabled".into());
@@ -534,14 +542,14 @@ async fn engine_warnings(
 
 /// Fails if rows of the backup cannot be copied to the server. The backup runs with its own
 /// version, and a newer server reads what an older one writes.
-pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str) -> Result<()> {
+pub(super) fn require_engine_for_rows(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     let is_older =
         backup.engine == engine && compare_versions(&backup.engine_version, version).is_lt();
-    if is_older { Ok(()) } else { check_engine(backup, engine, version) }
+    if is_older { Ok(()) } else { require_compatible_engine(backup, engine, version) }
 }
 
 /// Fails if the server cannot read the backup: another engine or another major version.
-fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
+fn require_compatible_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     if backup.engine != engine {
         return Err(Error::invalid(
             "to",
@@ -549,7 +557,7 @@ fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
         )
         .with_code(ErrorCode::WrongEngine));
     }
-    if !compatible(&backup.engine_version, version) {
+    if !has_same_major_version(&backup.engine_version, version) {
         let why = format!(
             "the backup was made by version {}, which version {version} cannot read",
             backup.engine_version
@@ -562,7 +570,7 @@ fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
 }
 
 /// Whether both have the same major version.
-fn compatible(made_by: &str, read_by: &str) -> bool {
+fn has_same_major_version(made_by: &str, read_by: &str) -> bool {
     let parts = |v: &str| -> Vec<u32> {
         plain_version(v).split('.').map_while(|p| p.parse().ok()).collect()
     };
@@ -573,7 +581,7 @@ fn compatible(made_by: &str, read_by: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::compatible;
+    use super::has_same_major_version;
 
     #[test]
     fn versions_that_read_each_other() {
@@ -584,7 +592,7 @@ mod tests {
             ("8.0.1", "7.0.15", false),
             ("", "", false),
         ] {
-            assert_eq!(compatible(made, read), ok, "{made} {read}");
+            assert_eq!(has_same_major_version(made, read), ok, "{made} {read}");
         }
     }
 }

@@ -7,6 +7,9 @@
 //!
 //! Backups that were made in the meantime are added from the storages ([`adopt`]). Everything in a
 //! storage is complete, as a snapshot is published only after it was verified.
+//!
+//! An edition is a numbered generation of the repositories in one location: each change of the
+//! encryption key begins the next one. `place` is the location of a storage.
 
 pub mod adopt;
 pub mod findings;
@@ -14,14 +17,16 @@ mod lineages;
 pub(crate) mod repositories;
 mod wal_parts;
 
-pub use adopt::Believe;
+pub use adopt::SnapshotCheck;
 
 use crate::{
     ops::backups::back_up,
     plan::storages::location,
     requests::{
         people::tokens,
-        restores::reconcile::findings::{Gaps, Lying, ReconcileReport, Seen},
+        restores::reconcile::findings::{
+            Gaps, ReconcileReport, RepositoriesByStorage, RepositorySet,
+        },
     },
     services::{backups::histories, journal::StoreDatabase, storages},
 };
@@ -57,11 +62,11 @@ pub struct Origin<'a> {
 }
 
 /// Corrects the restored database. Can be repeated safely.
-pub async fn settle(
+pub async fn reconcile_database(
     database: &Store,
     storages: &dyn Storages,
     origin: &Origin<'_>,
-    check_snapshot: Believe,
+    check_snapshot: SnapshotCheck,
     now: Time,
 ) -> Result<ReconcileReport> {
     let journal = Journal::open(Arc::new(StoreDatabase(database.clone()))).await?;
@@ -78,8 +83,8 @@ pub async fn settle(
     let mut tx = database.begin_write().await?;
     report.to_old_folders = move_storages(database, &mut tx, origin).await?;
     revoke_administrator_token(&mut tx, now).await?;
-    end_backups(&mut tx, now).await?;
-    end_restores(&mut tx, now).await?;
+    fail_running_backups(&mut tx, now).await?;
+    fail_running_restores(&mut tx, now).await?;
     histories::infer_once(&mut tx).await?;
     for cluster in store::clusters::all_alive(&mut tx).await? {
         let lineage = histories::lineage(&mut tx, &cluster.id).await?;
@@ -112,7 +117,7 @@ pub async fn search_again(
     database: &Store,
     storages: &dyn Storages,
     local: &Path,
-    check_snapshot: Believe,
+    check_snapshot: SnapshotCheck,
     now: Time,
 ) -> Result<()> {
     let mut report = ReconcileReport {
@@ -134,15 +139,15 @@ async fn search(
     storages: &dyn Storages,
     rows: &[StorageRow],
     local: &Path,
-    check_snapshot: Believe,
+    check_snapshot: SnapshotCheck,
     now: Time,
     report: &mut ReconcileReport,
 ) -> Result<()> {
-    let expected_points = lineages::promises(database).await?;
+    let expected_points = lineages::recorded_restore_points(database).await?;
     let contents = mark_lost_copies(database, storages, rows, local, report).await?;
-    adopt::all(database, storages, &contents, check_snapshot, now, report).await?;
-    wal_parts::all(database, storages, &contents, report).await?;
-    lineages::note_broken(database, expected_points, &mut report.gaps).await?;
+    adopt::adopt_from_storages(database, storages, &contents, check_snapshot, now, report).await?;
+    wal_parts::sync_from_storages(database, storages, &contents, report).await?;
+    lineages::report_lost_restore_points(database, expected_points, &mut report.gaps).await?;
     report.gaps.save(database).await
 }
 
@@ -150,7 +155,7 @@ async fn search(
 /// the backup came from, or for its previous folder, and a new, empty `local` replaces it.
 async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
     let mut old_folder_notes = vec![];
-    let named = store::storages::all(tx)
+    let origin_row = store::storages::all(tx)
         .await?
         .into_iter()
         .find(|row| origin.storage.as_ref() == Some(&row.id));
@@ -159,13 +164,14 @@ async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Re
             let old: StorageLocation =
                 serde_json::from_value(row.place.clone()).map_err(Error::internal)?;
             // The editions of a bucket need the new login too.
-            let is_edition = |named: &StorageRow| {
+            let is_edition = |origin_row: &StorageRow| {
                 matches!(old, StorageLocation::S3(_))
-                    && named.project == row.project
-                    && named.place == row.place
+                    && origin_row.project == row.project
+                    && origin_row.place == row.place
             };
-            let is_origin =
-                named.as_ref().is_some_and(|named| named.id == row.id || is_edition(named));
+            let is_origin = origin_row
+                .as_ref()
+                .is_some_and(|origin_row| origin_row.id == row.id || is_edition(origin_row));
             if let Some(secret) = origin.secret.filter(|_| is_origin) {
                 store::secrets::put(
                     tx,
@@ -207,7 +213,10 @@ async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Re
 /// created.
 async fn revoke_administrator_token(tx: &mut Tx, now: Time) -> Result<()> {
     for token in store::tokens::list(tx).await? {
-        if token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none() {
+        if token.is_administrator
+            && token.name == tokens::ADMINISTRATOR_TOKEN_NAME
+            && token.revoked_at.is_none()
+        {
             store::tokens::revoke(tx, &token.id, now).await?;
         }
     }
@@ -223,7 +232,7 @@ async fn unused_name(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
     Name::parse(&free.ok_or_else(|| Error::internal("no free name was found"))?)
 }
 
-async fn end_backups(tx: &mut Tx, now: Time) -> Result<()> {
+async fn fail_running_backups(tx: &mut Tx, now: Time) -> Result<()> {
     let filter = BackupFilter { status: Some(BackupStatus::Running), ..BackupFilter::default() };
     loop {
         let page = store::backups::list(tx, &filter, &Paging::default()).await?.items;
@@ -243,7 +252,7 @@ async fn end_backups(tx: &mut Tx, now: Time) -> Result<()> {
     }
 }
 
-async fn end_restores(tx: &mut Tx, now: Time) -> Result<()> {
+async fn fail_running_restores(tx: &mut Tx, now: Time) -> Result<()> {
     let filter = RestoreFilter { status: Some(RestoreStatus::Running), ..RestoreFilter::default() };
     loop {
         let page = store::restores::list(tx, &filter, &Paging::default()).await?.items;
@@ -289,17 +298,18 @@ async fn mark_lost_copies(
     rows: &[StorageRow],
     local: &Path,
     report: &mut ReconcileReport,
-) -> Result<Seen> {
-    let mut contents = Seen::new();
+) -> Result<RepositoriesByStorage> {
+    let mut contents = RepositoriesByStorage::new();
     let mut emptied = HashSet::new();
     let projects = store::projects::list(&mut *database.read().await?).await?;
     for row in rows {
         let spec = storages::spec(database, row).await?;
         match list_repositories(storages, &spec, location::is_offsite(row)).await {
             Ok(listed) => {
-                repositories::account(database, storages, row, &listed, &mut report.gaps).await?;
+                repositories::report_unknown(database, storages, row, &listed, &mut report.gaps)
+                    .await?;
                 let of_edition = listed.into_iter().filter(|(.., edition)| *edition == row.edition);
-                let found: Lying =
+                let found: RepositorySet =
                     of_edition.map(|(project, cluster, _)| (project, cluster)).collect();
                 if found.is_empty()
                     && matches!(&spec.place, StorageLocation::Local { path } if path == local)
@@ -334,7 +344,7 @@ async fn list_repositories(
     storages: &dyn Storages,
     spec: &StorageSpec,
     is_offsite: bool,
-) -> Result<Vec<repositories::Listed>> {
+) -> Result<Vec<repositories::ListedRepository>> {
     match spec.place.directory().filter(|path| !path.exists()) {
         Some(path) if is_offsite => Err(Error::unavailable(
             STORAGE_EMPTY,
@@ -350,11 +360,13 @@ async fn list_repositories(
 async fn mark_lost(
     tx: &mut Tx,
     mut backup: Backup,
-    contents: &Seen,
+    contents: &RepositoriesByStorage,
     emptied: &HashSet<StorageId>,
 ) -> Result<u64> {
-    let repository =
-        (findings::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
+    let repository = (
+        findings::path_project_id(tx, &backup.project, &backup.cluster).await?,
+        backup.cluster.clone(),
+    );
     let is_lost = |c: &StoredCopy| {
         c.is_good()
             && contents.get(&c.storage).is_some_and(|present| !present.contains(&repository))

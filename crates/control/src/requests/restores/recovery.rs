@@ -1,5 +1,9 @@
 //! Recovery with nothing but a storage and a recovery key: lists the backups in the storage, and
 //! restores a cluster from there.
+//!
+//! `place` is the location of a storage: its directory, bucket or server. An edition is a numbered
+//! generation of the repositories in one location: each change of the encryption key begins the
+//! next one.
 
 use crate::{
     Actor, App,
@@ -75,7 +79,7 @@ impl RecoverySource {
     async fn spec(&self, app: &App) -> Result<StorageSpec> {
         match self {
             RecoverySource::Storage(row) => services::storages::spec(&app.store, row).await,
-            RecoverySource::Place(new) => requests::storages::unlisted(new),
+            RecoverySource::Place(new) => requests::storages::unsaved_spec(new),
         }
     }
 }
@@ -107,7 +111,7 @@ pub async fn list(
 }
 
 /// Returns the deletions and overwrites in the place, newest first.
-pub async fn incidents(app: &App, from: &RecoverySource) -> Result<Vec<Incident>> {
+pub async fn list_incidents(app: &App, from: &RecoverySource) -> Result<Vec<Incident>> {
     Ok(deletions::incidents(
         app.agent
             .call(&FindDeletions { storage: from.spec(app).await?, expected: None })
@@ -130,7 +134,7 @@ async fn find_or_add_storage(
     };
     let rows = services::storages::list(app, project).await?;
     for row in &rows {
-        if row.edition == edition && same_place(row, &place)? {
+        if row.edition == edition && has_location(row, &place)? {
             return Ok(row.clone());
         }
     }
@@ -157,7 +161,7 @@ async fn find_or_add_storage(
     requests::storages::add_edition(app, project, new, edition).await
 }
 
-fn same_place(row: &StorageRow, place: &StorageLocation) -> Result<bool> {
+fn has_location(row: &StorageRow, place: &StorageLocation) -> Result<bool> {
     Ok(serde_json::from_value::<StorageLocation>(row.place.clone()).map_err(Error::internal)?
         == *place)
 }
@@ -170,7 +174,7 @@ pub async fn recover(
 ) -> Result<(Restore, OperationId)> {
     let discovered = list(app, &request.from, &request.key).await?;
     let (repository, backup) = choose(&discovered, &request.cluster, request.backup.as_deref())?;
-    refuse_other_project(app, project, repository).await?;
+    require_same_project(app, project, repository).await?;
     let name = ClusterName::parse(request.name.as_deref().unwrap_or(&repository.name))
         .map_err(|e| e.with_field("as"))?;
     if let Ok(existing) = app.cluster_by_name(project, name.as_str()).await {
@@ -204,6 +208,7 @@ pub async fn recover(
     let source = Source {
         repository,
         backup: &backup.backup,
+        /// Whether the user has named the backup.
         exactly: request.backup.is_some(),
         replays_wal: request.replays_wal,
         storage: &storage.id,
@@ -232,12 +237,12 @@ async fn submit(
     cluster.phase_reason = Some("being recovered from a backup storage".into());
     let nodes = clusters::node_rows(app, &mut cluster, deployment.shards, 1, &[]).await?;
     let accounts = clusters::new_accounts(app, &cluster).await?;
-    let row = restores::begun(app, source.backup, &cluster, false);
-    let ids = (cluster.id.clone(), nodes[0].id.clone());
+    let row = restores::new_running_row(app, source.backup, &cluster);
+
     let state = recover_cluster::State {
         new: restore_new::State::new(
-            ids.0,
-            ids.1,
+            cluster.id.clone(),
+            nodes[0].id.clone(),
             deployment.port,
             row.id.clone(),
             row.backup.clone(),
@@ -344,7 +349,7 @@ fn no_backup_error(discovered: &[DiscoveredRepository], cluster: &str) -> Error 
 }
 
 /// Fails if the cluster belongs to another project of this installation.
-async fn refuse_other_project(
+async fn require_same_project(
     app: &App,
     project: &ProjectId,
     repository: &DiscoveredRepository,

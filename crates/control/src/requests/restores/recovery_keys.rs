@@ -39,7 +39,7 @@ pub struct KeysView {
     pub checked: Option<KeyCheckResult>,
 }
 
-fn checked_key(project: &ProjectId) -> String {
+fn check_result_key(project: &ProjectId) -> String {
     format!("recovery_check/{project}")
 }
 
@@ -64,13 +64,13 @@ pub(crate) async fn changed_at(
 }
 
 pub async fn view(app: &App, project: &ProjectId) -> Result<KeysView> {
-    let in_place = is_in_place(app, project).await?;
+    let in_place = are_keys_applied(app, project).await?;
     let mut conn = app.store.read().await?;
     let named = recovery_keys::further(&mut conn, project)
         .await?
         .into_iter()
         .map(|n| (n.name.to_string(), Some(n.created_at)));
-    let checked = store::kv::get(&mut conn, &checked_key(project)).await?;
+    let checked = store::kv::get(&mut conn, &check_result_key(project)).await?;
     Ok(KeysView {
         names: std::iter::once((FIRST.to_string(), None)).chain(named).collect(),
         in_place,
@@ -78,16 +78,16 @@ pub async fn view(app: &App, project: &ProjectId) -> Result<KeysView> {
     })
 }
 
-pub async fn note_checked(app: &App, project: &ProjectId, checked: &KeyCheckResult) -> Result<()> {
+pub async fn record_check(app: &App, project: &ProjectId, checked: &KeyCheckResult) -> Result<()> {
     let text = serde_json::to_string(checked).map_err(Error::internal)?;
     let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, &checked_key(project), &text).await?;
+    store::kv::put(&mut tx, &check_result_key(project), &text).await?;
     store::commit(tx).await
 }
 
 /// New repositories get the current keys when they are created. Only a change must be applied to
 /// existing ones.
-pub(crate) async fn is_in_place(app: &App, project: &ProjectId) -> Result<bool> {
+pub(crate) async fn are_keys_applied(app: &App, project: &ProjectId) -> Result<bool> {
     let applied = app.stored_value(&recovery_keys::applied_key(project)).await?;
     match applied {
         None => Ok(true),

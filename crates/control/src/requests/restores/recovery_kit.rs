@@ -48,7 +48,7 @@ pub struct KitRestoreGuide {
 /// Includes storages that do not respond, as their address and credentials are known.
 pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     let key = projects::recovery_key(app, &project.id).await?;
-    let places = places(app, &storages::list(app, &project.id).await?).await?;
+    let specs = current_storage_specs(app, &storages::list(app, &project.id).await?).await?;
     let mut borg = Vec::new();
     for repository in set_recovery_keys::repositories(app, &project.id).await? {
         borg.extend(borg_keys(app, repository).await);
@@ -56,17 +56,17 @@ pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     Ok(Kit {
         made_at: app.now(),
         key,
-        storages: places,
+        storages: specs,
         borg,
         by_hand: restore_guides(app, project).await?,
     })
 }
 
-pub(super) async fn places(
+pub(super) async fn current_storage_specs(
     app: &App,
     rows: &[StorageRow],
 ) -> Result<Vec<(StorageRow, StorageSpec)>> {
-    let mut places = Vec::new();
+    let mut specs = Vec::new();
     // After a change of the encryption key, only the latest of the storages in one place is listed:
     // its entry leads to the others too.
     let is_followed = |row: &StorageRow| {
@@ -74,17 +74,17 @@ pub(super) async fn places(
     };
     for row in rows {
         if !is_followed(row) {
-            places.push((row.clone(), storages::spec(&app.store, row).await?));
+            specs.push((row.clone(), storages::spec(&app.store, row).await?));
         }
     }
-    Ok(places)
+    Ok(specs)
 }
 
 /// The keys of the repository with the backups, and of the one with the WAL archive if there is
 /// one.
 async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
-    let StorageLocation::Borg(place) = &repository.storage.place else { return vec![] };
-    let at = format!("{}/{}", place.repository.trim_end_matches('/'), repository.relative_path());
+    let StorageLocation::Borg(borg) = &repository.storage.place else { return vec![] };
+    let at = format!("{}/{}", borg.repository.trim_end_matches('/'), repository.relative_path());
     let key = |at, export| BorgKey {
         storage: repository.storage.name.clone(),
         repository: at,
@@ -103,7 +103,7 @@ async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
 async fn restore_guides(app: &App, project: &Project) -> Result<Vec<KitRestoreGuide>> {
     let mut all = Vec::new();
     for backup in newest_backups(app, project).await? {
-        let copies = backups::commands(app, &backup).await?;
+        let copies = backups::manual_restore_commands(app, &backup).await?;
         let engine = backup.engine;
         let engine_version = backup.engine_version;
         all.push(KitRestoreGuide {

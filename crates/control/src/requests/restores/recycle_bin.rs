@@ -60,7 +60,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 
 /// The backup to restore from: the latest of the final backup and the good ones. Safety backups do
 /// not count, as they contain data that a restore replaced.
-pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
+pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let inventory = offsite::inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let all = &inventory.backups;
     let is_preferred = |b: &&Backup| match b.kind {
@@ -92,7 +92,11 @@ pub async fn keeps_address(app: &App, cluster: &Cluster) -> Result<bool> {
 }
 
 /// The name of the restored cluster.
-pub async fn name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<ClusterName> {
+pub async fn choose_name(
+    app: &App,
+    cluster: &Cluster,
+    wanted: Option<&str>,
+) -> Result<ClusterName> {
     let name = match wanted {
         Some(name) => ClusterName::parse(name).map_err(|e| e.with_field("as"))?,
         None => cluster.name.clone(),
@@ -115,8 +119,8 @@ pub async fn undelete(
     deleted: &Cluster,
     wanted: Option<&str>,
 ) -> Result<(Cluster, OperationId)> {
-    let name = name(app, deleted, wanted).await?;
-    let backup = source(app, deleted).await?;
+    let name = choose_name(app, deleted, wanted).await?;
+    let backup = choose_backup(app, deleted).await?;
     let copy = backup
         .copies
         .iter()
@@ -142,7 +146,7 @@ pub async fn undelete(
     cluster.read_only = None;
     cluster.setup = deleted.setup.clone().for_new_nodes();
     let nodes = clusters::node_rows(app, &mut cluster, shards, count, &[]).await?;
-    let restore = restores::begun(app, &backup.id, &cluster, false);
+    let restore = restores::new_running_row(app, &backup.id, &cluster);
     let create = create_cluster::State {
         cluster: cluster.id.clone(),
         default_port: entry.default_port,
@@ -200,7 +204,7 @@ pub async fn purge(
     deleted: &Cluster,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    may_purge(app, deleted).await?;
+    require_purgeable(app, deleted).await?;
     app::require_confirmation(confirm, deleted.name.as_str())?;
     let state = purge::State {
         cluster: deleted.id.clone(),
@@ -212,6 +216,6 @@ pub async fn purge(
 }
 
 /// Fails while a restore reads one of the cluster's backups.
-pub async fn may_purge(app: &App, deleted: &Cluster) -> Result<()> {
+pub async fn require_purgeable(app: &App, deleted: &Cluster) -> Result<()> {
     backups::require_none_in_use(&mut *app.store.read().await?, &deleted.id).await
 }

@@ -19,12 +19,12 @@ use mainstay_model::{
 use mainstay_operations::Tx;
 use mainstay_store as store;
 
-const KEY: &str = "rehearsals";
+const STORE_KEY: &str = "rehearsals";
 const REPORTS_KEPT: usize = 24;
 const MAX_DAYS: u32 = 366;
 
 async fn read(conn: &mut Tx) -> Result<Rehearsals> {
-    store::kv::get(conn, KEY).await?.map_or(Ok(Rehearsals::default()), |json| {
+    store::kv::get(conn, STORE_KEY).await?.map_or(Ok(Rehearsals::default()), |json| {
         serde_json::from_str(&json).map_err(Error::internal)
     })
 }
@@ -36,8 +36,12 @@ async fn change(
     let mut tx = app.store.begin_write().await?;
     let mut rehearsals = read(&mut tx).await?;
     change(&mut rehearsals)?;
-    store::kv::put(&mut tx, KEY, &serde_json::to_string(&rehearsals).map_err(Error::internal)?)
-        .await?;
+    store::kv::put(
+        &mut tx,
+        STORE_KEY,
+        &serde_json::to_string(&rehearsals).map_err(Error::internal)?,
+    )
+    .await?;
     store::commit(tx).await.map(|()| rehearsals)
 }
 
@@ -163,7 +167,7 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
             report.clusters.push(RehearsedCluster {
                 reason: Some(why),
                 reason_actions: vec![back_up],
-                ..disaster::rehearse::failed(project, &cluster)
+                ..disaster::rehearse::failed_result(project, &cluster)
             });
         }
     }

@@ -112,11 +112,11 @@ pub(super) async fn find(
     let until = Time::from(
         time_input::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp(),
     );
-    let (cluster, config) = from_cluster(app, project, request, named.as_ref()).await?;
+    let (cluster, config) = resolve_source_cluster(app, project, request, named.as_ref()).await?;
     let chosen = wal_catalogue::choose_for_restore(app, &cluster, named.as_ref(), until).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
     let parts = chosen.parts.iter().map(|p| p.snapshot.clone()).collect();
-    let view = pitr::view_of(app, &cluster, config).await?;
+    let view = pitr::view_by_id(app, &cluster, config).await?;
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
 }
 
@@ -129,7 +129,7 @@ pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> 
 }
 
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {
-    let (cluster, _) = from_cluster(app, project, request, None).await?;
+    let (cluster, _) = resolve_source_cluster(app, project, request, None).await?;
     let storage = storage_id(app, project, request.storage.as_deref()).await?;
     requests::backups::latest(app, &cluster, storage.as_ref()).await
 }
@@ -145,7 +145,7 @@ async fn storage_id(
 
 /// The cluster whose data is restored: that of the backup, else the one named by `from_cluster` or
 /// `to`.
-async fn from_cluster(
+async fn resolve_source_cluster(
     app: &App,
     project: &ProjectId,
     request: &RestoreRequest,
@@ -193,9 +193,9 @@ pub(super) async fn choose_copy(
     let mut slow = None;
     let mut unreadable = Vec::new();
     for copy in copies {
-        match readable(app, backup, copy).await {
-            Ok(true) => return Ok(copy.clone()),
-            Ok(false) => slow = slow.or_else(|| Some(copy.clone())),
+        match probe_copy(app, backup, copy).await {
+            Ok(CopyProbe::Readable) => return Ok(copy.clone()),
+            Ok(CopyProbe::TimedOut) => slow = slow.or_else(|| Some(copy.clone())),
             Err(e) => unreadable.push(format!("storage {}: {}", copy.storage_name, e.message)),
         }
     }
@@ -236,13 +236,18 @@ pub(super) async fn choose_copy(
     })
 }
 
-/// Asks the storage for the copy. Returns `false` if it does not answer in time.
-async fn readable(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<bool> {
+enum CopyProbe {
+    Readable,
+    TimedOut,
+}
+
+/// Asks the storage for the copy. Fails if the storage cannot read it.
+async fn probe_copy(app: &App, backup: &Backup, copy: &StoredCopy) -> Result<CopyProbe> {
     let (repository, snapshot) =
         services::backups::good_copy(app, backup, Some(&copy.storage)).await?;
     let verb = GetBackupMetadata { repository, snapshot };
     match tokio::time::timeout(COPY_TIMEOUT, app.agent.call(&verb)).await {
-        Ok(found) => found.map(|_| true),
-        Err(_) => Ok(false),
+        Ok(found) => found.map(|_| CopyProbe::Readable),
+        Err(_) => Ok(CopyProbe::TimedOut),
     }
 }

@@ -11,16 +11,16 @@ use mainstay_rpc::verbs::DescribeAgent;
 
 /// A restore in place may use the margin that the databases need, as it may be their only way back.
 /// A copy for tests may not. For a new cluster the agent decides, which knows what runs on its host.
-pub(super) async fn check(
+pub(super) async fn check_and_warn(
     app: &App,
     target: Option<&Cluster>,
     plan: &mut RestorePlan,
     is_copy: bool,
 ) -> Result<()> {
     let left = match target {
-        Some(target) => left_beside(app, target, plan).await?,
+        Some(target) => space_left_in_place(app, target, plan).await?,
         None if app.agent.is_single_host() => {
-            Some(refuse_without_space(app, None, plan.space_needed_bytes).await?)
+            Some(require_space(app, None, plan.space_needed_bytes).await?)
         }
         // The host of a new cluster is not chosen yet; its agent checks that.
         None => None,
@@ -45,7 +45,7 @@ pub(super) async fn check(
 
 /// Returns the space that is left after a restore next to the current data, or `None` if that is
 /// unknown.
-async fn left_beside(
+async fn space_left_in_place(
     app: &App,
     target: &Cluster,
     plan: &mut RestorePlan,
@@ -62,7 +62,7 @@ async fn left_beside(
     // Shards may be on other hosts, whose agents check their own part.
     let parts = if app.agent.is_single_host() { 1 } else { target.setup.shards.len().max(1) };
     let host = hosts::of_primary(app, &target.id).await?;
-    match refuse_without_space(app, host.as_ref(), plan.space_needed_bytes / parts as u64).await {
+    match require_space(app, host.as_ref(), plan.space_needed_bytes / parts as u64).await {
         Err(e)
             if e.kind == ErrorKind::NoSpace
                 && support.method.is_some()
@@ -79,7 +79,7 @@ async fn left_beside(
 
 /// Returns the space that is left afterwards. The agent wants a tenth more free than the data
 /// takes.
-pub(super) async fn refuse_without_space(
+pub(super) async fn require_space(
     app: &App,
     host: Option<&HostId>,
     bytes: u64,

@@ -28,7 +28,8 @@ pub async fn check(app: &App) -> Result<()> {
             unknown.push(format!("{name} (nodes/{id})"));
         }
     }
-    let sentence = sentence(Time(database_generation), Time(records.generation), &unknown);
+    let sentence =
+        describe_lost_changes(Time(database_generation), Time(records.generation), &unknown);
     tracing::warn!("{sentence}");
     let detail = serde_json::json!({ "sentence": sentence, "unknown_nodes": unknown });
     let entry = AuditEntry {
@@ -39,7 +40,11 @@ pub async fn check(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-fn sentence(database_generation: Time, agent_generation: Time, unknown: &[String]) -> String {
+fn describe_lost_changes(
+    database_generation: Time,
+    agent_generation: Time,
+    unknown: &[String],
+) -> String {
     let from = if database_generation.micros() > 0 {
         format!("at {database_generation}")
     } else {
@@ -65,10 +70,11 @@ mod tests {
 
     #[test]
     fn the_gap_and_what_nobody_knows_are_named() {
-        let text = sentence(Time(1_000_000), Time(9_000_000), &["shop-1 (nodes/n)".into()]);
+        let text =
+            describe_lost_changes(Time(1_000_000), Time(9_000_000), &["shop-1 (nodes/n)".into()]);
         for part in ["1970-01-01T00:00:01", "1970-01-01T00:00:09", "shop-1"] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert!(!sentence(Time(0), Time(1), &[]).contains("belong"));
+        assert!(!describe_lost_changes(Time(0), Time(1), &[]).contains("belong"));
     }
 }

@@ -1,4 +1,7 @@
 //! Compares a whole storage with the records, says what is missing, and has it stored again.
+//!
+//! A comparison can also adopt backups: it adds records for those that the storage has and Mainstay
+//! does not list.
 
 use crate::{
     Actor, App,
@@ -22,11 +25,11 @@ use mainstay_model::{
 use mainstay_store::{self as store, storages::StorageRow};
 
 /// The name of the row in the result of `storage check`.
-const ROW: &str = "contents";
+const CHECK_NAME: &str = "contents";
 /// The most missing items that are named.
 const MAX_NAMED: usize = 10;
 /// After so many repositories in a row have not answered, the storage is taken to be down.
-const MAX_SILENT: usize = 3;
+const MAX_UNANSWERED: usize = 3;
 
 /// The result of a comparison.
 #[derive(Default)]
@@ -36,7 +39,7 @@ pub struct Findings {
     /// The clusters of which the storage lacks something.
     clusters: Vec<Cluster>,
     /// The number of records that were added or are good again.
-    gained: usize,
+    found_count: usize,
     /// Why repositories could not be compared.
     errors: Vec<Error>,
 }
@@ -60,7 +63,7 @@ impl Findings {
     }
 
     /// The row for the result of `storage check`.
-    pub(crate) fn row(&self) -> Check {
+    pub(crate) fn to_check(&self) -> Check {
         let mut clauses = vec![];
         if !self.missing.is_empty() {
             let mut named: Vec<String> = self.missing.iter().take(MAX_NAMED).cloned().collect();
@@ -77,15 +80,15 @@ impl Findings {
         if clauses.is_empty() {
             clauses.push("no recorded backup or WAL is missing".into());
         }
-        if self.gained > 0 {
-            clauses.push(format!("{} found and listed", pluralize(self.gained, "snapshot")));
+        if self.found_count > 0 {
+            clauses.push(format!("{} found and listed", pluralize(self.found_count, "snapshot")));
         }
         let detail = clauses.join("; ");
         let has_failed = !self.missing.is_empty() || self.errors.iter().any(|e| !e.is_transient());
         if has_failed || self.errors.is_empty() {
-            return Check::new(ROW, !has_failed, detail);
+            return Check::new(CHECK_NAME, !has_failed, detail);
         }
-        Check::skipped(ROW, detail)
+        Check::skipped(CHECK_NAME, detail)
     }
 }
 
@@ -95,11 +98,11 @@ pub(crate) fn is_comparable(row: &StorageRow) -> bool {
         && row.last_check.as_ref().is_none_or(|check| !health::is_unreachable(&check.rows))
 }
 
-async fn prepare<'a>(
+async fn new_comparison<'a>(
     app: &'a App,
     row: &'a StorageRow,
     cluster: &'a Cluster,
-    adopts: bool,
+    adopts_unlisted: bool,
 ) -> Result<Comparison<'a>> {
     let mut conn = app.store.read().await?;
     let catalogue = Catalogue::load(&mut conn, &cluster.id, app.now()).await?;
@@ -110,7 +113,7 @@ async fn prepare<'a>(
         cluster,
         wal_needed_from: catalogue.wal_needed_from(app.now()),
         recovered_at: recovered_at.as_deref().and_then(Time::parse),
-        adopts: adopts && cluster.deleted_at.is_none(),
+        adopts: adopts_unlisted && cluster.deleted_at.is_none(),
     })
 }
 
@@ -124,7 +127,7 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
     clusters.retain(|c| c.project == row.project && c.phase != Some(ClusterStatus::Deleting));
     // Under a second name, one copy would look like two.
     let place = location::place_of(row)?;
-    let adopts = !others.iter().any(|other| {
+    let adopts_unlisted = !others.iter().any(|other| {
         (other.created_at, &other.id) < (row.created_at, &row.id)
             && other.edition == row.edition
             && location::place_of(other).is_ok_and(|other| other.is_same_as(&place))
@@ -137,10 +140,10 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
     }
     let mut unanswered = 0;
     for cluster in &clusters {
-        match compare_cluster(app, row, cluster, adopts).await {
-            Ok((missing, gained)) => {
+        match compare_cluster(app, row, cluster, adopts_unlisted).await {
+            Ok((missing, found_count)) => {
                 findings.note_missing(cluster, &missing);
-                findings.gained += gained;
+                findings.found_count += found_count;
                 unanswered = 0;
             }
             Err(e) => {
@@ -148,7 +151,7 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
                 findings.errors.push(e.context(format!("cluster {}", cluster.name)));
             }
         }
-        if unanswered == MAX_SILENT {
+        if unanswered == MAX_UNANSWERED {
             break;
         }
     }
@@ -168,18 +171,22 @@ async fn compare_cluster(
     app: &App,
     row: &StorageRow,
     cluster: &Cluster,
-    adopts: bool,
+    adopts_unlisted: bool,
 ) -> Result<(Vec<Entry>, usize)> {
-    let comparison = prepare(app, row, cluster, adopts).await?;
+    let comparison = new_comparison(app, row, cluster, adopts_unlisted).await?;
     comparison.run().await
 }
 
 /// Replaces missing copies from other storages, or by a new backup. It waits as long as before the
 /// retry of a failed copy, so that files can be put back first. Returns whether to try again soon.
-pub(crate) async fn refill(app: &App, row: &StorageRow, findings: &Findings) -> Result<bool> {
+pub(crate) async fn replace_missing(
+    app: &App,
+    row: &StorageRow,
+    findings: &Findings,
+) -> Result<bool> {
     let mut is_waiting = false;
     for cluster in &findings.clusters {
-        match refill_cluster(app, row, cluster).await {
+        match replace_missing_of_cluster(app, row, cluster).await {
             // Another operation has locked the cluster.
             Err(e) if e.kind == ErrorKind::Conflict => is_waiting = true,
             result => is_waiting |= result?,
@@ -188,8 +195,13 @@ pub(crate) async fn refill(app: &App, row: &StorageRow, findings: &Findings) -> 
     Ok(is_waiting)
 }
 
-async fn refill_cluster(app: &App, row: &StorageRow, cluster: &Cluster) -> Result<bool> {
-    let comparison = prepare(app, row, cluster, false).await?;
+async fn replace_missing_of_cluster(
+    app: &App,
+    row: &StorageRow,
+    cluster: &Cluster,
+) -> Result<bool> {
+    let adopts_unlisted = false;
+    let comparison = new_comparison(app, row, cluster, adopts_unlisted).await?;
     let mut tx = app.store.begin_write().await?;
     let cluster = store::clusters::get(&mut tx, &cluster.id).await?;
     let (records, memory) = comparison.load(&mut tx).await?;

@@ -26,7 +26,7 @@ const MAX_SEARCHES: u32 = 3;
 const CLOCK_SKEW_SECONDS: i64 = 60;
 
 /// Parses a time for `as_of`, which must not be in the future.
-pub fn past_time(text: &str, now: Time) -> Result<Time> {
+pub fn parse_past_time(text: &str, now: Time) -> Result<Time> {
     match Time::from(
         time_input::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp(),
     ) {
@@ -56,7 +56,7 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
         {
             Ok(deleted) => deleted,
             Err(e) => {
-                return Ok(alarm(row).or_else(|| {
+                return Ok(last_failed_check(row).or_else(|| {
                     Some(Check::skipped(deletions::CHECK, format!("unknown: {}", e.message)))
                 }));
             }
@@ -72,7 +72,7 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
 }
 
 /// Returns the deletions that the last check found. They stand until a search finds otherwise.
-pub(super) fn alarm(row: &StorageRow) -> Option<Check> {
+pub(super) fn last_failed_check(row: &StorageRow) -> Option<Check> {
     row.last_check
         .iter()
         .flat_map(|last| &last.rows)
@@ -121,7 +121,7 @@ async fn expected_repositories(app: &App, row: &StorageRow) -> Result<Vec<Expect
 /// The time that [`undelete`] would use, or why it would refuse.
 pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
     let place = location::place_of(row)?;
-    let requested = as_of.map(|text| past_time(text, app.now())).transpose()?;
+    let requested = as_of.map(|text| parse_past_time(text, app.now())).transpose()?;
     let missing = || {
         let check = ActionKind::CheckStorage.target(&row.name);
         Error::invalid("as_of", format!("a time is required; {check} suggests one"))

@@ -9,10 +9,12 @@ use mainstay_model::{Error, Result, Secret, backup::Check, error::sanitize, host
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A fingerprint ranks after every kind of full host key.
+const FINGERPRINT_RANK: usize = 9;
 
-/// The field to name if the whole place is wrong.
-pub fn field(place: &StorageLocation) -> &'static str {
-    match place {
+/// Returns the field that an error names if the location as a whole is wrong.
+pub fn address_field(location: &StorageLocation) -> &'static str {
+    match location {
         StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => "path",
         StorageLocation::S3(_) => "endpoint",
         StorageLocation::Sftp(_) => "host",
@@ -20,37 +22,37 @@ pub fn field(place: &StorageLocation) -> &'static str {
     }
 }
 
-/// The field to name if a check of the place has failed. A failed row that is named like a setting
-/// points to it.
-pub fn field_of_failure<'a>(place: &StorageLocation, rows: &'a [Check]) -> &'a str {
+/// Returns the field that an error names if a check of the location has failed. A failed check that
+/// is named like a setting points to that setting.
+pub fn field_of_failure<'a>(location: &StorageLocation, checks: &'a [Check]) -> &'a str {
     const SETTINGS: [&str; 7] =
         ["access_key", "secret_key", "session_token", "bucket", "host_key", "ssh_key", "password"];
-    let failed = || rows.iter().filter(|row| row.failed()).map(|row| row.name.as_str());
+    let failed = || checks.iter().filter(|check| check.failed()).map(|check| check.name.as_str());
     let setting = failed().find(|name| SETTINGS.contains(name));
-    setting.unwrap_or(match (place, failed().next()) {
+    setting.unwrap_or(match (location, failed().next()) {
         (StorageLocation::S3(_), Some("write" | "multipart")) => "access_key",
         (StorageLocation::S3(_), Some("lifecycle")) => "bucket",
         (StorageLocation::Sftp(_), Some("directory" | "write" | "space")) => "path",
-        _ => field(place),
+        _ => address_field(location),
     })
 }
 
-pub fn admit(place: &StorageLocation, secret: Option<&Secret>) -> Result<()> {
-    match place {
+pub fn validate(location: &StorageLocation, secret: Option<&Secret>) -> Result<()> {
+    match location {
         StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
-            admit_directory("path", path).and(refuse_secret(secret))
+            validate_directory("path", path).and(validate_no_secret(secret))
         }
-        StorageLocation::S3(place) => check_s3(place, secret),
-        StorageLocation::Sftp(place) => check_sftp(place, secret),
-        StorageLocation::Borg(place) => check_borg(place, secret),
+        StorageLocation::S3(location) => validate_s3(location, secret),
+        StorageLocation::Sftp(location) => validate_sftp(location, secret),
+        StorageLocation::Borg(location) => validate_borg(location, secret),
     }
 }
 
-fn refuse_secret(secret: Option<&Secret>) -> Result<()> {
+fn validate_no_secret(secret: Option<&Secret>) -> Result<()> {
     secret.map_or(Ok(()), |_| Err(Error::invalid("secret_key", "a directory needs no credentials")))
 }
 
-pub fn admit_directory(field: &str, path: &Path) -> Result<()> {
+pub fn validate_directory(field: &str, path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
     let is_plain = !text.contains('\0')
         && text.len() <= 1024
@@ -65,7 +67,7 @@ pub fn admit_directory(field: &str, path: &Path) -> Result<()> {
 }
 
 /// Accepts only visible ASCII characters without spaces.
-fn check_word(field: &str, text: &str, max_length: usize) -> Result<()> {
+fn validate_word(field: &str, text: &str, max_length: usize) -> Result<()> {
     match (1..=max_length).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()) {
         true => Ok(()),
         false => Err(Error::invalid(
@@ -75,47 +77,47 @@ fn check_word(field: &str, text: &str, max_length: usize) -> Result<()> {
     }
 }
 
-fn check_s3(place: &S3Location, secret: Option<&Secret>) -> Result<()> {
-    let bad = || {
+fn validate_s3(location: &S3Location, secret: Option<&Secret>) -> Result<()> {
+    let invalid_endpoint = || {
         let message = format!(
             "\"{}\" must be http(s)://host[:port], without bucket or path",
-            sanitize(&place.endpoint)
+            sanitize(&location.endpoint)
         );
         Error::invalid("endpoint", message)
     };
-    let bare = place
+    let authority = location
         .endpoint
         .strip_prefix("https://")
-        .or_else(|| place.endpoint.strip_prefix("http://"))
-        .ok_or_else(bad)?;
-    let bare = bare.strip_suffix('/').unwrap_or(bare);
-    if bare.is_empty() || bare.contains(['/', '@', '?', '#']) {
-        return Err(bad());
+        .or_else(|| location.endpoint.strip_prefix("http://"))
+        .ok_or_else(invalid_endpoint)?;
+    let authority = authority.strip_suffix('/').unwrap_or(authority);
+    if authority.is_empty() || authority.contains(['/', '@', '?', '#']) {
+        return Err(invalid_endpoint());
     }
-    host_name::parse_with_port("endpoint", bare)?;
-    let bucket = (3..=63).contains(&place.bucket.len())
-        && place.bucket.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b))
-        && !place.bucket.starts_with(['.', '-'])
-        && !place.bucket.contains("..");
-    if !bucket {
+    host_name::parse_with_port("endpoint", authority)?;
+    let is_valid_bucket = (3..=63).contains(&location.bucket.len())
+        && location.bucket.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b))
+        && !location.bucket.starts_with(['.', '-'])
+        && !location.bucket.contains("..");
+    if !is_valid_bucket {
         return Err(Error::invalid(
             "bucket",
             "a bucket name has 3 to 63 letters, digits, dots and dashes",
         ));
     }
-    check_prefix(&place.prefix)?;
-    check_word("access_key", &place.access_key, 256)?;
-    if let Some(region) = &place.s3_region {
-        check_word("s3_region", region, 63)?;
+    validate_prefix(&location.prefix)?;
+    validate_word("access_key", &location.access_key, 256)?;
+    if let Some(region) = &location.s3_region {
+        validate_word("s3_region", region, 63)?;
     }
     let secret = secret
         .ok_or_else(|| Error::invalid("secret_key", "an S3 storage needs the secret access key"))?;
     let (key, token) = S3Location::split_secret(secret);
-    check_word("secret_key", key.reveal(), 1024)?;
-    token.map_or(Ok(()), |token| check_word("session_token", token.reveal(), 16_384))
+    validate_word("secret_key", key.reveal(), 1024)?;
+    token.map_or(Ok(()), |token| validate_word("session_token", token.reveal(), 16_384))
 }
 
-fn check_prefix(text: &str) -> Result<()> {
+fn validate_prefix(text: &str) -> Result<()> {
     let part = |p: &str| {
         !p.is_empty()
             && p != "."
@@ -132,14 +134,14 @@ fn check_prefix(text: &str) -> Result<()> {
     }
 }
 
-fn check_sftp(place: &SftpLocation, secret: Option<&Secret>) -> Result<()> {
-    host_name::parse("host", &place.host)?;
-    check_word("user", &place.user, 64)?;
-    if place.port == 0 {
+fn validate_sftp(location: &SftpLocation, secret: Option<&Secret>) -> Result<()> {
+    host_name::parse("host", &location.host)?;
+    validate_word("user", &location.user, 64)?;
+    if location.port == 0 {
         return Err(Error::invalid("port", "the port must be 1 to 65535"));
     }
-    check_remote_path(&place.path)?;
-    check_host_key(&place.host_key)?;
+    validate_remote_path(&location.path)?;
+    validate_host_key(&location.host_key)?;
     let none = || {
         Error::invalid(
             "ssh_key",
@@ -148,12 +150,12 @@ fn check_sftp(place: &SftpLocation, secret: Option<&Secret>) -> Result<()> {
     };
     let secret = secret.ok_or_else(none)?;
     match secret.reveal().strip_prefix(PASSWORD_PREFIX) {
-        Some(password) => check_password(password),
-        None => check_private_key(secret),
+        Some(password) => validate_password(password),
+        None => validate_private_key(secret),
     }
 }
 
-fn check_password(password: &str) -> Result<()> {
+fn validate_password(password: &str) -> Result<()> {
     match (1..=1024).contains(&password.len()) && !password.contains(char::is_control) {
         true => Ok(()),
         false => {
@@ -163,7 +165,7 @@ fn check_password(password: &str) -> Result<()> {
 }
 
 /// A directory on another machine: absolute, or relative to the user's home.
-fn check_remote_path(path: &str) -> Result<()> {
+fn validate_remote_path(path: &str) -> Result<()> {
     let is_plain = !path.contains(char::is_control)
         && path.len() <= 1024
         && !path.split('/').any(|part| part == "..");
@@ -177,7 +179,7 @@ fn check_remote_path(path: &str) -> Result<()> {
 }
 
 /// Accepts `~/backups` and `./backups` for `backups`.
-pub fn sftp_path(text: &str) -> String {
+pub fn normalize_sftp_path(text: &str) -> String {
     let text = text.trim();
     let rest = text.strip_prefix("~/").or_else(|| text.strip_prefix("./")).unwrap_or(text);
     if rest.is_empty() || rest == "~" { ".".into() } else { rest.into() }
@@ -185,7 +187,7 @@ pub fn sftp_path(text: &str) -> String {
 
 /// Accepts a host key as the user has it: the output of ssh-keyscan, lines of known_hosts, a `.pub`
 /// file, or a fingerprint. Of several keys, it takes the one that ssh prefers.
-pub fn plain_host_key(text: &str) -> Result<String> {
+pub fn normalize_host_key(text: &str) -> Result<String> {
     let rank = |kind: &str| {
         ["ssh-ed25519", "ecdsa-sha2-", "ssh-rsa", "rsa-sha2-", "ssh-"]
             .iter()
@@ -195,7 +197,7 @@ pub fn plain_host_key(text: &str) -> Result<String> {
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', '@'])) {
         let words: Vec<&str> = line.split_whitespace().collect();
         if let Some(fingerprint) = words.iter().find(|word| is_fingerprint(word)) {
-            found.push((9, fingerprint.trim_end_matches('=').to_owned()));
+            found.push((FINGERPRINT_RANK, fingerprint.trim_end_matches('=').to_owned()));
         }
         found.extend(words.windows(2).find_map(|w| {
             Some((rank(w[0]).filter(|_| w[1].starts_with("AAAA"))?, format!("{} {}", w[0], w[1])))
@@ -204,7 +206,7 @@ pub fn plain_host_key(text: &str) -> Result<String> {
     let best = found.into_iter().min().map(|(_, key)| key);
     // The check that follows reports what is wrong.
     let key = best.unwrap_or_else(|| text.trim().to_owned());
-    check_host_key(&key).map(|()| key)
+    validate_host_key(&key).map(|()| key)
 }
 
 fn is_fingerprint(word: &str) -> bool {
@@ -214,10 +216,10 @@ fn is_fingerprint(word: &str) -> bool {
         .is_some_and(|hash| hash.len() == 43 && hash.bytes().all(base64))
 }
 
-fn check_borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
-    let Some(address) = place.repository.strip_prefix("ssh://") else {
-        admit_directory("repository", Path::new(&place.repository))?;
-        return match (&place.host_key, secret) {
+fn validate_borg(location: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
+    let Some(address) = location.repository.strip_prefix("ssh://") else {
+        validate_directory("repository", Path::new(&location.repository))?;
+        return match (&location.host_key, secret) {
             (Some(_), _) => Err(Error::invalid(
                 "host_key",
                 "a repository in a directory needs no host key; leave it empty",
@@ -228,7 +230,7 @@ fn check_borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
             _ => Ok(()),
         };
     };
-    check_word("repository", address, 1024)?;
+    validate_word("repository", address, 1024)?;
     // A name with a leading dash would be an option of ssh.
     let login = address
         .split_once('/')
@@ -242,16 +244,16 @@ fn check_borg(place: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
             )
         })?;
     host_name::parse_with_port("repository", at)?;
-    check_host_key(place.host_key.as_deref().ok_or_else(|| {
+    validate_host_key(location.host_key.as_deref().ok_or_else(|| {
         Error::invalid("host_key", "a repository over SSH needs the public key of the host")
     })?)?;
-    check_private_key(secret.ok_or_else(|| {
+    validate_private_key(secret.ok_or_else(|| {
         Error::invalid("ssh_key", "a repository over SSH needs a private key (OpenSSH, PEM)")
     })?)
 }
 
 /// `ssh-ed25519 AAAA…` as in `known_hosts`, or its fingerprint.
-fn check_host_key(text: &str) -> Result<()> {
+fn validate_host_key(text: &str) -> Result<()> {
     if is_fingerprint(text) {
         return Ok(());
     }
@@ -275,7 +277,7 @@ fn check_host_key(text: &str) -> Result<()> {
     }
 }
 
-fn check_private_key(key: &Secret) -> Result<()> {
+fn validate_private_key(key: &Secret) -> Result<()> {
     let text = key.reveal().trim();
     match text.starts_with("-----BEGIN ") && text.ends_with("-----") && text.len() <= 32 << 10 {
         true => Ok(()),
@@ -285,15 +287,15 @@ fn check_private_key(key: &Secret) -> Result<()> {
 
 /// Fails if the address is one of Mainstay's own, or one that is not allowed. The agent checks
 /// again at each connection, as a DNS name may change.
-pub async fn not_ourselves(place: &StorageLocation, own: &[SocketAddr]) -> Result<()> {
-    let Some((host, port)) = address(place) else { return Ok(()) };
+pub async fn validate_egress(location: &StorageLocation, own: &[SocketAddr]) -> Result<()> {
+    let Some((host, port)) = address(location) else { return Ok(()) };
     let found =
         tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((host.as_str(), port))).await;
     // If a name has no address, the check of the storage gives a better error.
     let Ok(Ok(found)) = found else { return Ok(()) };
     let outgoing = EgressPolicy::new(own.to_vec());
     for address in found {
-        outgoing.check_address(field(place), address).map_err(|e| {
+        outgoing.check_address(address_field(location), address).map_err(|e| {
             e.context(format!("{} cannot be used as a storage address", sanitize(&host)))
         })?;
     }
@@ -318,8 +320,8 @@ mod tests {
         }
     }
 
-    fn fault(place: StorageLocation, secret: Option<&str>) -> Option<String> {
-        admit(&place, secret.map(Secret::new).as_ref()).err().and_then(|e| e.field)
+    fn fault(location: StorageLocation, secret: Option<&str>) -> Option<String> {
+        validate(&location, secret.map(Secret::new).as_ref()).err().and_then(|e| e.field)
     }
 
     #[test]
@@ -393,9 +395,9 @@ mod tests {
             (PRINT.into(), PRINT),
             (format!("256 {PRINT}= attic (ED25519)"), PRINT),
         ] {
-            assert_eq!(plain_host_key(&given).as_deref(), Ok(kept), "{given}");
+            assert_eq!(normalize_host_key(&given).as_deref(), Ok(kept), "{given}");
         }
-        for bad in [
+        for invalid_key in [
             "",
             "attic",
             "ssh-ed25519",
@@ -404,9 +406,9 @@ mod tests {
             "@cert-authority * ssh-rsa AAAA",
         ] {
             assert_eq!(
-                plain_host_key(bad).unwrap_err().field.as_deref(),
+                normalize_host_key(invalid_key).unwrap_err().field.as_deref(),
                 Some("host_key"),
-                "{bad}"
+                "{invalid_key}"
             );
         }
     }
@@ -419,7 +421,7 @@ mod tests {
                 host: "attic".into(),
                 port: 23,
                 user: "u1".into(),
-                path: sftp_path(path),
+                path: normalize_sftp_path(path),
                 host_key,
             })
         };
@@ -430,7 +432,7 @@ mod tests {
             ("~", "."),
             ("/srv/b", "/srv/b"),
         ] {
-            assert_eq!(sftp_path(path), kept);
+            assert_eq!(normalize_sftp_path(path), kept);
             assert_eq!(fault(at(path), Some("password:s3cret with spaces")), None, "{path}");
         }
         assert_eq!(fault(at("a/../.."), Some("password:x")).as_deref(), Some("path"));
@@ -447,10 +449,10 @@ mod tests {
     async fn our_own_ports_are_refused() {
         let own = ["127.0.0.1:8420".parse().unwrap()];
         assert_eq!(
-            not_ourselves(&StorageLocation::S3(bucket("http://127.0.0.1:9000")), &own).await,
+            validate_egress(&StorageLocation::S3(bucket("http://127.0.0.1:9000")), &own).await,
             Ok(())
         );
-        let error = not_ourselves(&StorageLocation::S3(bucket("http://127.0.0.1:8420")), &own)
+        let error = validate_egress(&StorageLocation::S3(bucket("http://127.0.0.1:8420")), &own)
             .await
             .unwrap_err();
         assert_eq!(

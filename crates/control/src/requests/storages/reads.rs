@@ -69,11 +69,13 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
                     as u64;
             }
         }
-        report.postponed.extend(postponed(app, &mut conn, row, cluster, Reader::Scrub).await?);
+        report
+            .postponed
+            .extend(find_deferred_read(app, &mut conn, row, cluster, Reader::Scrub).await?);
         if tests > 0.0 {
-            report
-                .postponed
-                .extend(postponed(app, &mut conn, row, cluster, Reader::RestoreTest).await?);
+            report.postponed.extend(
+                find_deferred_read(app, &mut conn, row, cluster, Reader::RestoreTest).await?,
+            );
         }
     }
     Ok(Some(report))
@@ -94,7 +96,7 @@ fn share_of_tests(backup: &Backup, storage: &StorageId, budgets: &HashMap<Storag
     }
 }
 
-async fn postponed(
+async fn find_deferred_read(
     app: &App,
     conn: &mut AnyConnection,
     row: &StorageRow,

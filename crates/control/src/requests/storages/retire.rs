@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 /// Says what is lost with the storage, a sentence each. Fails if it cannot be retired now.
 pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
     let conn = &mut *app.store.read().await?;
-    let backups = check(conn, row).await?;
+    let backups = require_retirable(conn, row).await?;
     let is_only_copy = |backup: &&Backup| {
         backup.is_restorable() && backup.copies.iter().all(|c| c.storage == row.id || !c.is_good())
     };
@@ -43,7 +43,7 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
     Ok(sentences)
 }
 
-async fn check(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
+async fn require_retirable(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
     if row.name.as_str() == DEFAULT {
         return Err(Error::conflict(
             ErrorCode::DefaultStorage,
@@ -70,11 +70,11 @@ async fn check(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
 
 /// Retires the storage. Whatever wrote to it writes to `local` from now on.
 pub async fn run(app: &App, row: &StorageRow, confirm: Option<&str>) -> Result<()> {
-    check(&mut *app.store.read().await?, row).await?;
+    require_retirable(&mut *app.store.read().await?, row).await?;
     app::require_confirmation(confirm, row.name.as_str())?;
     self_backup::record_successors(app, row).await?;
     let mut tx = app.store.begin_write().await?;
-    check(&mut tx, row).await?;
+    require_retirable(&mut tx, row).await?;
     let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
     retire::forget_contents(&mut tx, row).await?;
     retire::redirect(&mut tx, row, &local.id).await?;

@@ -1,5 +1,9 @@
 //! Loads everything about a cluster that retention needs: its `Catalogue`. It includes the clusters
 //! that share group backups with it, as those backups are kept or deleted together.
+//!
+//! A backup is held if it is pinned, locked by its storage, or in use. It is leaving once its
+//! deletion was announced. A part is one member's backup in a group backup. `confirmed` means that
+//! a user has lifted the limit on the number of deletions.
 
 use crate::{
     plan::backups::{
@@ -24,14 +28,22 @@ use mainstay_operations::Tx;
 use mainstay_store as store;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+/// Whether the object lock of a storage counts as a reason to keep a backup.
+#[derive(Clone, Copy)]
+enum Locks {
+    Respected,
+    Ignored,
+}
+
 pub struct Catalogue {
     pub cluster: Cluster,
     pub policy: BackupPolicy,
     pub backups: Vec<Backup>,
+    /// What keeps backups whatever the policy says: holds, and problems of storages.
     pub pins: Pins,
     /// Why nothing is deleted after a failed restore test.
     pub frozen: Option<String>,
-    facts: Policy,
+    planner_policy: Policy,
     /// The group backup of each backup, if it can be restored completely.
     groups: BTreeMap<BackupId, GroupBackupId>,
     /// The clusters that share these group backups; their own `others` are empty.
@@ -40,7 +52,7 @@ pub struct Catalogue {
 
 impl Catalogue {
     pub async fn load(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
-        let mut own = Catalogue::alone(conn, id, now).await?;
+        let mut own = Catalogue::load_one_cluster(conn, id, now).await?;
         let group_backup_ids: BTreeSet<GroupBackupId> =
             own.backups.iter().filter_map(|b| b.part_of.clone()).collect();
         let mut parts = BTreeMap::new();
@@ -55,14 +67,14 @@ impl Catalogue {
             }
         }
         for other in clusters {
-            own.others.push(Catalogue::alone(conn, &other, now).await?);
+            own.others.push(Catalogue::load_one_cluster(conn, &other, now).await?);
         }
-        own.take_parts(&parts);
-        own.others.iter_mut().for_each(|other| other.take_parts(&parts));
+        own.set_group_backups(&parts);
+        own.others.iter_mut().for_each(|other| other.set_group_backups(&parts));
         Ok(own)
     }
 
-    async fn alone(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
+    async fn load_one_cluster(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
         let cluster = store::clusters::get(conn, id).await?;
         let policy = store::retention::policy(conn, id).await?;
         let backups = store::backups::of_cluster(conn, id).await?;
@@ -80,9 +92,9 @@ impl Catalogue {
         holds.extend(backups.iter().filter(|b| b.pinned).map(|b| (b.id.clone(), Hold::Pinned)));
         let parts =
             if cluster.pitr.is_some() { store::wal::parts(conn, id).await? } else { vec![] };
-        let facts = Policy {
+        let planner_policy = Policy {
             min_keep: policy.min_keep,
-            schedules: schedules(conn, id, &backups).await?,
+            schedules: load_schedule_facts(conn, id, &backups).await?,
             window_from: None,
             first_bases: pitr::first_bases(&backups, &parts),
             log_storages: cluster.pitr.iter().flat_map(|k| k.storages.iter().cloned()).collect(),
@@ -97,13 +109,13 @@ impl Catalogue {
             backups,
             pins,
             frozen,
-            facts,
+            planner_policy,
             groups: BTreeMap::new(),
             others: vec![],
         })
     }
 
-    fn take_parts(&mut self, parts: &BTreeMap<BackupId, GroupBackupId>) {
+    fn set_group_backups(&mut self, parts: &BTreeMap<BackupId, GroupBackupId>) {
         self.groups = self
             .backups
             .iter()
@@ -112,17 +124,20 @@ impl Catalogue {
     }
 
     /// Whether retention may delete backups. Not while the whole cluster is being deleted.
-    pub fn is_settled(&self) -> bool {
+    pub fn allows_deletions(&self) -> bool {
         self.cluster.desired_state != DesiredState::Deleted || self.cluster.deleted_at.is_some()
     }
 
     /// Whether a backup is pinned or in use.
-    pub fn is_held(&self) -> bool {
+    pub fn has_held_backup(&self) -> bool {
         self.backups.iter().any(|b| self.pins.held.contains_key(&b.id))
     }
 
     /// Records the storages whose content differs from the list of backups, by cluster.
-    pub fn suspend(&mut self, suspended: &BTreeMap<ClusterId, BTreeMap<StorageId, String>>) {
+    pub fn note_suspended_storages(
+        &mut self,
+        suspended: &BTreeMap<ClusterId, BTreeMap<StorageId, String>>,
+    ) {
         let suspended_for = |id: &ClusterId| suspended.get(id).cloned().unwrap_or_default();
         self.pins.suspended.extend(suspended_for(&self.cluster.id));
         for other in &mut self.others {
@@ -131,7 +146,7 @@ impl Catalogue {
     }
 
     /// Records the storages that did not respond.
-    pub fn silence(&mut self, silent: impl IntoIterator<Item = StorageId>) {
+    pub fn note_unresponsive_storages(&mut self, silent: impl IntoIterator<Item = StorageId>) {
         self.pins.silent.extend(silent);
     }
 
@@ -142,8 +157,10 @@ impl Catalogue {
     /// Returns the backups that are kept for another reason than their lock. Only their locks are
     /// renewed.
     pub fn kept_without_locks(&self, now: Time) -> HashSet<BackupId> {
+        let clock = Clock { now, last: Some(now) };
+        let confirmed = false;
         let plan =
-            self.planned(&self.policy, Clock { now, last: Some(now) }, false, true).swap_remove(0);
+            self.plan_all_clusters(&self.policy, clock, confirmed, Locks::Ignored).swap_remove(0);
         plan.keep
             .into_iter()
             .filter(|(_, why)| !matches!(why, KeepReason::Leaving))
@@ -161,36 +178,47 @@ impl Catalogue {
     }
 
     /// Plans the deletion of single copies. `plan` has the backups that are deleted completely.
-    pub fn copies(&self, policy: &BackupPolicy, plan: &RetentionPlan, clock: Clock) -> CopyPlan {
-        let (facts, items, pins) = self.planner_input(policy, clock);
-        retention::copies(&facts, &items, &pins, plan, clock)
+    pub fn plan_copies(
+        &self,
+        policy: &BackupPolicy,
+        plan: &RetentionPlan,
+        clock: Clock,
+    ) -> CopyPlan {
+        let (planner_policy, items, pins) = self.planner_input(policy, clock);
+        retention::copies(&planner_policy, &items, &pins, plan, clock)
     }
 
     /// The cluster's plan, then those of the clusters that share group backups with it.
     fn plans(&self, policy: &BackupPolicy, clock: Clock, confirmed: bool) -> Vec<RetentionPlan> {
-        self.planned(policy, clock, confirmed, false)
+        self.plan_all_clusters(policy, clock, confirmed, Locks::Respected)
     }
 
-    fn planned(
+    fn plan_all_clusters(
         &self,
         policy: &BackupPolicy,
         clock: Clock,
         confirmed: bool,
-        without_locks: bool,
+        locks: Locks,
     ) -> Vec<RetentionPlan> {
         let mut inputs = vec![self.planner_input(policy, clock)];
         inputs.extend(self.others.iter().map(|other| other.planner_input(&other.policy, clock)));
-        for (.., pins) in inputs.iter_mut().filter(|_| without_locks) {
-            pins.held.retain(|_, hold| !matches!(hold, Hold::Locked(_)));
+        if matches!(locks, Locks::Ignored) {
+            for (.., pins) in &mut inputs {
+                pins.held.retain(|_, hold| !matches!(hold, Hold::Locked(_)));
+            }
         }
         if self.others.is_empty() {
-            let (facts, items, pins) = inputs.remove(0);
-            return vec![retention::plan(&facts, &items, &pins, clock)];
+            let (planner_policy, items, pins) = inputs.remove(0);
+            return vec![retention::plan(&planner_policy, &items, &pins, clock)];
         }
         // Group backups stay while one of their clusters is being deleted.
-        let unsettled =
-            self.others.iter().filter(|o| !o.is_settled()).flat_map(|o| o.groups.values().cloned());
-        inputs[0].2.groups.extend(unsettled);
+        let groups_to_keep = self
+            .others
+            .iter()
+            .filter(|o| !o.allows_deletions())
+            .flat_map(|o| o.groups.values().cloned());
+        let (.., own_pins) = &mut inputs[0];
+        own_pins.groups.extend(groups_to_keep);
         let cluster_inputs: Vec<RetentionInput> = inputs
             .iter()
             .map(|(policy, catalogue, pins)| RetentionInput { policy, catalogue, pins, confirmed })
@@ -214,7 +242,7 @@ impl Catalogue {
             .collect();
         let window_from = self.cluster.pitr.as_ref().map(|k| clock.now.plus_days(-k.keep_days));
         (
-            Policy { min_keep: policy.min_keep, window_from, ..self.facts.clone() },
+            Policy { min_keep: policy.min_keep, window_from, ..self.planner_policy.clone() },
             items,
             self.pins.clone(),
         )
@@ -222,7 +250,7 @@ impl Catalogue {
 
     /// Returns the backups to delete, including the other members' backups of group backups. Fails
     /// if a user has to confirm this many.
-    pub fn going(
+    pub fn backups_to_delete(
         &self,
         clock: Clock,
         confirmed: bool,
@@ -252,7 +280,7 @@ impl Catalogue {
     }
 
     /// The other clusters that lose backups with this plan.
-    pub fn touched(&self, plan: &RetentionPlan) -> Vec<&Catalogue> {
+    pub fn other_affected_clusters(&self, plan: &RetentionPlan) -> Vec<&Catalogue> {
         let groups: BTreeSet<&GroupBackupId> =
             plan.delete.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
         self.others.iter().filter(|o| o.groups.values().any(|g| groups.contains(g))).collect()
@@ -260,7 +288,7 @@ impl Catalogue {
 
     /// Whether the other members' backups can be deleted together with `backup`. An announced
     /// deletion waits as long as something keeps one of them.
-    pub fn others_let_go(&self, backup: &BackupId) -> bool {
+    pub fn are_other_parts_deletable(&self, backup: &BackupId) -> bool {
         let Some(group) = self.groups.get(backup) else { return true };
         let is_deletable = |other: &Catalogue, b: &Backup| {
             b.status == BackupStatus::Deleting
@@ -288,7 +316,11 @@ impl Catalogue {
     }
 
     pub fn schedule_of(&self, backup: &Backup) -> Option<&str> {
-        backup.schedule.as_ref().and_then(|s| self.facts.schedules.get(s)).map(|f| f.name.as_str())
+        backup
+            .schedule
+            .as_ref()
+            .and_then(|s| self.planner_policy.schedules.get(s))
+            .map(|f| f.name.as_str())
     }
 
     pub fn get(&self, id: &BackupId) -> Option<&Backup> {
@@ -298,18 +330,19 @@ impl Catalogue {
 
 /// The schedules of the cluster and of the groups that made its backups. A group's schedule counts
 /// as enabled only while the cluster is a member.
-async fn schedules(
+async fn load_schedule_facts(
     conn: &mut Tx,
     id: &ClusterId,
     backups: &[Backup],
 ) -> Result<BTreeMap<mainstay_model::ScheduleId, ScheduleFacts>> {
-    let facts = |s: &Schedule, enabled| ScheduleFacts {
+    let schedule_facts = |s: &Schedule, enabled| ScheduleFacts {
         name: s.name.to_string(),
         time_zone: s.timing.time_zone.clone(),
         enabled,
     };
     let own = store::schedules::of_cluster(conn, id).await?;
-    let mut all: BTreeMap<_, _> = own.iter().map(|s| (s.id.clone(), facts(s, s.enabled))).collect();
+    let mut all: BTreeMap<_, _> =
+        own.iter().map(|s| (s.id.clone(), schedule_facts(s, s.enabled))).collect();
     let used_schedules: BTreeSet<_> =
         backups.iter().filter(|b| b.part_of.is_some()).filter_map(|b| b.schedule.clone()).collect();
     for schedule in used_schedules.into_iter().filter(|s| !own.iter().any(|o| &o.id == s)) {
@@ -318,7 +351,7 @@ async fn schedules(
         };
         let Some(group) = schedule.owner.group() else { continue };
         let is_member = store::groups::get(conn, group).await?.members.contains(id);
-        all.insert(schedule.id.clone(), facts(&schedule, schedule.enabled && is_member));
+        all.insert(schedule.id.clone(), schedule_facts(&schedule, schedule.enabled && is_member));
     }
     Ok(all)
 }
@@ -341,7 +374,7 @@ fn retention_item(backup: &Backup, policy: &BackupPolicy) -> RetentionItem {
         bytes: backup.data_bytes.unwrap_or(0),
         parent: None,
         group: None,
-        rules: rules(backup, policy),
+        rules: retention_rules(backup, policy),
         storages: backup
             .copies
             .iter()
@@ -379,7 +412,7 @@ fn retention_status(backup: &Backup) -> RetentionStatus {
 }
 
 /// Returns the retention that was set for the backup, else that of the cluster's policy.
-pub(crate) fn rules(backup: &Backup, policy: &BackupPolicy) -> Rules {
+pub(crate) fn retention_rules(backup: &Backup, policy: &BackupPolicy) -> Rules {
     match (backup.kind, &backup.retention, backup.expires_at, policy.manual_keep_last) {
         (BackupKind::Manual | BackupKind::Scheduled, Some(retention), until, _) => {
             Rules { until, ..Rules::of(retention, backup.created_at) }

@@ -16,7 +16,7 @@ use mainstay_store as store;
 use std::collections::BTreeMap;
 
 /// Announces the deletion of copies. Returns how many, and the limit if it stopped the deletion.
-pub(crate) async fn mark(
+pub(crate) async fn announce_copy_deletions(
     tx: &mut Tx,
     catalogue: &Catalogue,
     clock: Clock,
@@ -28,7 +28,7 @@ pub(crate) async fn mark(
     } else {
         catalogue.plan_under(policy, clock)
     };
-    let plan = catalogue.copies(policy, &plan, clock);
+    let plan = catalogue.plan_copies(policy, &plan, clock);
     if plan.to_confirm.is_some() && !confirmed {
         return Ok((0, plan.to_confirm));
     }
@@ -67,7 +67,10 @@ pub(crate) async fn cancel_deletion(
 }
 
 /// Explains for copies with a shorter retention why they are still kept, or that they were deleted.
-pub(crate) fn explained(backup: &Backup, plan: Option<&CopyPlan>) -> BTreeMap<StorageId, String> {
+pub(crate) fn explain_copies(
+    backup: &Backup,
+    plan: Option<&CopyPlan>,
+) -> BTreeMap<StorageId, String> {
     backup
         .copies
         .iter()

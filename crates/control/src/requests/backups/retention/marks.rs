@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How many deletions were announced for a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MarkedCounts {
+pub struct AnnouncedCounts {
     pub backups: usize,
     /// Single copies of backups that stay.
     pub copies: usize,
@@ -32,32 +32,33 @@ pub struct MarkedCounts {
 pub(crate) struct StorageProblems {
     /// The storages whose content differs from the list of backups, by cluster.
     pub suspended: BTreeMap<ClusterId, BTreeMap<StorageId, String>>,
-    pub silent: BTreeSet<StorageId>,
+    pub unresponsive: BTreeSet<StorageId>,
 }
 
 /// Announces what the plan deletes. The transaction makes the plan again, so that a backup that was
 /// just pinned or is being restored stays.
-pub(crate) async fn mark(
+pub(crate) async fn announce_deletions(
     app: &App,
     cluster: &ClusterId,
     problems: &StorageProblems,
     clock: Clock,
     confirmed: bool,
-) -> Result<MarkedCounts> {
+) -> Result<AnnouncedCounts> {
     let mut tx = app.store.begin_write().await?;
     let mut catalogue = Catalogue::load(&mut tx, cluster, app.now()).await?;
-    catalogue.suspend(&problems.suspended);
-    catalogue.silence(problems.silent.iter().cloned());
-    if !catalogue.is_settled() {
-        return Ok(MarkedCounts::default());
+    catalogue.note_suspended_storages(&problems.suspended);
+    catalogue.note_unresponsive_storages(problems.unresponsive.iter().cloned());
+    if !catalogue.allows_deletions() {
+        return Ok(AnnouncedCounts::default());
     }
-    let to_delete = match catalogue.going(clock, confirmed) {
+    let to_delete = match catalogue.backups_to_delete(clock, confirmed) {
         Ok(to_delete) => to_delete,
         Err(limit) => {
-            return Ok(MarkedCounts { to_confirm: Some(limit), ..MarkedCounts::default() });
+            return Ok(AnnouncedCounts { to_confirm: Some(limit), ..AnnouncedCounts::default() });
         }
     };
-    let (copies, copies_to_confirm) = copies::mark(&mut tx, &catalogue, clock, confirmed).await?;
+    let (copies, copies_to_confirm) =
+        copies::announce_copy_deletions(&mut tx, &catalogue, clock, confirmed).await?;
     let own_count = to_delete.iter().filter(|(b, _)| &b.cluster == cluster).count();
     for (mut backup, reason) in to_delete {
         let until = clock.now.plus_seconds(GRACE_SECONDS);
@@ -66,11 +67,15 @@ pub(crate) async fn mark(
         store::backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await?;
-    Ok(MarkedCounts { backups: own_count, copies, to_confirm: None, copies_to_confirm })
+    Ok(AnnouncedCounts { backups: own_count, copies, to_confirm: None, copies_to_confirm })
 }
 
 /// Replaces the retention warnings of a cluster.
-pub(crate) async fn note(app: &App, cluster: &ClusterId, warnings: Vec<String>) -> Result<()> {
+pub(crate) async fn save_warnings(
+    app: &App,
+    cluster: &ClusterId,
+    warnings: Vec<String>,
+) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::retention::put_notes(&mut tx, cluster, &Notes { at: app.now(), warnings }).await?;
     store::commit(tx).await

@@ -1,5 +1,8 @@
 //! Runs retention for a cluster: announces deletions, carries out those that are due, and compares
 //! the storages with the list of backups.
+//!
+//! Deletions in a storage are suspended while its snapshots differ from that list (drift), and wait
+//! while it does not answer. `Held` is a snapshot's ID with the ID of its backup.
 
 use crate::{
     App,
@@ -14,7 +17,7 @@ use crate::{
     },
     requests::backups::retention::{
         catalogue::Catalogue,
-        marks::{self, MarkedCounts, StorageProblems},
+        marks::{self, AnnouncedCounts, StorageProblems},
     },
     services::{
         backups,
@@ -38,15 +41,16 @@ const COMPARE_SECONDS: i64 = 24 * 3600;
 const MAX_DELETIONS: usize = 500;
 
 /// Whether the storages should be compared again.
-pub(crate) fn is_due(last: &Notes, now: Time) -> bool {
+pub(crate) fn is_storage_comparison_due(last: &Notes, now: Time) -> bool {
     last.at.plus_seconds(COMPARE_SECONDS) < now
 }
 
 /// Runs retention after a user has confirmed it: without the limit on deletions, and without doubts
 /// about the clock.
-pub(crate) async fn confirmed(app: &App, cluster: &ClusterId) -> Result<MarkedCounts> {
+pub(crate) async fn run_confirmed(app: &App, cluster: &ClusterId) -> Result<AnnouncedCounts> {
     let now = app.now();
-    run(app, cluster, Clock { now, last: Some(now) }, true).await
+    let confirmed = true;
+    run(app, cluster, Clock { now, last: Some(now) }, confirmed).await
 }
 
 /// Runs retention for one cluster. `confirmed` lifts the limit on deletions.
@@ -55,26 +59,26 @@ pub(crate) async fn run(
     id: &ClusterId,
     clock: Clock,
     confirmed: bool,
-) -> Result<MarkedCounts> {
+) -> Result<AnnouncedCounts> {
     let (catalogue, last_notes) = {
         let mut conn = app.store.read().await?;
         let Some(catalogue) = Catalogue::load(&mut conn, id, app.now()).await.optional()? else {
-            return Ok(MarkedCounts::default());
+            return Ok(AnnouncedCounts::default());
         };
         (catalogue, store::retention::notes(&mut conn, id).await?)
     };
-    if !catalogue.is_settled() {
-        return Ok(MarkedCounts::default());
+    if !catalogue.allows_deletions() {
+        return Ok(AnnouncedCounts::default());
     }
     let plan = if confirmed { catalogue.plan_confirmed(clock) } else { catalogue.plan(clock) };
-    let copies = catalogue.copies(&catalogue.policy, &plan, clock);
+    let copies = catalogue.plan_copies(&catalogue.policy, &plan, clock);
     let is_paused = clock.doubt().is_some() || catalogue.frozen.is_some();
     let deletions = if is_paused {
         DueDeletions::default()
     } else {
         due_deletions(&catalogue, copies.due, clock.now)
     };
-    let is_comparison_due = is_due(&last_notes, clock.now);
+    let is_comparison_due = is_storage_comparison_due(&last_notes, clock.now);
     let has_no_warnings = last_notes.warnings.is_empty() && catalogue.frozen.is_none();
     if plan.delete.is_empty()
         && copies.delete.is_empty()
@@ -82,20 +86,21 @@ pub(crate) async fn run(
         && !is_comparison_due
         && has_no_warnings
     {
-        return Ok(MarkedCounts::default());
+        return Ok(AnnouncedCounts::default());
     }
-    let storage_survey = survey(app, &catalogue).await?;
-    record_missing(app, &storage_survey).await?;
-    let suspended = suspended(app, &catalogue, &plan, &storage_survey).await?;
-    let problems =
-        StorageProblems { suspended, silent: storage_survey.silent.keys().cloned().collect() };
-    let marked = marks::mark(app, id, &problems, clock, confirmed).await?;
-    let delay_warnings =
-        submit_deletions(app, &catalogue.cluster, deletions, &storage_survey).await?;
-    let storage_warnings = storage_survey.warnings(&marked, &catalogue);
+    let compared = compare_storages(app, &catalogue).await?;
+    record_missing(app, &compared).await?;
+    let suspended = find_suspended_storages(app, &catalogue, &plan, &compared).await?;
+    let problems = StorageProblems {
+        suspended,
+        unresponsive: compared.unresponsive.keys().cloned().collect(),
+    };
+    let marked = marks::announce_deletions(app, id, &problems, clock, confirmed).await?;
+    let delay_warnings = submit_deletions(app, &catalogue.cluster, deletions, &compared).await?;
+    let storage_warnings = compared.warnings(&marked, &catalogue);
     let warnings =
         catalogue.frozen.into_iter().chain(storage_warnings).chain(delay_warnings).collect();
-    marks::note(app, id, warnings).await?;
+    marks::save_warnings(app, id, warnings).await?;
     Ok(marked)
 }
 
@@ -117,8 +122,9 @@ fn due_deletions(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> DueDe
     let is_grace_over = |b: &&Backup| {
         b.status == BackupStatus::Deleting && b.deleting.as_ref().is_some_and(|d| d.until <= now)
     };
-    let is_deletable =
-        |b: &&Backup| !catalogue.pins.held.contains_key(&b.id) && catalogue.others_let_go(&b.id);
+    let is_deletable = |b: &&Backup| {
+        !catalogue.pins.held.contains_key(&b.id) && catalogue.are_other_parts_deletable(&b.id)
+    };
     let backups = catalogue
         .backups
         .iter()
@@ -135,34 +141,34 @@ fn due_deletions(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> DueDe
 }
 
 /// Returns the storages with differences, for this cluster and those that lose backups with it.
-async fn suspended(
+async fn find_suspended_storages(
     app: &App,
     own: &Catalogue,
     plan: &RetentionPlan,
-    storage_survey: &StorageSurvey,
+    compared: &StorageComparison,
 ) -> Result<BTreeMap<ClusterId, BTreeMap<StorageId, String>>> {
-    let mut all = BTreeMap::from([(own.cluster.id.clone(), storage_survey.suspended.clone())]);
-    for other in own.touched(plan) {
-        all.insert(other.cluster.id.clone(), survey(app, other).await?.suspended);
+    let mut all = BTreeMap::from([(own.cluster.id.clone(), compared.suspended.clone())]);
+    for other in own.other_affected_clusters(plan) {
+        all.insert(other.cluster.id.clone(), compare_storages(app, other).await?.suspended);
     }
     Ok(all)
 }
 
 /// The result of comparing the cluster's storages with the list of backups.
 #[derive(Default)]
-struct StorageSurvey {
+struct StorageComparison {
     suspended: BTreeMap<StorageId, String>,
-    silent: BTreeMap<StorageId, String>,
+    unresponsive: BTreeMap<StorageId, String>,
     missing: Vec<(BackupId, StorageId)>,
 }
 
-impl StorageSurvey {
-    fn warnings(&self, marked: &MarkedCounts, catalogue: &Catalogue) -> Vec<String> {
+impl StorageComparison {
+    fn warnings(&self, marked: &AnnouncedCounts, catalogue: &Catalogue) -> Vec<String> {
         let until = format!(
             "until you confirm it with `mainstay cluster backup-policy {} --apply`",
             catalogue.cluster.name
         );
-        let stopped = marked.to_confirm.map(|limit| {
+        let limit_warnings = marked.to_confirm.map(|limit| {
             format!(
                 "the retention policy would delete {} of {} good backups at once; nothing is \
                  deleted {until}",
@@ -179,22 +185,27 @@ impl StorageSurvey {
                 limit.going, limit.of
             )
         });
-        let stopped = stopped.into_iter().chain(copies);
-        self.suspended.values().chain(self.silent.values()).cloned().chain(stopped).collect()
+        let limit_warnings = limit_warnings.into_iter().chain(copies);
+        self.suspended
+            .values()
+            .chain(self.unresponsive.values())
+            .cloned()
+            .chain(limit_warnings)
+            .collect()
     }
 
     /// Whether the backup's deletion has to wait, because one of its storages differs or does not
     /// answer.
     fn blocks_deletion(&self, backup: &Backup) -> bool {
         let is_doubtful =
-            |s: &StorageId| self.suspended.contains_key(s) || self.silent.contains_key(s);
+            |s: &StorageId| self.suspended.contains_key(s) || self.unresponsive.contains_key(s);
         backup.copies.iter().any(|c| c.snapshot.is_some() && is_doubtful(&c.storage))
     }
 }
 
 /// Lists the content of all storages that should have data of the cluster.
-async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
-    let mut survey = StorageSurvey::default();
+async fn compare_storages(app: &App, catalogue: &Catalogue) -> Result<StorageComparison> {
+    let mut compared = StorageComparison::default();
     for (storage, (name, expected)) in expected_snapshots(&catalogue.backups) {
         let Some(repository) =
             repositories::repository_there(app, &catalogue.cluster, &storage).await?
@@ -209,10 +220,10 @@ async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
                 } else {
                     e.message
                 };
-                let storage_warnings = format!(
+                let warning = format!(
                     "the backups in storage {name} cannot be listed, so nothing is deleted there; Mainstay will retry: {why}"
                 );
-                survey.silent.insert(storage, storage_warnings);
+                compared.unresponsive.insert(storage, warning);
                 continue;
             }
         };
@@ -224,9 +235,9 @@ async fn survey(app: &App, catalogue: &Catalogue) -> Result<StorageSurvey> {
         });
         let present: Vec<Held> = backups.map(|s| (s.id, s.label.backup)).collect();
         let known = known_backups(app, &catalogue.cluster.id).await?;
-        survey.note(storage, &name, drift(&expected, &present, &known));
+        compared.record_drift(storage, &name, drift(&expected, &present, &known));
     }
-    Ok(survey)
+    Ok(compared)
 }
 
 /// Returns the IDs of the listed backups, and of deleted ones that a storage still keeps.
@@ -237,8 +248,8 @@ async fn known_backups(app: &App, cluster: &ClusterId) -> Result<BTreeSet<Backup
     Ok(listed_ids.chain(undeletable::backups(&mut conn, cluster).await?).collect())
 }
 
-impl StorageSurvey {
-    fn note(&mut self, storage: StorageId, name: &str, drift: Drift) {
+impl StorageComparison {
+    fn record_drift(&mut self, storage: StorageId, name: &str, drift: Drift) {
         if drift.is_none() {
             return;
         }
@@ -286,11 +297,11 @@ fn expected_snapshots(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<He
     {
         for copy in &backup.copies {
             let Some(snapshot) = copy.snapshot.clone() else { continue };
-            let place = by_storage
+            let (_, snapshots) = by_storage
                 .entry(copy.storage.clone())
                 .or_insert_with(|| (copy.storage_name.clone(), vec![]));
             if copy.status != BackupStatus::Failed && !is_being_removed(copy) {
-                place.1.push((snapshot, backup.id.clone()));
+                snapshots.push((snapshot, backup.id.clone()));
             }
         }
     }
@@ -298,12 +309,12 @@ fn expected_snapshots(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<He
 }
 
 /// Marks missing copies as failed.
-async fn record_missing(app: &App, storage_survey: &StorageSurvey) -> Result<()> {
-    if storage_survey.missing.is_empty() {
+async fn record_missing(app: &App, compared: &StorageComparison) -> Result<()> {
+    if compared.missing.is_empty() {
         return Ok(());
     }
     let mut tx = app.store.begin_write().await?;
-    for (id, storage) in &storage_survey.missing {
+    for (id, storage) in &compared.missing {
         let Some(mut backup) = store::backups::get(&mut tx, id).await.optional()? else { continue };
         let has_other_copy = backup.copies.iter().any(|c| &c.storage != storage && c.is_good());
         let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) else { continue };
@@ -328,12 +339,12 @@ async fn submit_deletions(
     app: &App,
     cluster: &Cluster,
     deletions: DueDeletions,
-    storage_survey: &StorageSurvey,
+    compared: &StorageComparison,
 ) -> Result<Vec<String>> {
     let (waiting, to_delete): (Vec<Backup>, Vec<Backup>) =
-        deletions.backups.into_iter().partition(|b| storage_survey.blocks_deletion(b));
+        deletions.backups.into_iter().partition(|b| compared.blocks_deletion(b));
     let (copies_waiting, copies): (Vec<_>, Vec<_>) =
-        deletions.copies.into_iter().partition(|(b, _)| storage_survey.blocks_deletion(b));
+        deletions.copies.into_iter().partition(|(b, _)| compared.blocks_deletion(b));
     let storage_warnings = [
         waiting_warning(waiting.len(), "backup", "backups"),
         waiting_warning(copies_waiting.len(), "copy", "copies"),
@@ -344,7 +355,7 @@ async fn submit_deletions(
             copies: copies.into_iter().map(|(b, storage)| (b.id, storage)).collect(),
             ..delete_expired::State::of(&cluster.id)
         };
-        submit::<delete_expired::ExpireBackups>(
+        submit_or_retry::<delete_expired::ExpireBackups>(
             app,
             cluster,
             &format!("retention/{}", cluster.id),
@@ -365,7 +376,7 @@ fn waiting_warning(count: usize, singular: &str, plural: &str) -> Option<String>
 }
 
 /// If an earlier deletion is stuck, it is retried instead.
-async fn submit<O: Operation>(
+async fn submit_or_retry<O: Operation>(
     app: &App,
     cluster: &Cluster,
     key: &str,
@@ -399,8 +410,9 @@ pub(crate) async fn empty_bin(app: &App, clock: Clock) -> Result<()> {
     for cluster in
         bin.iter().filter(|c| c.bin.as_ref().and_then(|b| b.until).is_some_and(|t| t <= now))
     {
-        let is_held =
-            Catalogue::load(&mut *app.store.read().await?, &cluster.id, app.now()).await?.is_held();
+        let is_held = Catalogue::load(&mut *app.store.read().await?, &cluster.id, app.now())
+            .await?
+            .has_held_backup();
         if is_held {
             continue;
         }
@@ -410,7 +422,7 @@ pub(crate) async fn empty_bin(app: &App, clock: Clock) -> Result<()> {
             bin: None,
             stays: Default::default(),
         };
-        submit::<purge::PurgeCluster>(app, cluster, cluster.id.as_str(), &state).await?;
+        submit_or_retry::<purge::PurgeCluster>(app, cluster, cluster.id.as_str(), &state).await?;
     }
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! Gathers the facts of clusters from the cluster cache, from memory and from a few queries for all
 //! of them. Only a masked copy with a replication user has its primary asked.
+//!
+//! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
+//! themselves do no I/O.
 
 use crate::{
     App,
@@ -35,7 +38,7 @@ pub(super) async fn gather<'a>(
     projects: &'a HashMap<ProjectId, ProjectFacts>,
     description: &'a AgentDescription,
 ) -> Result<Vec<ClusterFacts<'a>>> {
-    let mut schedules = schedules(app, projects).await?;
+    let mut schedules = schedules_by_cluster(app, projects).await?;
     let backups = store::backups::last_good_ids(&mut *app.store.read().await?).await?;
     let backups: HashMap<ClusterId, BackupId> = backups.into_iter().collect();
     let tested = store::restore_test_results::newest_of_all(
@@ -61,7 +64,7 @@ pub(super) async fn gather<'a>(
             continue;
         }
         let engine = description.engine_properties.get(&cluster.engine);
-        let host_loss = host_loss(app, &stored, topology, engine).await?;
+        let host_loss = assess_host_loss(app, &stored, topology, engine).await?;
         let limits = app.limit_problems.get(&cluster.id);
         let has_plan =
             topology.nodes.iter().any(|node| cluster.setup.plan_for_node(&node.id).is_some());
@@ -79,8 +82,8 @@ pub(super) async fn gather<'a>(
             lost_endpoint: lost_endpoint.map_err(|e| e.message),
             has_unchecked_limits: has_plan && limits.is_none(),
             limit_problem: limits.flatten(),
-            certificates: certificates(app, topology, engine),
-            overlaps: overlaps(topology),
+            certificates: node_certificate_states(app, topology, engine),
+            overlaps: password_overlaps(topology),
             public_url_setting: engine.and_then(|engine| engine.public_url_setting.as_deref()),
             updates: updates::pending(app, description, cluster, &topology.nodes),
             upgrade,
@@ -90,7 +93,7 @@ pub(super) async fn gather<'a>(
 }
 
 /// The schedules that back up each cluster of these projects.
-async fn schedules(
+async fn schedules_by_cluster(
     app: &App,
     projects: &HashMap<ProjectId, ProjectFacts>,
 ) -> Result<HashMap<ClusterId, Vec<ScheduleFacts>>> {
@@ -124,7 +127,7 @@ fn schedule_facts(schedule: &Schedule) -> ScheduleFacts {
     }
 }
 
-async fn host_loss(
+async fn assess_host_loss(
     app: &App,
     stored: &StoredFailover,
     topology: &Topology,
@@ -157,7 +160,7 @@ async fn host_loss(
     })
 }
 
-fn certificates<'a>(
+fn node_certificate_states<'a>(
     app: &App,
     topology: &'a Topology,
     engine: Option<&EngineProperties>,
@@ -178,7 +181,7 @@ fn certificates<'a>(
     all
 }
 
-fn overlaps(topology: &Topology) -> Vec<(&str, Time)> {
+fn password_overlaps(topology: &Topology) -> Vec<(&str, Time)> {
     topology
         .accounts
         .users

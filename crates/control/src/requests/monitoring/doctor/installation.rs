@@ -1,4 +1,7 @@
 //! Gathers the facts of hosts and of the installation as a whole.
+//!
+//! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
+//! themselves do no I/O.
 
 use crate::{
     App,
@@ -21,10 +24,10 @@ use mainstay_store as store;
 use std::{cmp::Ordering, time::Duration};
 use tokio::time::timeout;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All hosts are asked at once.
-pub(super) async fn hosts(app: &App, first: &AgentDescription) -> Result<Vec<HostFacts>> {
+pub(super) async fn gather_hosts(app: &App, first: &AgentDescription) -> Result<Vec<HostFacts>> {
     let hosts = services::hosts::all(app).await?;
     let mut queries = Vec::new();
     for host in &hosts {
@@ -36,9 +39,9 @@ pub(super) async fn hosts(app: &App, first: &AgentDescription) -> Result<Vec<Hos
 async fn host_facts(app: &App, host: &Host, first: &AgentDescription) -> HostFacts {
     let key = host.id_unless_first();
     let verb = ExamineHost {};
-    let setup = timeout(ANSWER_WITHIN, app.agent.on(key.as_ref()).call(&verb));
+    let setup = timeout(REPLY_TIMEOUT, app.agent.on(key.as_ref()).call(&verb));
     let (setup, gateway, version) =
-        join3(setup, gateways::describe(app, host), version(app, host, first)).await;
+        join3(setup, gateways::describe(app, host), compare_version(app, host, first)).await;
     let setup = setup.ok().and_then(Result::ok);
     let has_answered = setup.is_some();
     let setup = setup.unwrap_or_default();
@@ -55,12 +58,16 @@ async fn host_facts(app: &App, host: &Host, first: &AgentDescription) -> HostFac
 }
 
 /// The protocol counts first, because several releases call themselves 0.1.0.
-async fn version(app: &App, host: &Host, first: &AgentDescription) -> Option<(String, Ordering)> {
+async fn compare_version(
+    app: &App,
+    host: &Host,
+    first: &AgentDescription,
+) -> Option<(String, Ordering)> {
     let Some(id) = host.id_unless_first() else {
         return Some((first.version.clone(), Ordering::Equal));
     };
     let verb = DescribeAgent {};
-    let own = timeout(ANSWER_WITHIN, app.agent.on(Some(&id)).call(&verb)).await.ok()?.ok()?;
+    let own = timeout(REPLY_TIMEOUT, app.agent.on(Some(&id)).call(&verb)).await.ok()?.ok()?;
     let by_version = build::compare_versions(&own.version, &first.version);
     let order = own.protocol.cmp(&first.protocol).then(by_version);
     Some((own.version, order))
@@ -69,12 +76,13 @@ async fn version(app: &App, host: &Host, first: &AgentDescription) -> Option<(St
 pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let settings = store::sso::settings(&mut *app.store.read().await?).await?;
     let is_sso_required = settings.as_ref().is_some_and(|settings| settings.required);
-    let password_only = if is_sso_required { vec![] } else { password_only(app).await? };
+    let password_only =
+        if is_sso_required { vec![] } else { administrators_without_second_factor(app).await? };
     let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
     let earlier_repository = app.stored_value(self_backup::EARLIER_REPOSITORY).await?;
     let is_from_first_release = store::is_from_first_release(&mut *app.store.read().await?).await?;
     Ok(InstallationFacts {
-        kit: kit(app).await?,
+        kit: control_plane_kit_facts(app).await?,
         is_on_network: is_on_network(app),
         password_only,
         sso_failure,
@@ -96,13 +104,13 @@ async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     Ok(None)
 }
 
-async fn kit(app: &App) -> Result<Option<KitFacts>> {
+async fn control_plane_kit_facts(app: &App) -> Result<Option<KitFacts>> {
     if app.options.self_backup_dir.is_none() {
         return Ok(None);
     }
     let saved_at = control_plane_key::saved_at(app).await?;
     let storages = self_backup::all_storages(app).await?;
-    projects::kit(&mut *app.store.read().await?, saved_at, &storages).await.map(Some)
+    projects::kit_facts(&mut *app.store.read().await?, saved_at, &storages).await.map(Some)
 }
 
 /// A public URL counts too: behind a proxy, Mainstay itself listens on loopback.
@@ -115,7 +123,7 @@ fn is_on_network(app: &App) -> bool {
 }
 
 /// The names of the administrators who have a password and need no second factor.
-async fn password_only(app: &App) -> Result<Vec<String>> {
+async fn administrators_without_second_factor(app: &App) -> Result<Vec<String>> {
     let policy = second_factors::policy(app).await?;
     if policy.required {
         return Ok(vec![]);

@@ -1,4 +1,7 @@
 //! Gathers the facts of projects.
+//!
+//! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
+//! themselves do no I/O.
 
 use crate::{
     App,
@@ -7,7 +10,7 @@ use crate::{
         monitoring::doctor::facts::{InvalidNotifier, KitFacts, ProjectFacts},
         storages::location,
     },
-    requests::monitoring::notifiers::spec,
+    requests::monitoring::notifiers::decrypt_spec,
     services::restores::{kits, recovery_keys},
 };
 use mainstay_drivers::notifier::NotificationChannel;
@@ -49,7 +52,7 @@ pub(super) async fn gather(
                 notifier.enabled && notifier.events.includes_kind(NotificationKind::AlertRaised)
             }),
             invalid_notifier: None,
-            kit: kit(&mut conn, saved_at, &storages).await?,
+            kit: kit_facts(&mut conn, saved_at, &storages).await?,
         };
         all.insert(project.id, facts);
         enabled.extend(notifiers.into_iter().filter(|notifier| notifier.enabled));
@@ -58,7 +61,7 @@ pub(super) async fn gather(
     drop(conn);
     for notifier in enabled {
         // A channel that was removed meanwhile has no address any more.
-        let Ok(spec) = spec(app, &notifier.id).await else { continue };
+        let Ok(spec) = decrypt_spec(app, &notifier.id).await else { continue };
         if matches!(spec.channel, NotificationChannel::Webhook(_))
             && let Err(e) = app.notifiers.open(&spec, vec![])
             && let Some(facts) = all.get_mut(&notifier.project)
@@ -73,7 +76,7 @@ pub(super) async fn gather(
     Ok(all)
 }
 
-pub(super) async fn kit(
+pub(super) async fn kit_facts(
     conn: &mut Tx,
     saved_at: Option<Time>,
     rows: &[StorageRow],

@@ -17,7 +17,7 @@ use mainstay_rpc::verbs::CheckUserChange;
 use std::{collections::HashSet, time::Duration};
 use tokio::time::timeout;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn gather(
     app: &App,
@@ -25,7 +25,7 @@ pub(super) async fn gather(
     topology: &Topology,
     shares_pooled_port: bool,
 ) -> UpgradeFacts {
-    let replication_user = replication_user(app, topology).await;
+    let replication_user = find_unsafe_replication_user(app, topology).await;
     let outdated = topology
         .nodes
         .iter()
@@ -57,7 +57,7 @@ pub(super) fn sharing_pooled_ports(cache: &ClusterCache) -> HashSet<ClusterId> {
 
 /// Only the engine knows whether a replication user can read files, so it is asked whether the user
 /// could be enabled today.
-async fn replication_user(app: &App, topology: &Topology) -> Option<ReplicationUser> {
+async fn find_unsafe_replication_user(app: &App, topology: &Topology) -> Option<ReplicationUser> {
     let cluster = &topology.cluster;
     if !cluster.is_masked() || cluster.desired_state != DesiredState::Running {
         return None;
@@ -70,7 +70,7 @@ async fn replication_user(app: &App, topology: &Topology) -> Option<ReplicationU
         before: DbUser { disabled: true, ..user.clone() },
         after: user.clone(),
     };
-    let is_refused = match Box::pin(timeout(ANSWER_WITHIN, app.agent.call(&verb))).await {
+    let is_refused = match Box::pin(timeout(REPLY_TIMEOUT, app.agent.call(&verb))).await {
         Ok(Ok(_)) => return None,
         Ok(Err(e)) => e.code == ErrorCode::NotAllowed,
         Err(_) => false,

@@ -31,7 +31,7 @@ pub async fn load(database: &Store, options: &Options) -> Result<Coverage> {
             continue;
         }
         match is_given_up(&cluster, options) {
-            true => coverage.notes.push(given_up(&cluster)),
+            true => coverage.notes.push(given_up_note(&cluster)),
             false => coverage.missing.push(cluster),
         }
     }
@@ -57,7 +57,7 @@ fn is_given_up(cluster: &MissingCluster, options: &Options) -> bool {
     options.allows_loss(&cluster.id, &cluster.label())
 }
 
-fn given_up(cluster: &MissingCluster) -> String {
+fn given_up_note(cluster: &MissingCluster) -> String {
     format!("cluster {} is left out by your choice; {}", cluster.label(), cluster.advice())
 }
 
@@ -65,12 +65,12 @@ fn given_up(cluster: &MissingCluster) -> String {
 pub(super) async fn remember_choices(database: &Store, options: &Options) -> Result<()> {
     let mut gaps = Gaps::load(&mut *database.read().await?).await?;
     let chosen = gaps.missing.extract_if(.., |cluster| is_given_up(cluster, options));
-    gaps.notes.extend(chosen.map(|cluster| given_up(&cluster)));
+    gaps.notes.extend(chosen.map(|cluster| given_up_note(&cluster)));
     gaps.save(database).await
 }
 
 /// Fails if a name in `--allow-data-loss` stands for several clusters.
-pub(super) async fn refuse_ambiguous(database: &Store, options: &Options) -> Result<()> {
+pub(super) async fn require_unambiguous_names(database: &Store, options: &Options) -> Result<()> {
     let clusters = store::clusters::all_alive(&mut *database.read().await?).await?;
     for name in &options.allow_data_loss {
         let named = clusters.iter().filter(|cluster| cluster.name.as_str() == name);

@@ -1,6 +1,6 @@
 //! Finds or installs the build that a lost cluster needs.
 
-use super::{Options, Watcher, finish};
+use super::{Options, Watcher, wait_for_success};
 use crate::{
     Actor, App,
     requests::hosts::builds,
@@ -16,7 +16,7 @@ use mainstay_rpc::verbs::CheckEngine;
 
 /// The version to restore with: the cluster's own if it reads the backup and can be had, else the
 /// one that made the backup.
-pub(super) async fn provide(
+pub(super) async fn ensure_version(
     app: &App,
     cluster: &Cluster,
     backup: &Backup,
@@ -79,7 +79,7 @@ async fn install(
             let operation =
                 builds::install(app, &Actor::mainstay(), &cluster.project, plan).await?;
             let hint = "without a network, put an unpacked build into a directory, and add --engine-dir DIR --no-install";
-            finish(app, watcher, &operation).await.map_err(|e| e.with_hint(hint))?;
+            wait_for_success(app, watcher, &operation).await.map_err(|e| e.with_hint(hint))?;
             choose().await?
         }
         chosen => chosen?,

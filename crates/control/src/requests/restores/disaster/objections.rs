@@ -1,4 +1,7 @@
 //! Finds the reasons why a cluster's best restore point needs the user's consent.
+//!
+//! A shortfall is data that was off-site and cannot be restored. A history is like a timeline of
+//! PostgreSQL: whatever replaces the data begins a new one.
 
 use crate::{
     plan::backups::{
@@ -14,7 +17,7 @@ use mainstay_model::{
 };
 
 /// Says why the point is, or may be, older than the data that was off-site.
-pub(super) fn shortfalls(
+pub(super) fn describe_shortfalls(
     cluster: &Cluster,
     inventory: &Inventory,
     best: &RestorePoint,
@@ -52,7 +55,7 @@ pub(super) fn shortfalls(
 }
 
 /// Names the data that an earlier recovery left out, and how to choose it.
-pub(super) fn rivals(
+pub(super) fn describe_competing_histories(
     inventory: &Inventory,
     tolerance_seconds: i64,
     until: Option<Time>,
@@ -73,10 +76,14 @@ pub(super) fn rivals(
     sentences
 }
 
-/// Says why only replaced data is left. `left` has that data.
-pub(super) fn replaced(live: &Inventory, left: &Inventory, best: &RestorePoint) -> Option<String> {
-    let next = live.lineage.get(left.lineage.live_number() + 1)?;
-    let backup = left.backups.iter().find(|backup| backup.id == best.backup)?;
+/// Says why only replaced data is left. `with_replaced` has that data.
+pub(super) fn describe_replaced_data(
+    live: &Inventory,
+    with_replaced: &Inventory,
+    best: &RestorePoint,
+) -> Option<String> {
+    let next = live.lineage.get(with_replaced.lineage.live_number() + 1)?;
+    let backup = with_replaced.backups.iter().find(|backup| backup.id == best.backup)?;
     Some(format!(
         "no storage has a good backup of its live data. Only data from before {} is left, with \
          version {}",

@@ -1,4 +1,8 @@
 //! Decides for each cluster of a recovered database what a disaster recovery does with it.
+//!
+//! A restore point is a backup, with or without WAL to replay after it. A cluster's inventory lists
+//! the backups and the WAL that the storages have. A history is like a timeline of PostgreSQL:
+//! whatever replaces the data begins a new one. The live history is the one that was in use last.
 
 use super::{GroupChoice, Options, coverage, objections};
 use crate::{
@@ -101,7 +105,7 @@ pub async fn plan(
     options: &Options,
     is_lost: &(dyn Fn(&Node) -> bool + Sync),
 ) -> Result<Vec<ClusterPlan>> {
-    coverage::refuse_ambiguous(database, options).await?;
+    coverage::require_unambiguous_names(database, options).await?;
     let conn = &mut *database.read().await?;
     let mut groups = vec![];
     for project in store::projects::list(conn).await? {
@@ -136,7 +140,7 @@ pub async fn plan(
     for cluster in store::clusters::all_alive(conn).await? {
         let nodes = store::nodes::of_cluster(conn, &cluster.id).await?;
         let everything = offsite::inventory(conn, &cluster.id).await?;
-        let unread = context.unread(conn, &cluster, &everything).await?;
+        let unread = context.find_unread_storage(conn, &cluster, &everything).await?;
         let inventory = everything.within(&readable);
         let action = match nodes.iter().all(is_lost) || cluster.setup.attached {
             true => action_for_lost(&cluster, &inventory, unread, options.until),
@@ -155,12 +159,12 @@ pub async fn plan(
     }
     for plan in &mut plans {
         let is_member = groups.iter().any(|group| group.members.contains(&plan.cluster.id));
-        context.require_consent(plan, is_member);
+        context.wait_for_consent_if_needed(plan, is_member);
     }
     for group in &groups {
         align_group(conn, group, &mut plans, options).await?;
     }
-    plans.iter_mut().filter(|plan| plan.is_lost()).for_each(|plan| context.explain(plan));
+    plans.iter_mut().filter(|plan| plan.is_lost()).for_each(|plan| context.add_notes(plan));
     plans.sort_by_key(|plan| {
         (plan.best().and_then(|(_, backup)| backup.data_bytes), plan.cluster.name.to_string())
     });
@@ -175,7 +179,7 @@ struct RecoveryContext<'a> {
 
 impl RecoveryContext<'_> {
     /// Returns the name of a storage of the cluster that could not be read, and the reason.
-    async fn unread(
+    async fn find_unread_storage(
         &self,
         conn: &mut Tx,
         cluster: &Cluster,
@@ -210,7 +214,7 @@ impl RecoveryContext<'_> {
 
     /// Holds the cluster back if it would get other data than the newest of its live history,
     /// unless the user has allowed that.
-    fn require_consent(&self, plan: &mut ClusterPlan, is_member: bool) {
+    fn wait_for_consent_if_needed(&self, plan: &mut ClusterPlan, is_member: bool) {
         let until = self.options.until;
         let name = &plan.cluster.name;
         let is_allowed = self.options.allows_loss(&plan.cluster.id, name.as_str());
@@ -230,9 +234,9 @@ impl RecoveryContext<'_> {
         // The members of a group always leave some seconds out.
         let tolerance = if is_member { NOTABLE_SECONDS as i64 } else { 0 };
         let mut reasons =
-            objections::shortfalls(&plan.cluster, &inventory, best, &self.gaps, until);
-        reasons.extend(objections::replaced(&plan.inventory, &inventory, best));
-        reasons.extend(objections::rivals(&inventory, tolerance, until));
+            objections::describe_shortfalls(&plan.cluster, &inventory, best, &self.gaps, until);
+        reasons.extend(objections::describe_replaced_data(&plan.inventory, &inventory, best));
+        reasons.extend(objections::describe_competing_histories(&inventory, tolerance, until));
         if reasons.is_empty() {
             return;
         }
@@ -254,7 +258,7 @@ impl RecoveryContext<'_> {
         ));
     }
 
-    fn explain(&self, plan: &mut ClusterPlan) {
+    fn add_notes(&self, plan: &mut ClusterPlan) {
         let since = plan.best().map(|(_, backup)| backup.created_at);
         let damage = self.gaps.damage.iter().filter(|damage| {
             damage.cluster == plan.cluster.id && (damage.at.is_none() || damage.at >= since)

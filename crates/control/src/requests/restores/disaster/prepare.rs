@@ -1,5 +1,8 @@
 //! Adapts a recovered database to the new machine, before Mainstay starts with it. Each step can be
 //! repeated.
+//!
+//! An edition is a numbered generation of the repositories in one location: each change of the
+//! encryption key begins the next one.
 
 use crate::{
     plan::storages::location,
@@ -15,16 +18,16 @@ use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
 /// The directory of the storages in the lost machine's data directory, until they are retired.
-const OLD_ROOT: &str = "lost_storage_root";
+const LOST_ROOT_KEY: &str = "lost_storage_root";
 
 /// Call it before the database is reconciled, which renames the storage `local`.
-pub async fn note_lost_storages(database: &Store) -> Result<()> {
+pub async fn record_lost_storage_root(database: &Store) -> Result<()> {
     let mut tx = database.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
     let local =
         rows.iter().find(|row| row.name.as_str() == DEFAULT).map(location::place_of).transpose()?;
     if let Some(root) = local.as_ref().and_then(|local| local.directory()?.parent()) {
-        store::kv::put(&mut tx, OLD_ROOT, &root.to_string_lossy()).await?;
+        store::kv::put(&mut tx, LOST_ROOT_KEY, &root.to_string_lossy()).await?;
     }
     store::commit(tx).await
 }
@@ -38,13 +41,13 @@ pub async fn retire_lost_storages(
     now: Time,
 ) -> Result<Vec<String>> {
     let mut tx = database.begin_write().await?;
-    let Some(old_root) = store::kv::get(&mut tx, OLD_ROOT).await? else { return Ok(vec![]) };
-    store::kv::delete(&mut tx, OLD_ROOT).await?;
+    let Some(old_root) = store::kv::get(&mut tx, LOST_ROOT_KEY).await? else { return Ok(vec![]) };
+    store::kv::delete(&mut tx, LOST_ROOT_KEY).await?;
     let mut sentences = BTreeSet::new();
     for row in store::storages::all(&mut tx).await?.iter().filter(|row| !location::is_offsite(row))
     {
-        let place = location::place_of(row)?;
-        let Some(dir) = place.directory() else { continue };
+        let stored_location = location::place_of(row)?;
+        let Some(dir) = stored_location.directory() else { continue };
         if !dir.starts_with(&old_root) {
             let advice = format!(
                 "mount it and run `mainstay storage repair {0}`, or run `mainstay storage retire {0}`",
@@ -62,13 +65,14 @@ pub async fn retire_lost_storages(
         }
         if row.id != new_local {
             retire::redirect(&mut tx, row, &new_local).await?;
-            match dir.exists() {
-                true => drop(sentences.insert(format!(
+            if dir.exists() {
+                sentences.insert(format!(
                     "{} is kept as storage {}, and gets no new backups",
                     dir.display(),
                     row.name
-                ))),
-                false => retire::delete(&mut tx, &row.id).await?,
+                ));
+            } else {
+                retire::delete(&mut tx, &row.id).await?;
             }
         }
     }
@@ -98,7 +102,7 @@ async fn ensure_local(
 }
 
 /// For a storage that was opened with another login than the kit has.
-pub async fn note_new_login(database: &Store, storage: &StorageId, now: Time) -> Result<()> {
+pub async fn record_new_login(database: &Store, storage: &StorageId, now: Time) -> Result<()> {
     let mut tx = database.begin_write().await?;
     kits::note_login_changed(&mut tx, storage, now).await?;
     store::commit(tx).await
@@ -110,6 +114,11 @@ pub struct Addresses {
     pub host: Option<IpAddr>,
     /// Those of its endpoints, except the loopback addresses that each cluster has for itself.
     pub endpoints: BTreeSet<IpAddr>,
+}
+
+/// Each cluster gets a loopback address of its own, from 127.64.0.0 upwards.
+fn is_cluster_loopback(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] >= 64)
 }
 
 pub async fn addresses(database: &Store) -> Result<Addresses> {
@@ -124,10 +133,7 @@ pub async fn addresses(database: &Store) -> Result<Addresses> {
         endpoints
             .extend(endpoint_hosts(&mut cluster).filter_map(|host| host.parse::<IpAddr>().ok()));
     }
-    endpoints.retain(|ip| {
-        !ip.is_unspecified()
-            && !matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] >= 64)
-    });
+    endpoints.retain(|ip| !ip.is_unspecified() && !is_cluster_loopback(*ip));
     Ok(Addresses { host, endpoints })
 }
 
@@ -186,7 +192,7 @@ pub async fn offsite_specs(database: &Store, project: &ProjectId) -> Result<Vec<
 }
 
 /// Gives the database a storage, or its login, as a kit has it that is newer than the database.
-pub async fn learn_storage(
+pub async fn import_storage_from_kit(
     database: &Store,
     project: &ProjectId,
     spec: &StorageSpec,

@@ -2,8 +2,9 @@
 //! and checks it there.
 
 use super::{
-    Options, Watcher, coverage, engine, finish,
+    Options, Watcher, coverage, engine,
     plan::{self, Action, ClusterPlan},
+    wait_for_success,
 };
 use crate::{
     Actor, App,
@@ -23,7 +24,7 @@ use std::time::Instant;
 
 /// The app must have a database that was [isolated](super::prepare::isolate), a runner, and no
 /// tasks.
-pub async fn all(
+pub async fn rehearse_all(
     app: &App,
     options: &Options,
     started_at: Time,
@@ -32,14 +33,15 @@ pub async fn all(
     let has_borg_wal = leave_out_growing_wal(app).await?;
     let mut results = vec![];
     for plan in plan::plan(&app.store, options, &|_| true).await? {
-        let mut result = not_tried(&plan);
+        let mut result = initial_result(&plan);
         if has_borg_wal.contains(&plan.cluster.id) {
             result.notes.push("the newest WAL in Borg was left out, as it is being replaced; a recovery would lose less".into());
         }
         if let Some((point, backup)) = plan.best() {
             watcher.note(&format!("restoring {} to {}", plan.cluster.name, point.at));
             let test_start = Instant::now();
-            let tested = test(app, &plan.cluster, (point, backup), options, watcher).await;
+            let tested =
+                run_restore_test(app, &plan.cluster, (point, backup), options, watcher).await;
             result.seconds = Some(test_start.elapsed().as_secs_f64());
             let tests = store::restore_test_results::list(
                 &mut *app.store.read().await?,
@@ -80,7 +82,7 @@ pub async fn all(
     Ok(results)
 }
 
-fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
+fn initial_result(plan: &ClusterPlan) -> RehearsedCluster {
     let no_backup = || {
         [&["no off-site storage has a good backup of it".to_string()], plan.damage.as_slice()]
             .concat()
@@ -104,11 +106,11 @@ fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
         reason,
         backup,
         notes: plan.notes.clone(),
-        ..failed(plan.project.clone(), &plan.cluster)
+        ..failed_result(plan.project.clone(), &plan.cluster)
     }
 }
 
-pub(crate) fn failed(project: String, cluster: &Cluster) -> RehearsedCluster {
+pub(crate) fn failed_result(project: String, cluster: &Cluster) -> RehearsedCluster {
     blank_failure(project, cluster.name.to_string(), cluster.engine.clone())
 }
 
@@ -157,14 +159,14 @@ async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterI
     store::commit(tx).await.map(|()| clusters)
 }
 
-async fn test(
+async fn run_restore_test(
     app: &App,
     cluster: &Cluster,
     (point, backup): (&RestorePoint, &Backup),
     options: &Options,
     watcher: &dyn Watcher,
 ) -> Result<()> {
-    let engine_version = engine::provide(app, cluster, backup, options, watcher).await?;
+    let engine_version = engine::ensure_version(app, cluster, backup, options, watcher).await?;
     let mut tx = app.store.begin_write().await?;
     let row = store::backups::get(&mut tx, &backup.id).await?;
     store::backups::update(&mut tx, &Backup { engine_version, ..row }).await?;
@@ -191,5 +193,5 @@ async fn test(
         LockMode::Exclusive,
         &Actor::mainstay().name,
     )?;
-    finish(app, watcher, &app.runner.submit(submit).await?).await
+    wait_for_success(app, watcher, &app.runner.submit(submit).await?).await
 }

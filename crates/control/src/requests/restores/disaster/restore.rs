@@ -1,10 +1,10 @@
 //! Brings back every lost cluster of a recovered Mainstay, side by side where there is room.
 
 use super::{
-    Options, Watcher, coverage, engine, finish,
+    Options, Watcher, coverage, engine,
     plan::{self, Action, ClusterPlan},
     side_by_side::{self, StepNotes},
-    survivors, unfinished, wait_until_free,
+    survivors, unfinished, wait_for_success, wait_until_free,
 };
 use crate::{
     Actor, App,
@@ -46,8 +46,8 @@ use tokio::{
 };
 
 /// How long hosts that are up may take to answer.
-const SETTLE_WITHIN: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(500);
+const HOSTS_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -97,7 +97,7 @@ struct Recovery<'a> {
 }
 
 /// The hosts in `lost_hosts` are removed, unless they answer. `silent_hosts` are not waited for.
-pub async fn all(
+pub async fn recover_all(
     app: &App,
     options: &Options,
     lost_hosts: &[Host],
@@ -107,8 +107,10 @@ pub async fn all(
     let recovery = Recovery::new(app, options, watcher);
     // Restored clusters are backed up at once, and a backup needs more memory than a restore.
     app.write_queue.admit_one_at_a_time();
+    let is_gone = true;
     for host in lost_hosts {
-        if let Err(e) = requests::hosts::remove::remove(app, host, true, Some(&host.name)).await {
+        if let Err(e) = requests::hosts::remove::remove(app, host, is_gone, Some(&host.name)).await
+        {
             watcher.note(&format!("warning: host {} is not removed: {e}", host.name));
         }
     }
@@ -117,14 +119,14 @@ pub async fn all(
         unfinished::assign_addresses(app, cluster, watcher).await?;
         recovery.continue_restore(cluster).await?;
     }
-    let deadline = Instant::now() + SETTLE_WITHIN;
+    let deadline = Instant::now() + HOSTS_TIMEOUT;
     let is_awaited = |node: &Node| {
         app.agent.is_unreachable(node.host.as_ref())
             && silent_hosts.iter().all(|host| host.id_unless_first() != node.host)
     };
     let mut plans = recovery.plan().await?;
     while plans.iter().flat_map(|plan| &plan.nodes).any(is_awaited) && Instant::now() < deadline {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         plans = recovery.plan().await?;
     }
     let (lost, others): (Vec<_>, Vec<_>) = plans.into_iter().partition(ClusterPlan::is_lost);
@@ -178,7 +180,7 @@ impl<'a> Recovery<'a> {
         if restore.status == ExecutionStatus::Stuck {
             self.app.runner.retry(&restore.id, &Actor::mainstay().name).await?;
         }
-        if let Err(e) = finish(self.app, self.watcher, &restore.id).await {
+        if let Err(e) = wait_for_success(self.app, self.watcher, &restore.id).await {
             self.watcher
                 .note(&format!("warning: the interrupted restore of {} failed: {e}", cluster.name));
         }
@@ -203,12 +205,16 @@ impl<'a> Recovery<'a> {
                 .restore(plan, &mut notes)
                 .await
                 .map_or_else(failed, |at| (RecoveryOutcome::Restored, Some(at), None)),
-            Action::Done(at) => survivors::check(self.app, plan, self.watcher, &mut notes)
-                .await
-                .map_or_else(failed, |()| (RecoveryOutcome::Restored, Some(*at), None)),
-            Action::Leave => survivors::check(self.app, plan, self.watcher, &mut notes)
-                .await
-                .map_or_else(failed, |()| (RecoveryOutcome::LeftAlone, None, None)),
+            Action::Done(at) => {
+                survivors::bring_back_to_service(self.app, plan, self.watcher, &mut notes)
+                    .await
+                    .map_or_else(failed, |()| (RecoveryOutcome::Restored, Some(*at), None))
+            }
+            Action::Leave => {
+                survivors::bring_back_to_service(self.app, plan, self.watcher, &mut notes)
+                    .await
+                    .map_or_else(failed, |()| (RecoveryOutcome::LeftAlone, None, None))
+            }
             Action::Skip(why) => (RecoveryOutcome::Skipped, None, Some(why.clone())),
             Action::NoBackup(why) | Action::Wait(why) | Action::Refuse(why) => {
                 (RecoveryOutcome::Failed, None, Some(why.clone()))
@@ -282,7 +288,8 @@ impl<'a> Recovery<'a> {
         let backup =
             plan.backup(point).ok_or_else(|| Error::not_found("backup", point.backup.as_str()))?;
         let installing = self.installing.lock().await;
-        let version = engine::provide(app, cluster, backup, self.options, self.watcher).await?;
+        let version =
+            engine::ensure_version(app, cluster, backup, self.options, self.watcher).await?;
         drop(installing);
         wait_until_free(app, &cluster.id).await?;
         let mut tx = app.store.begin_write().await?;
@@ -305,7 +312,7 @@ impl<'a> Recovery<'a> {
         let planned = restores::plan(app, &cluster.project, &request).await?;
         let (_, operation) =
             restores::start(app, &Actor::mainstay(), &cluster.project, planned).await?;
-        finish(app, self.watcher, &operation).await
+        wait_for_success(app, self.watcher, &operation).await
     }
 
     /// Records what is damaged in the storage, so that the next plan avoids it.
@@ -329,8 +336,12 @@ impl<'a> Recovery<'a> {
         let cluster = app.cluster(&before.id).await?;
         if before.desired_state == DesiredState::Stopped {
             let stop = async {
-                finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?)
-                    .await
+                wait_for_success(
+                    app,
+                    self.watcher,
+                    &requests::clusters::stop(app, &by, &cluster).await?,
+                )
+                .await
             };
             return stop
                 .await

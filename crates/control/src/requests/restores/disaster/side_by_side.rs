@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 
 /// A host reads two backups at a time, which bounds its memory. A third restore would only wait.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT_RESTORES: usize = 2;
 
 /// Each restore checks the free space for itself alone, so two of them could fill a disk on which
 /// one fits. They run side by side only if every host is known to have room for all clusters.
@@ -32,7 +32,7 @@ pub(super) async fn restores_at_once(app: &App, plans: &[ClusterPlan]) -> usize 
             return 1;
         }
     }
-    AT_ONCE
+    MAX_CONCURRENT_RESTORES
 }
 
 /// The data of all nodes with the agent's margin of a tenth, and the WAL that may be replayed.

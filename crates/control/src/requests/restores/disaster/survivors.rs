@@ -1,7 +1,7 @@
 //! Clusters that have kept their data on other hosts. None is restored: they only get back the
 //! nodes that were on the lost disk.
 
-use super::{Watcher, finish, plan::ClusterPlan, wait_until_free};
+use super::{Watcher, plan::ClusterPlan, wait_for_success, wait_until_free};
 use crate::{
     Actor, App,
     requests::{self, clusters::ClusterView},
@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep};
 
 /// How long a cluster may take to serve. A failover that has happened meanwhile is recorded within
 /// seconds.
-const SERVES_WITHIN: Duration = Duration::from_secs(60);
-const FAILOVER_WITHIN: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(500);
+const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits until the cluster serves, promotes a replica if needed, and rebuilds the lost nodes. Fails
 /// unless the cluster serves, or is meant to be stopped.
-pub(super) async fn check(
+pub(super) async fn bring_back_to_service(
     app: &App,
     plan: &ClusterPlan,
     watcher: &dyn Watcher,
@@ -38,11 +38,11 @@ pub(super) async fn check(
         match view.status {
             ClusterStatus::Stopped => return Ok(()),
             ClusterStatus::Running | ClusterStatus::Degraded if !lacks_primary => break view,
-            _ if started_at.elapsed() > SERVES_WITHIN => return Err(not_serving(&view)),
+            _ if started_at.elapsed() > SERVING_TIMEOUT => return Err(not_serving_error(&view)),
             _ => {}
         }
         match best_candidate(app, plan, &view)
-            .filter(|_| lacks_primary && started_at.elapsed() > FAILOVER_WITHIN)
+            .filter(|_| lacks_primary && started_at.elapsed() > FAILOVER_TIMEOUT)
         {
             Some(candidate) => {
                 watcher.note(&format!(
@@ -50,13 +50,14 @@ pub(super) async fn check(
                     candidate.name, row.name
                 ));
                 let by = Actor::mainstay();
+                let allow_data_loss = true;
                 submit_and_wait(app, &row, watcher, || {
                     requests::nodes::promote(
                         app,
                         &by,
                         &row,
                         &candidate.name,
-                        true,
+                        allow_data_loss,
                         Some(&candidate.name),
                     )
                 })
@@ -66,7 +67,7 @@ pub(super) async fn check(
                     candidate.name
                 ));
             }
-            None => sleep(POLL).await,
+            None => sleep(POLL_INTERVAL).await,
         }
     };
     let names: Vec<String> = lost_nodes(app, &view).map(|node| node.name.clone()).collect();
@@ -124,7 +125,7 @@ fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> O
         .then_some(node)
 }
 
-fn not_serving(view: &ClusterView) -> Error {
+fn not_serving_error(view: &ClusterView) -> Error {
     let name = &view.cluster.name;
     let why = format!(
         "it does not serve, and is not restored, as a node may have newer data than its backups: {}. Compare `mainstay node list {name}` \
@@ -142,14 +143,14 @@ async fn submit_and_wait<F: Future<Output = Result<OperationId>>>(
     watcher: &dyn Watcher,
     submit: impl Fn() -> F,
 ) -> Result<()> {
-    let deadline = Instant::now() + FAILOVER_WITHIN;
+    let deadline = Instant::now() + FAILOVER_TIMEOUT;
     loop {
         wait_until_free(app, &cluster.id).await?;
         match submit().await {
             Err(e) if e.kind == ErrorKind::Conflict && Instant::now() < deadline => {
-                sleep(POLL).await
+                sleep(POLL_INTERVAL).await
             }
-            submitted => return finish(app, watcher, &submitted?).await,
+            submitted => return wait_for_success(app, watcher, &submitted?).await,
         }
     }
 }

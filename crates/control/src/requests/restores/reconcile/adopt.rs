@@ -2,7 +2,7 @@
 
 use crate::{
     requests::restores::reconcile::{
-        findings::{ReconcileReport, Seen, open, path},
+        findings::{ReconcileReport, RepositoriesByStorage, open_repository, path_project_id},
         lineages,
     },
     services::{
@@ -26,28 +26,29 @@ use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::collections::HashSet;
 
 /// Checks what a snapshot says about itself.
-pub type Believe = fn(&Snapshot, Result<SnapshotDescription>, &ClusterId, Time) -> DiscoveredBackup;
+pub type SnapshotCheck =
+    fn(&Snapshot, Result<SnapshotDescription>, &ClusterId, Time) -> DiscoveredBackup;
 
 /// Searches every storage with data of a cluster. Storages that do not respond are named in the
 /// result.
-pub(crate) async fn all(
+pub(crate) async fn adopt_from_storages(
     database: &Store,
     storages: &dyn Storages,
-    contents: &Seen,
-    check_snapshot: Believe,
+    contents: &RepositoriesByStorage,
+    check_snapshot: SnapshotCheck,
     now: Time,
     report: &mut ReconcileReport,
 ) -> Result<()> {
     let clusters = store::clusters::all_alive(&mut *database.read().await?).await?;
     for cluster in &clusters {
         let repository = (
-            path(&mut *database.read().await?, &cluster.project, &cluster.id).await?,
+            path_project_id(&mut *database.read().await?, &cluster.project, &cluster.id).await?,
             cluster.id.clone(),
         );
         let mut by_storage = vec![];
         for (id, _) in contents.iter().filter(|(_, present)| present.contains(&repository)) {
             let row = store::storages::get(&mut *database.read().await?, id).await?;
-            let discovered = match open(database, storages, &cluster.id, &row).await {
+            let discovered = match open_repository(database, storages, &cluster.id, &row).await {
                 Ok(Some(storage)) => {
                     unlisted_backups(
                         database,
@@ -88,7 +89,7 @@ async fn unlisted_backups(
     storage: &dyn Storage,
     cluster: &Cluster,
     row: &StorageRow,
-    check_snapshot: Believe,
+    check_snapshot: SnapshotCheck,
     now: Time,
     report: &mut ReconcileReport,
 ) -> Result<Vec<(BackupKind, DiscoveredBackup)>> {
@@ -114,7 +115,7 @@ async fn unlisted_backups(
         )
     });
     let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await?;
-    clear_tested(database, &known, &tests).await?;
+    clear_suspicion_if_tested(database, &known, &tests).await?;
     for snapshot in listed {
         let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into())
         else {
@@ -148,7 +149,11 @@ async fn unlisted_backups(
 }
 
 /// A backup may have passed its restore test after Mainstay's own backup was made.
-async fn clear_tested(database: &Store, known: &[Backup], tests: &TestVerdicts) -> Result<()> {
+async fn clear_suspicion_if_tested(
+    database: &Store,
+    known: &[Backup],
+    tests: &TestVerdicts,
+) -> Result<()> {
     let has_passed = |backup: &&Backup| {
         backup.verification == Verification::Suspicious
             && tests.get(&backup.id) == Some(&TestVerdict::Passed)

@@ -111,7 +111,7 @@ impl MissingCluster {
     }
 }
 
-const GAPS: &str = "recovery_gaps";
+const GAPS_KEY: &str = "recovery_gaps";
 
 impl Gaps {
     pub(crate) fn note(&mut self, sentence: String) {
@@ -126,19 +126,19 @@ impl Gaps {
         gaps.shortfalls
             .retain(|known| (&known.cluster, known.at) != (&shortfall.cluster, shortfall.at));
         gaps.shortfalls.push(shortfall);
-        store::kv::put_json(&mut tx, GAPS, &gaps).await?;
+        store::kv::put_json(&mut tx, GAPS_KEY, &gaps).await?;
         store::commit(tx).await
     }
 
     pub(crate) async fn load(conn: &mut AnyConnection) -> Result<Gaps> {
-        store::kv::get(conn, GAPS).await?.map_or(Ok(Gaps::default()), |json| {
+        store::kv::get(conn, GAPS_KEY).await?.map_or(Ok(Gaps::default()), |json| {
             serde_json::from_str(&json).map_err(Error::internal)
         })
     }
 
     pub(crate) async fn save(&self, database: &Store) -> Result<()> {
         let mut tx = database.begin_write().await?;
-        store::kv::put(&mut tx, GAPS, &serde_json::to_string(self).map_err(Error::internal)?)
+        store::kv::put(&mut tx, GAPS_KEY, &serde_json::to_string(self).map_err(Error::internal)?)
             .await?;
         store::commit(tx).await
     }
@@ -175,11 +175,13 @@ impl ReconcileReport {
     }
 }
 
-pub(crate) type Lying = HashSet<(ProjectId, ClusterId)>;
-pub(crate) type Seen = HashMap<StorageId, Lying>;
+/// The repositories in one storage, each by the project and the cluster in its path.
+pub(crate) type RepositorySet = HashSet<(ProjectId, ClusterId)>;
+/// The repositories in each storage that could be listed.
+pub(crate) type RepositoriesByStorage = HashMap<StorageId, RepositorySet>;
 
 /// The project ID in the path of the cluster's repositories.
-pub(crate) async fn path(
+pub(crate) async fn path_project_id(
     conn: &mut AnyConnection,
     project: &ProjectId,
     cluster: &ClusterId,
@@ -189,14 +191,14 @@ pub(crate) async fn path(
 }
 
 /// `None` if there is no repository.
-pub(crate) async fn open(
+pub(crate) async fn open_repository(
     database: &Store,
     storages: &dyn Storages,
     cluster: &ClusterId,
     row: &StorageRow,
 ) -> Result<Option<Arc<dyn Storage>>> {
     let mut conn = database.read().await?;
-    let project = path(&mut conn, &row.project, cluster).await?;
+    let project = path_project_id(&mut conn, &row.project, cluster).await?;
     let owner = repositories::keys_owner(cluster);
     let key =
         store::secrets::get(&mut conn, database.sealer(), &owner, repositories::OWN_KEY).await?;

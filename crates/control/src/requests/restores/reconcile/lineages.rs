@@ -1,5 +1,9 @@
 //! Learns from a cluster's backups which histories began after the backup of Mainstay's database,
 //! and notices data that this database knew of and the storages no longer have.
+//!
+//! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
+//! lineage is the sequence of histories that led to some data, and a tip is a backup at the end of
+//! one.
 
 use crate::{
     plan::{
@@ -67,7 +71,9 @@ pub(super) async fn extend(
 }
 
 /// Returns each cluster's newest off-site restore point by the database's records.
-pub(super) async fn promises(database: &Store) -> Result<Vec<(ClusterId, RestorePoint)>> {
+pub(super) async fn recorded_restore_points(
+    database: &Store,
+) -> Result<Vec<(ClusterId, RestorePoint)>> {
     let conn = &mut *database.read().await?;
     let rows = store::storages::all(conn).await?;
     let offsite: Vec<StorageId> =
@@ -82,22 +88,22 @@ pub(super) async fn promises(database: &Store) -> Result<Vec<(ClusterId, Restore
 
 /// Adds a shortfall for each of these restore points that no longer exists. Call it when the
 /// records have been corrected by the storages.
-pub(super) async fn note_broken(
+pub(super) async fn report_lost_restore_points(
     database: &Store,
-    promises: Vec<(ClusterId, RestorePoint)>,
+    recorded_points: Vec<(ClusterId, RestorePoint)>,
     gaps: &mut Gaps,
 ) -> Result<()> {
     let conn = &mut *database.read().await?;
-    for (cluster, promised) in promises {
+    for (cluster, recorded) in recorded_points {
         let newest_left = offsite::inventory(conn, &cluster).await?.newest();
         if newest_left.is_none_or(|newest_left| {
-            (newest_left.history, newest_left.at) < (promised.history, promised.at)
+            (newest_left.history, newest_left.at) < (recorded.history, recorded.at)
         }) {
             let sentence = format!(
                 "its data until {} was off-site, and the storages no longer have it",
-                promised.at
+                recorded.at
             );
-            gaps.shortfalls.push(Shortfall { cluster, at: Some(promised.at), sentence });
+            gaps.shortfalls.push(Shortfall { cluster, at: Some(recorded.at), sentence });
         }
     }
     Ok(())

@@ -1,4 +1,7 @@
 //! Accounts for the repositories that a storage has, and that the recovered database does not know.
+//!
+//! An edition is a numbered generation of the repositories in one location: each change of the
+//! encryption key begins the next one.
 
 use crate::{
     plan::backups::histories::provenance,
@@ -21,7 +24,7 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store, storages::StorageRow};
 
 /// A repository's project, cluster and edition.
-pub(super) type Listed = (ProjectId, ClusterId, u32);
+pub(super) type ListedRepository = (ProjectId, ClusterId, u32);
 
 /// Whether the database has the cluster and has not deleted it, or has recovered it under another ID.
 pub(crate) async fn is_known(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
@@ -32,11 +35,11 @@ pub(crate) async fn is_known(conn: &mut Tx, cluster: &ClusterId) -> Result<bool>
 
 /// Adds the unknown repositories to `gaps`. `listed` is everything at the storage's place, of all
 /// projects and editions.
-pub(super) async fn account(
+pub(super) async fn report_unknown(
     database: &Store,
     storages: &dyn Storages,
     row: &StorageRow,
-    listed: &[Listed],
+    listed: &[ListedRepository],
     gaps: &mut Gaps,
 ) -> Result<()> {
     let mut conn = database.read().await?;
@@ -49,7 +52,7 @@ pub(super) async fn account(
     let is_shared = listed.iter().any(|(project, cluster, _)| {
         control_plane_key::is_repository(cluster) && project_named(project).is_none()
     });
-    let is_new = |at: Time| known_until.is_some_and(|until| at > until);
+    let is_after_own_backup = |at: Time| known_until.is_some_and(|until| at > until);
     let storage = &row.name;
     for repository @ (project, id, edition) in listed {
         let owner = project_named(project).map(|project| project.name.to_string());
@@ -61,7 +64,7 @@ pub(super) async fn account(
             }
             // The database also lacks a later edition that was retired.
             let has_newer = match inspect(database, storages, row, repository).await {
-                Ok(Content::Backups { newest, .. }) => is_new(newest),
+                Ok(Content::Backups { newest, .. }) => is_after_own_backup(newest),
                 Ok(Content::NoBackups | Content::OfOtherHistory) => false,
                 Ok(Content::Locked) | Err(_) => true,
             };
@@ -81,19 +84,22 @@ pub(super) async fn account(
         if control_plane_key::is_repository(id) {
             continue;
         }
-        let (name, is_written) = match inspect(database, storages, row, repository).await {
-            Ok(Content::NoBackups) if !is_new(id.made_at()) => continue,
+        let (name, has_new_backups) = match inspect(database, storages, row, repository).await {
+            Ok(Content::NoBackups) if !is_after_own_backup(id.made_at()) => continue,
             Ok(Content::OfOtherHistory) => {
                 gaps.note(format!("cluster {id} in storage {storage} was created in another history, and is not recovered"));
                 continue;
             }
-            Ok(Content::Backups { name, newest }) => (name, is_new(newest)),
+            Ok(Content::Backups { name, newest }) => (name, is_after_own_backup(newest)),
             Ok(Content::NoBackups | Content::Locked) | Err(_) => (None, false),
         };
         let missing =
             MissingCluster { id: id.clone(), name, project: owner, storage: storage.to_string() };
         let is_same = |other: &MissingCluster| other.id == *id;
-        if !is_written && !is_new(id.made_at()) && !missing_before.iter().any(is_same) {
+        if !has_new_backups
+            && !is_after_own_backup(id.made_at())
+            && !missing_before.iter().any(is_same)
+        {
             // Only a deleted cluster with new backups was brought back since.
             if store::clusters::get(&mut *database.read().await?, id).await.optional()?.is_some() {
                 continue;
@@ -128,7 +134,7 @@ async fn inspect(
     database: &Store,
     storages: &dyn Storages,
     row: &StorageRow,
-    (project, cluster, edition): &Listed,
+    (project, cluster, edition): &ListedRepository,
 ) -> Result<Content> {
     let mut conn = database.read().await?;
     let key = store::secrets::get(&mut conn, database.sealer(), project.as_str(), RECOVERY).await?;

@@ -2,7 +2,7 @@
 //! of Mainstay's database.
 
 use crate::{
-    requests::restores::reconcile::findings::{self, ReconcileReport, Seen},
+    requests::restores::reconcile::findings::{self, ReconcileReport, RepositoriesByStorage},
     services::backups::wal_catalogue,
 };
 use mainstay_drivers::{storage::Storages, wal_archive::scan_wal_parts};
@@ -13,10 +13,10 @@ use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::collections::BTreeSet;
 
 /// Archiving may also have been enabled since, so all clusters are searched.
-pub(super) async fn all(
+pub(super) async fn sync_from_storages(
     database: &Store,
     storages: &dyn Storages,
-    contents: &Seen,
+    contents: &RepositoriesByStorage,
     report: &mut ReconcileReport,
 ) -> Result<()> {
     let mut ids: BTreeSet<ClusterId> =
@@ -34,7 +34,7 @@ pub(super) async fn all(
             continue;
         };
         let at = (
-            findings::path(&mut *database.read().await?, &cluster.project, &id).await?,
+            findings::path_project_id(&mut *database.read().await?, &cluster.project, &id).await?,
             id.clone(),
         );
         for (storage, present) in contents {
@@ -58,10 +58,11 @@ async fn search(
     row: &StorageRow,
     report: &mut ReconcileReport,
 ) -> Result<()> {
-    let (found, damaged) = match findings::open(database, storages, &cluster.id, row).await? {
-        Some(storage) => scan_wal_parts(storage.as_ref(), &cluster.id).await?,
-        None => Default::default(),
-    };
+    let (found, damaged) =
+        match findings::open_repository(database, storages, &cluster.id, row).await? {
+            Some(storage) => scan_wal_parts(storage.as_ref(), &cluster.id).await?,
+            None => Default::default(),
+        };
     damaged.iter().for_each(|(at, why)| {
         report.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why)
     });
