@@ -40,7 +40,7 @@ pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<
 
 /// The backups that reuse data of `from`, directly or not. A newer backup whose own base is no
 /// longer known counts too, as it may be one of them.
-pub fn built_on(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
+pub fn dependents_of(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
     let mut dependents = vec![from.clone()];
     let mut oldest_first: Vec<&Backup> = backups.iter().filter(|b| b.id != *from).collect();
     oldest_first.sort_by(|a, b| a.id.cmp(&b.id));
@@ -138,14 +138,14 @@ mod tests {
         let gone = on(Some(&first));
         let lost = on(Some(&gone));
         let all = [&lost, &other, &second, &full, &first, &bad, &before].map(Clone::clone);
-        assert_eq!(built_on(&all, &bad.id), [first.id.clone(), second.id, lost.id.clone()]);
+        assert_eq!(dependents_of(&all, &bad.id), [first.id.clone(), second.id, lost.id.clone()]);
         assert_eq!(
-            built_on(&all, &other.id),
+            dependents_of(&all, &other.id),
             std::slice::from_ref(&lost.id),
             "its base is unknown, and it was made later"
         );
-        assert!(built_on(&all, &lost.id).is_empty());
-        assert!(built_on(&all, &BackupId::new()).is_empty());
+        assert!(dependents_of(&all, &lost.id).is_empty());
+        assert!(dependents_of(&all, &BackupId::new()).is_empty());
     }
 
     #[test]

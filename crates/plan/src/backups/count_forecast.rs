@@ -2,7 +2,8 @@
 
 use crate::backups::{
     retention::{
-        Class, Clock, Pins, Policy, RetentionItem, RetentionStatus, Rules, ScheduleFacts, plan,
+        Class, Clock, DeletionBlockers, Policy, RetentionItem, RetentionStatus, Rules,
+        ScheduleInfo, plan,
     },
     schedule::slots,
 };
@@ -22,7 +23,7 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Co
     let at = now.plus_days(365);
     let schedule = ScheduleId::new();
     let facts =
-        ScheduleFacts { name: String::new(), time_zone: timing.time_zone.clone(), enabled: true };
+        ScheduleInfo { name: String::new(), time_zone: timing.time_zone.clone(), enabled: true };
     let item = |created_at: Time| RetentionItem {
         id: BackupId::new(),
         class: Class::Schedule(schedule.clone()),
@@ -40,7 +41,8 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Co
         slots(timing, now)?.take_while(|run| *run <= at).map(item).collect();
     let policy =
         Policy { schedules: BTreeMap::from([(schedule.clone(), facts)]), ..Policy::default() };
-    let kept = plan(&policy, &items, &Pins::default(), Clock { now: at, last: Some(at) }).keep;
+    let kept =
+        plan(&policy, &items, &DeletionBlockers::default(), Clock { now: at, last: Some(at) }).keep;
     let kept: HashSet<BackupId> = kept.into_iter().map(|(id, _)| id).collect();
     let oldest =
         items.iter().filter(|item| kept.contains(&item.id)).map(|item| item.created_at).min();

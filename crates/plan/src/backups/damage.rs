@@ -4,7 +4,7 @@
 use mainstay_model::backup::{Backup, BackupMetadata, DamagedTable, UnloggedTable};
 
 /// The name of the check that a backup with damaged pages fails.
-pub const PAGES: &str = "page_checksums";
+pub const PAGE_CHECKSUMS_CHECK: &str = "page_checksums";
 
 /// How many objects are listed by name.
 const MAX_LISTED: usize = 5;
@@ -15,7 +15,7 @@ pub fn is_damaged(backup: &Backup) -> bool {
 }
 
 /// Lists the damaged pages.
-pub fn damaged(metadata: &BackupMetadata) -> Option<String> {
+pub fn describe_damage(metadata: &BackupMetadata) -> Option<String> {
     let tables = &metadata.damaged;
     let pages: u64 = tables.iter().map(|d| d.count).sum();
     let verb = if pages == 1 { "page is" } else { "pages are" };
@@ -23,12 +23,12 @@ pub fn damaged(metadata: &BackupMetadata) -> Option<String> {
         format!(
             "{pages} {verb} damaged on the disk of {}: {}",
             metadata.node,
-            format_list(tables, damaged_pages)
+            format_list(tables, describe_damaged_table)
         )
     })
 }
 
-fn damaged_pages(table: &DamagedTable) -> String {
+fn describe_damaged_table(table: &DamagedTable) -> String {
     let blocks: Vec<String> = table.blocks.iter().map(u32::to_string).collect();
     let noun = if table.count == 1 { "block" } else { "blocks" };
     let more = if table.count > blocks.len() as u64 {
@@ -40,7 +40,7 @@ fn damaged_pages(table: &DamagedTable) -> String {
 }
 
 /// Lists the tables that are empty after a restore or a promotion.
-pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
+pub fn describe_emptied_tables(tables: &[UnloggedTable]) -> Option<String> {
     let bytes: u64 = tables.iter().map(|t| t.bytes).sum();
     let noun = if tables.len() == 1 { "unlogged table is" } else { "unlogged tables are" };
     let names = format_list(tables, |t| format!("{} ({})", t.name, format_size(t.bytes)));
@@ -55,12 +55,12 @@ pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
 }
 
 /// Lists the tables whose rows a backup lacks.
-pub fn emptied_by_restore(metadata: &BackupMetadata) -> Option<String> {
-    emptied(&metadata.unlogged).or_else(|| emptied_by_restart(metadata))
+pub fn describe_restore_losses(metadata: &BackupMetadata) -> Option<String> {
+    describe_emptied_tables(&metadata.unlogged).or_else(|| describe_restart_losses(metadata))
 }
 
 /// Lists the tables whose rows a clean stop of the server loses.
-pub fn emptied_by_restart(metadata: &BackupMetadata) -> Option<String> {
+pub fn describe_restart_losses(metadata: &BackupMetadata) -> Option<String> {
     let names = format_list(&metadata.memory_tables, String::clone);
     let sentence = || {
         format!(
@@ -71,7 +71,7 @@ pub fn emptied_by_restart(metadata: &BackupMetadata) -> Option<String> {
 }
 
 /// Names the tables that a backup has without their rows.
-pub fn left_out(metadata: &BackupMetadata) -> Option<String> {
+pub fn describe_missing_rows(metadata: &BackupMetadata) -> Option<String> {
     match (&metadata.unlogged[..], &metadata.memory_tables[..]) {
         ([], []) => None,
         ([], memory) => {
@@ -105,15 +105,15 @@ mod tests {
     #[test]
     fn what_is_lost_is_named_with_its_size() {
         let table = |name: &str, bytes| UnloggedTable { name: name.into(), bytes };
-        assert_eq!(emptied(&[]), None);
-        let one = emptied(&[table("shop.public.sessions", 5 << 19)]).unwrap();
+        assert_eq!(describe_emptied_tables(&[]), None);
+        let one = describe_emptied_tables(&[table("shop.public.sessions", 5 << 19)]).unwrap();
         assert!(
             one.starts_with(
                 "1 unlogged table is empty afterwards, up to 2.5 MB: shop.public.sessions (2.5 MB); these rows are in no backup"
             ),
             "{one}"
         );
-        let many = emptied(&[0; 7].map(|_| table("a", 40_960))).unwrap();
+        let many = describe_emptied_tables(&[0; 7].map(|_| table("a", 40_960))).unwrap();
         assert!(
             many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); "),
             "{many}"
@@ -125,26 +125,29 @@ mod tests {
     fn a_restore_names_unlogged_and_memory_tables() {
         let unlogged = vec![UnloggedTable { name: "shop.public.sessions".into(), bytes: 8192 }];
         assert_eq!(
-            emptied_by_restore(&BackupMetadata {
+            describe_restore_losses(&BackupMetadata {
                 unlogged: unlogged.clone(),
                 ..BackupMetadata::default()
             }),
-            emptied(&unlogged)
+            describe_emptied_tables(&unlogged)
         );
         let metadata = BackupMetadata {
             memory_tables: vec!["shop.cache".into(), "shop.carts".into()],
             ..BackupMetadata::default()
         };
         assert!(
-            emptied_by_restore(&metadata)
+            describe_restore_losses(&metadata)
                 .unwrap()
                 .starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;")
         );
-        assert_eq!(emptied_by_restore(&BackupMetadata::default()), None);
-        assert_eq!(left_out(&metadata).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
-        assert_eq!(left_out(&BackupMetadata::default()), None);
+        assert_eq!(describe_restore_losses(&BackupMetadata::default()), None);
         assert_eq!(
-            emptied_by_restart(&BackupMetadata { unlogged, ..BackupMetadata::default() }),
+            describe_missing_rows(&metadata).unwrap(),
+            "rows of MEMORY tables: shop.cache; shop.carts"
+        );
+        assert_eq!(describe_missing_rows(&BackupMetadata::default()), None);
+        assert_eq!(
+            describe_restart_losses(&BackupMetadata { unlogged, ..BackupMetadata::default() }),
             None
         );
     }
@@ -170,8 +173,8 @@ mod tests {
             ..backups::backup(1, metadata)
         };
         assert!(is_damaged(&doubtful(metadata.clone())));
-        assert!(!test_schedule::is_doubtful(&doubtful(metadata)));
-        assert!(test_schedule::is_doubtful(&doubtful(BackupMetadata::default())));
+        assert!(!test_schedule::needs_clearing_test(&doubtful(metadata)));
+        assert!(test_schedule::needs_clearing_test(&doubtful(BackupMetadata::default())));
     }
 
     #[test]
@@ -187,11 +190,11 @@ mod tests {
             damaged,
             ..BackupMetadata::default()
         };
-        assert_eq!(damaged(&metadata(vec![])), None);
-        let one = damaged(&metadata(vec![damaged_of(&[40], 1)])).unwrap();
+        assert_eq!(describe_damage(&metadata(vec![])), None);
+        let one = describe_damage(&metadata(vec![damaged_of(&[40], 1)])).unwrap();
         assert_eq!(one, "1 page is damaged on the disk of shop-1: table shop.public.q, block 40");
         assert!(
-            damaged(&metadata(vec![damaged_of(&[1, 2], 9)]))
+            describe_damage(&metadata(vec![damaged_of(&[1, 2], 9)]))
                 .unwrap()
                 .ends_with("blocks 1, 2 and 7 more")
         );

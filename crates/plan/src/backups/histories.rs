@@ -1,6 +1,10 @@
 //! Decides which backups have data of the live history, and which histories compete. A new
 //! *history* begins whenever a restore, undo, upgrade or recovery replaces a cluster's data. The
 //! *lineage* is the list of a cluster's histories.
+//!
+//! A *tip* is the newest backup of a history that no other history descends from. Each control
+//! plane leads with a numbered *claim*, and can *overrule* the claims of others, whose backups are
+//! then ignored. The `facts` of a backup in a storage are its metadata.
 
 #[cfg(test)]
 mod tests;
@@ -19,15 +23,19 @@ use std::{cmp::Reverse, sync::LazyLock};
 pub const PROBATION_SECONDS: f64 = 86_400.0;
 
 /// A backup of an earlier release counts as one of the first history, by the first control plane.
-pub fn provenance(facts: &BackupMetadata) -> &Provenance {
+pub fn provenance(metadata: &BackupMetadata) -> &Provenance {
     static FIRST: LazyLock<Provenance> = LazyLock::new(Provenance::default);
-    facts.provenance.as_deref().unwrap_or(&FIRST)
+    metadata.provenance.as_deref().unwrap_or(&FIRST)
 }
 
 /// The number of the backup's history. `None` if it is not in this lineage. For a backup of an
 /// earlier release, the time decides.
-pub fn number_in(lineage: &Lineage, facts: Option<&BackupMetadata>, made_at: Time) -> Option<u32> {
-    match facts.and_then(|facts| facts.provenance.as_ref()) {
+pub fn history_number_in(
+    lineage: &Lineage,
+    metadata: Option<&BackupMetadata>,
+    made_at: Time,
+) -> Option<u32> {
+    match metadata.and_then(|metadata| metadata.provenance.as_ref()) {
         Some(recorded) => {
             lineage.descends_from(&recorded.lineage).then(|| recorded.lineage.live_number())
         }
@@ -35,8 +43,8 @@ pub fn number_in(lineage: &Lineage, facts: Option<&BackupMetadata>, made_at: Tim
     }
 }
 
-pub fn number_of(lineage: &Lineage, backup: &Backup) -> Option<u32> {
-    number_in(lineage, backup.metadata.as_ref(), backup.created_at)
+pub fn history_number_of(lineage: &Lineage, backup: &Backup) -> Option<u32> {
+    history_number_in(lineage, backup.metadata.as_ref(), backup.created_at)
 }
 
 /// The data that a history descends from: its own, then that of its origin until it branched off,
@@ -78,6 +86,7 @@ impl Descent {
     }
 }
 
+/// Limits how many histories that the lineage no longer lists are added to a descent.
 const MAX_FORGOTTEN: usize = 1000;
 
 /// Names the event that began the history, such as `the restore at TIME`.
@@ -106,13 +115,13 @@ pub fn data_as_of(backup: &DiscoveredBackup) -> Time {
 fn without_overruled<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
     let mut sorted = backups.to_vec();
     sorted.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
-    let mut verdicts = Provenance::default();
+    let mut overruling = Provenance::default();
     sorted.retain(|backup| {
         let recorded = provenance(&backup.facts);
-        let is_valid = !verdicts.overrules(&recorded.claim);
+        let is_valid = !overruling.overrules(&recorded.claim);
         for numbers in recorded.overruled.iter().filter(|_| is_valid && !recorded.is_attempt) {
-            if !verdicts.overruled.contains(numbers) {
-                verdicts.overruled.push(numbers.clone());
+            if !overruling.overruled.contains(numbers) {
+                overruling.overruled.push(numbers.clone());
             }
         }
         is_valid
@@ -121,7 +130,7 @@ fn without_overruled<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a Discovered
 }
 
 /// The newest backup of each history that no other one has followed.
-pub fn tips<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+pub fn branch_tips<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
     let mut sorted = without_overruled(backups);
     sorted.sort_by_key(|backup| Reverse((lineage_of(backup).live_number(), backup.created_at)));
     let mut tips: Vec<&DiscoveredBackup> = vec![];
@@ -135,16 +144,17 @@ pub fn tips<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
 
 /// The newest backup of each history that may be the live one, that of the latest control plane
 /// first. If there are several, the user has to choose.
-pub fn candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+pub fn live_history_candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
     let not_overruled = without_overruled(backups);
-    let mut choices = tips(backups);
+    let mut choices = branch_tips(backups);
     for tip in choices.clone() {
-        for recovery in on_probation(lineage_of(tip), tip.created_at) {
+        for recovery in recoveries_on_probation(lineage_of(tip), tip.created_at) {
             let is_left_out = |backup: &&DiscoveredBackup| {
-                let number = number_in(lineage_of(tip), Some(&backup.facts), backup.created_at);
+                let number =
+                    history_number_in(lineage_of(tip), Some(&backup.facts), backup.created_at);
                 number.is_some_and(|history| {
                     let point = HistoryPoint { history, at: data_as_of(backup) };
-                    history.saturating_add(1) == recovery.number && lacks(recovery, point)
+                    history.saturating_add(1) == recovery.number && branched_before(recovery, point)
                 })
             };
             let left_out = not_overruled.iter().copied().filter(is_left_out);
@@ -160,7 +170,7 @@ pub fn candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBac
 
 /// The recoveries that may have been trials, if the lineage's newest data is of that time. The
 /// latest comes first.
-pub fn on_probation(lineage: &Lineage, newest: Time) -> impl Iterator<Item = &History> {
+pub fn recoveries_on_probation(lineage: &Lineage, newest: Time) -> impl Iterator<Item = &History> {
     lineage.histories().iter().rev().filter(move |history| {
         history.cause == HistoryCause::Recovery
             && newest < history.began_at.plus_seconds(PROBATION_SECONDS as i64)
@@ -168,12 +178,12 @@ pub fn on_probation(lineage: &Lineage, newest: Time) -> impl Iterator<Item = &Hi
 }
 
 /// Whether the history began with data that is older than `data`.
-pub fn lacks(history: &History, data: HistoryPoint) -> bool {
+pub fn branched_before(history: &History, data: HistoryPoint) -> bool {
     history.origin.is_none_or(|origin| (origin.history, origin.at) < (data.history, data.at))
 }
 
-/// The refusal that asks the user to choose among the [`candidates`].
-pub fn ask_to_choose(subject: &str, candidates: &[&DiscoveredBackup]) -> Error {
+/// The refusal that asks the user to choose among the [`live_history_candidates`].
+pub fn choose_history_error(subject: &str, candidates: &[&DiscoveredBackup]) -> Error {
     let option = |backup: &&DiscoveredBackup| {
         let recorded = provenance(&backup.facts);
         let history = match recorded.lineage.live() {

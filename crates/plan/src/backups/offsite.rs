@@ -68,7 +68,7 @@ impl Obstacle {
     }
 }
 
-pub fn sentence(offsite: &Offsite) -> String {
+pub fn describe_restore_point(offsite: &Offsite) -> String {
     match offsite {
         Ok(OffsitePoint { at, storage, group, .. }) => {
             let together = group

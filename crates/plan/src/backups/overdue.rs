@@ -3,6 +3,9 @@
 //! They are derived from the backups that exist, not from what was tried. A schedule that silently
 //! stopped, a job that reported success without a backup and a Mainstay that was off for a week all
 //! look the same: there is no good backup. If the state is unknown, the alert says so.
+//!
+//! A *condition* is a problem that holds now, with the text of its alert (`sentence`). In stored
+//! names, a *drill* is a restore test, and the *log* is the WAL archive.
 
 #[cfg(test)]
 mod tests;
@@ -77,7 +80,7 @@ pub struct BackupSummary {
     pub last_finished: Option<(BackupId, Time)>,
     /// For each schedule, the last backup with a good copy in all its storages. Manual backups
     /// count too.
-    pub last_whole: HashMap<ScheduleId, Time>,
+    pub last_complete: HashMap<ScheduleId, Time>,
     /// The latest finished backup, if it is not a complete one.
     pub newest: Option<Backup>,
     /// The latest backup that can be restored, if it is suspicious.
@@ -96,7 +99,7 @@ pub struct WatchedStorage {
 }
 
 /// The longest time between two runs in seconds; `None` without runs.
-pub fn interval(timings: &[&Timing], now: Time) -> Result<Option<f64>> {
+pub fn longest_interval_seconds(timings: &[&Timing], now: Time) -> Result<Option<f64>> {
     let mut run_times = Vec::new();
     for timing in timings {
         run_times
@@ -128,8 +131,11 @@ pub fn conditions(
 pub struct Intervals(HashMap<String, Result<Option<f64>>>);
 
 impl Intervals {
-    pub fn of(&mut self, timings: &[&Timing], now: Time) -> Result<Option<f64>> {
-        self.0.entry(format!("{timings:?}")).or_insert_with(|| interval(timings, now)).clone()
+    pub fn longest_seconds(&mut self, timings: &[&Timing], now: Time) -> Result<Option<f64>> {
+        self.0
+            .entry(format!("{timings:?}"))
+            .or_insert_with(|| longest_interval_seconds(timings, now))
+            .clone()
     }
 }
 
@@ -140,33 +146,22 @@ fn cluster_conditions(
 ) -> Vec<AlertCondition> {
     let cluster = &watched.cluster;
     let condition = |kind, sentence: String| AlertCondition::for_cluster(cluster, kind, sentence);
-    let with_actions = |kind, message: Message| AlertCondition::for_cluster(cluster, kind, message);
     let summary = watched.backups.as_ref().ok();
+    let overdue = cluster_overdue_message(watched, intervals, now);
+    let mut problems = vec![(AlertKind::BackupOverdue, overdue.map(Message::from))];
+    if let Some(summary) = summary {
+        problems.extend([
+            (AlertKind::BackupFailed, failed_backup_message(cluster, summary)),
+            (AlertKind::DrillFailed, failed_restore_test_message(cluster, summary)),
+            (AlertKind::DrillOverdue, overdue_restore_test_message(cluster, summary, now)),
+            (AlertKind::DataDamaged, damaged_data_message(cluster, summary).map(Message::from)),
+            (AlertKind::ClockBehind, clock_behind_message(cluster, summary, now)),
+        ]);
+    }
     let mut all = vec![];
-    all.extend(
-        cluster_overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)),
-    );
-    all.extend(
-        summary.and_then(|f| failed(cluster, f)).map(|s| with_actions(AlertKind::BackupFailed, s)),
-    );
-    all.extend(
-        summary
-            .and_then(|f| restore_test_failed(cluster, f))
-            .map(|s| with_actions(AlertKind::DrillFailed, s)),
-    );
-    all.extend(
-        summary
-            .and_then(|f| restore_test_overdue(cluster, f, now))
-            .map(|s| with_actions(AlertKind::DrillOverdue, s)),
-    );
-    all.extend(
-        summary.and_then(|f| damaged(cluster, f)).map(|s| condition(AlertKind::DataDamaged, s)),
-    );
-    all.extend(
-        summary
-            .and_then(|f| clock_behind(cluster, f, now))
-            .map(|s| with_actions(AlertKind::ClockBehind, s)),
-    );
+    for (kind, message) in problems {
+        all.extend(message.map(|message| AlertCondition::for_cluster(cluster, kind, message)));
+    }
     all.extend(watched.log.clone().map(|s| condition(AlertKind::LogBehind, s)));
     let schedule_condition = |schedule: &Schedule, kind, sentence| AlertCondition {
         object_kind: "schedule".into(),
@@ -178,7 +173,7 @@ fn cluster_conditions(
     for (schedule, _) in &watched.schedules {
         let sentence_if_late = summary
             .filter(|_| !is_cluster_overdue)
-            .and_then(|f| schedule_overdue(schedule, f, intervals, now));
+            .and_then(|f| schedule_overdue_message(schedule, f, intervals, now));
         all.extend(
             sentence_if_late.map(|s| schedule_condition(schedule, AlertKind::BackupOverdue, s)),
         );
@@ -188,7 +183,7 @@ fn cluster_conditions(
 }
 
 /// All conditions that hold for groups now. Their members have alerts of their own.
-pub fn of_groups(groups: &[WatchedGroup], now: Time) -> Vec<AlertCondition> {
+pub fn conditions_of_groups(groups: &[WatchedGroup], now: Time) -> Vec<AlertCondition> {
     let mut intervals = Intervals::default();
     groups.iter().flat_map(|watched| group_conditions(watched, &mut intervals, now)).collect()
 }
@@ -216,7 +211,7 @@ fn group_conditions(
     let failed = watched.backups.as_ref().ok().and_then(|summary| summary.failed.as_ref());
     let mut all = vec![];
     all.extend(
-        overdue_sentence(&subject, &watched.schedules, last_good, intervals, now)
+        overdue_message(&subject, &watched.schedules, last_good, intervals, now)
             .map(|s| condition(AlertKind::BackupOverdue, s)),
     );
     all.extend(failed.map(|(id, why)| {
@@ -235,7 +230,8 @@ fn missed_run_conditions(
     condition: impl Fn(AlertKind, String) -> AlertCondition,
 ) -> Vec<AlertCondition> {
     let to_condition = |(schedule, run): &(Schedule, Option<ScheduleRun>)| {
-        let owner_condition = condition(AlertKind::RunMissed, missed(schedule, run.as_ref())?);
+        let owner_condition =
+            condition(AlertKind::RunMissed, missed_run_message(schedule, run.as_ref())?);
         let object_name = format!("{} {}", owner_condition.object_name, schedule.name);
         Some(AlertCondition {
             object_kind: "schedule".into(),
@@ -247,13 +243,13 @@ fn missed_run_conditions(
     schedules.iter().filter_map(to_condition).collect()
 }
 
-fn cluster_overdue(
+fn cluster_overdue_message(
     watched: &WatchedCluster,
     intervals: &mut Intervals,
     now: Time,
 ) -> Option<String> {
     let last_good = watched.backups.as_ref().map(|summary| summary.last_good);
-    overdue_sentence(
+    overdue_message(
         &format!("cluster {}", watched.cluster.name),
         &watched.schedules,
         last_good,
@@ -263,7 +259,7 @@ fn cluster_overdue(
 }
 
 /// A sentence if the last good backup is older than the schedules allow.
-fn overdue_sentence(
+fn overdue_message(
     subject: &str,
     schedules: &[(Schedule, Option<ScheduleRun>)],
     last_good: Result<Option<Time>, &Error>,
@@ -275,7 +271,7 @@ fn overdue_sentence(
     let timings: Vec<&Timing> = enabled.iter().map(|s| &s.timing).collect();
     let unknown =
         |e: &Error| Some(format!("it is unknown whether {subject} has a good backup: {e}"));
-    let (last_good, interval) = match (last_good, intervals.of(&timings, now)) {
+    let (last_good, interval) = match (last_good, intervals.longest_seconds(&timings, now)) {
         (Err(e), _) => return unknown(e),
         (_, Err(e)) => return unknown(&e),
         (Ok(last_good), Ok(interval)) => (last_good, interval?),
@@ -296,18 +292,19 @@ fn overdue_sentence(
 
 /// Checks one schedule, as another one may use other storages. Not called if the whole cluster has
 /// no good backup, which is an alert of its own.
-fn schedule_overdue(
+fn schedule_overdue_message(
     schedule: &Schedule,
     summary: &BackupSummary,
     intervals: &mut Intervals,
     now: Time,
 ) -> Option<String> {
     // An invalid schedule is already part of the cluster's alert.
-    let interval = intervals.of(&[&schedule.timing], now).ok()?.filter(|_| schedule.enabled)?;
+    let interval =
+        intervals.longest_seconds(&[&schedule.timing], now).ok()?.filter(|_| schedule.enabled)?;
     if !keeps_latest_for(&schedule.retention, OVERDUE_AFTER_INTERVALS * interval) {
         return None;
     }
-    let last = summary.last_whole.get(&schedule.id).copied();
+    let last = summary.last_complete.get(&schedule.id).copied();
     if now.seconds_since(last.map_or(schedule.created_at, |t| t.max(schedule.created_at)))
         <= OVERDUE_AFTER_INTERVALS * interval
     {
@@ -341,7 +338,7 @@ fn format_interval(seconds: f64) -> String {
 }
 
 /// Returns a message if the newest backup failed. A cancelled backup does not count as failed.
-fn failed(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
+fn failed_backup_message(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
     let backup = summary.newest.as_ref().filter(|backup| backup.status == BackupStatus::Failed)?;
     let why = backup.error.as_deref().unwrap_or("no copy was stored");
     let sentence =
@@ -351,11 +348,11 @@ fn failed(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
 }
 
 /// No backup is made if the clock is earlier than the end of the last one.
-fn clock_behind(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option<Message> {
+fn clock_behind_message(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option<Message> {
     let (backup, finished) = summary
         .last_finished
         .as_ref()
-        .filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
+        .filter(|(_, finished)| preflight::is_in_future(*finished, now))?;
     let delete = ActionKind::DeleteBackup.target(backup);
     let sentence = format!(
         "no backup of cluster {} can be made: its latest backup, {backup}, was finished at \
@@ -368,9 +365,9 @@ fn clock_behind(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option
 }
 
 /// Describes damaged pages. They are on the node's disk, not only in the backup.
-fn damaged(cluster: &Cluster, summary: &BackupSummary) -> Option<String> {
+fn damaged_data_message(cluster: &Cluster, summary: &BackupSummary) -> Option<String> {
     let backup = summary.doubtful.as_ref()?;
-    let damage = damage::damaged(backup.metadata.as_ref()?)?;
+    let damage = damage::describe_damage(backup.metadata.as_ref()?)?;
     let advice = match summary.last_good {
         Some(at) => format!(
             "restore the last good backup, from {at}, as a new cluster and copy the damaged tables from there"
@@ -385,7 +382,7 @@ fn damaged(cluster: &Cluster, summary: &BackupSummary) -> Option<String> {
     ))
 }
 
-fn restore_test_failed(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
+fn failed_restore_test_message(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
     let at = summary.last_failed_drill?;
     let list = ActionKind::ShowBackups.on(&cluster.name).without_program();
     let sentence = format!(
@@ -396,7 +393,11 @@ fn restore_test_failed(cluster: &Cluster, summary: &BackupSummary) -> Option<Mes
     Some(Message::new(sentence, [list]))
 }
 
-fn restore_test_overdue(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option<Message> {
+fn overdue_restore_test_message(
+    cluster: &Cluster,
+    summary: &BackupSummary,
+    now: Time,
+) -> Option<Message> {
     // Mainstay cannot start the backup of an attached cluster.
     let last_good = summary.last_good.filter(|_| !cluster.setup.attached)?;
     let limit = now.plus_days(-RESTORE_TEST_OVERDUE_DAYS);
@@ -413,7 +414,7 @@ fn restore_test_overdue(cluster: &Cluster, summary: &BackupSummary, now: Time) -
     Some(Message::new(format!("{problem}; run one with {test}"), [test]))
 }
 
-fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
+fn missed_run_message(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
     let run = run.filter(|r| schedule.enabled && r.status == RunStatus::Missed)?;
     let why = run.reason.as_deref().unwrap_or("it could not start in time");
     Some(format!(

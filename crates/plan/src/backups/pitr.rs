@@ -4,6 +4,10 @@
 //! A recovery window starts when a good backup became consistent, and lasts as long as the WAL
 //! after it has no gap in one storage. A restore to a point in time needs the latest backup before
 //! it, and the WAL in between.
+//!
+//! A *part* is one stored piece of the archive. A *chain* is one uninterrupted run of archiving. A
+//! *stretch* is a series of parts without a gap, and a *base* is a backup that WAL is replayed
+//! onto.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -18,13 +22,13 @@ use mainstay_model::{
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Consecutive parts without a gap, from one storage and line, oldest first. A *line* is one
-/// uninterrupted run of archiving (a `WalChain`).
+/// Consecutive parts without a gap, from one storage and chain, oldest first.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stretch<'a> {
     pub storage: &'a StorageId,
-    pub line: &'a str,
+    pub chain: &'a str,
     pub parts: Vec<&'a WalPart>,
+    /// The WAL positions of the start and the end, in bytes.
     pub from: u64,
     pub to: u64,
     /// All writes until this time are included.
@@ -40,7 +44,7 @@ pub struct Span {
 
 pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
     let mut sorted: Vec<&WalPart> = parts.iter().filter(|p| p.damage.is_none()).collect();
-    // A line's ID sorts by its start. Of the same line, a longer part comes after the shorter one
+    // A chain's ID sorts by its start. Of the same chain, a longer part comes after the shorter one
     // that it replaces.
     sorted.sort_by(|a, b| {
         (&a.storage, &a.chain_id, a.from, a.to).cmp(&(&b.storage, &b.chain_id, b.from, b.to))
@@ -52,11 +56,11 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
             // that goes further.
             Some(last)
                 if last.storage == &part.storage
-                    && last.line == part.chain_id
+                    && last.chain == part.chain_id
                     && part.to < last.to => {}
             Some(last)
                 if last.storage == &part.storage
-                    && last.line == part.chain_id
+                    && last.chain == part.chain_id
                     && part.from <= last.to =>
             {
                 last.parts.push(part);
@@ -65,7 +69,7 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
             }
             _ => result.push(Stretch {
                 storage: &part.storage,
-                line: &part.chain_id,
+                chain: &part.chain_id,
                 parts: vec![part],
                 from: part.from,
                 to: part.to,
@@ -78,9 +82,10 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
 
 /// Returns the parts of another storage that cover all WAL of a damaged part, if there are such
 /// parts. The list is empty if the damaged part's own storage still covers it.
-pub fn replacements<'a>(parts: &'a [WalPart], damaged: &WalPart) -> Option<Vec<&'a WalPart>> {
+pub fn replacement_parts<'a>(parts: &'a [WalPart], damaged: &WalPart) -> Option<Vec<&'a WalPart>> {
     let mut covering = stretches(parts);
-    covering.retain(|s| s.line == damaged.chain_id && s.from <= damaged.from && s.to >= damaged.to);
+    covering
+        .retain(|s| s.chain == damaged.chain_id && s.from <= damaged.from && s.to >= damaged.to);
     if covering.iter().any(|s| *s.storage == damaged.storage) {
         return Some(vec![]);
     }
@@ -105,22 +110,22 @@ pub fn consistent_at(base: &Backup) -> Option<Time> {
 /// the part reaches then.
 pub fn end_past_backups(part: &WalPart, backups: &[Backup]) -> Option<Time> {
     let end_of = |base: &Backup| {
-        let facts = base.metadata.as_ref()?;
-        let stop = facts.stop.as_ref()?;
+        let metadata = base.metadata.as_ref()?;
+        let stop = metadata.stop.as_ref()?;
         let is_passed = stop.history == part.history && (part.from..part.to).contains(&stop.bytes);
         let is_earlier = is_made_during(base, part) && base.created_at <= part.stored_at;
-        facts.stopped_at.filter(|_| is_passed && is_earlier)
+        metadata.stopped_at.filter(|_| is_passed && is_earlier)
     };
     backups.iter().filter_map(end_of).max().filter(|end| *end > part.until)
 }
 
-/// Whether the part's line had begun when the backup was made, and on the same machine. The
-/// machine that a recovery has replaced may go on with its line, at the same positions.
+/// Whether the part's chain had begun when the backup was made, and on the same machine. The
+/// machine that a recovery has replaced may go on with its chain, at the same positions.
 fn is_made_during(base: &Backup, part: &WalPart) -> bool {
-    let provenance = base.metadata.as_ref().and_then(|facts| facts.provenance.as_ref());
+    let provenance = base.metadata.as_ref().and_then(|metadata| metadata.provenance.as_ref());
     let histories = provenance.map_or(&[][..], |made| made.lineage.histories());
     let recovery = histories.iter().rfind(|history| history.cause == HistoryCause::Recovery);
-    // A line that was found in a storage has a rounded start.
+    // A chain that was found in a storage has a rounded start.
     let latest_start = part.chain_started_at.plus_seconds(1);
     base.created_at >= part.chain_started_at
         && recovery.is_none_or(|recovery| recovery.began_at <= latest_start)
@@ -136,7 +141,7 @@ impl Stretch<'_> {
         contains_stop && is_made_during(base, first) && base.created_at <= self.until
     }
 
-    /// Whether the WAL of the current line will continue from this backup, which may end after the
+    /// Whether the WAL of the current chain will continue from this backup, which may end after the
     /// last stored WAL.
     fn will_continue(&self, base: &Backup) -> bool {
         let Some(stop) = base.metadata.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
@@ -163,7 +168,7 @@ impl Stretch<'_> {
 }
 
 /// The recovery windows, oldest first, with gaps in between.
-pub fn spans(bases: &[Backup], parts: &[WalPart]) -> Vec<Span> {
+pub fn recovery_windows(bases: &[Backup], parts: &[WalPart]) -> Vec<Span> {
     let stretches = stretches(parts);
     let mut unmerged: Vec<Span> = Vec::new();
     for base in bases.iter().filter(|b| b.is_good()) {
@@ -187,8 +192,9 @@ pub fn spans(bases: &[Backup], parts: &[WalPart]) -> Vec<Span> {
 }
 
 /// The backups with which a recovery window starts.
-pub fn first_bases(bases: &[Backup], parts: &[WalPart]) -> BTreeSet<BackupId> {
-    let starts: BTreeSet<Time> = spans(bases, parts).iter().map(|span| span.from).collect();
+pub fn first_base_backups(bases: &[Backup], parts: &[WalPart]) -> BTreeSet<BackupId> {
+    let starts: BTreeSet<Time> =
+        recovery_windows(bases, parts).iter().map(|span| span.from).collect();
     bases
         .iter()
         .filter(|b| consistent_at(b).is_some_and(|at| starts.contains(&at)))
@@ -229,7 +235,7 @@ pub fn base_to_copy<'a>(
 }
 
 /// A suspicious backup that would start a window if a restore test cleared it.
-pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a Backup> {
+pub fn suspicious_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a Backup> {
     let stretches = stretches(parts);
     let newest = stretches.iter().max_by_key(|s| s.until)?;
     let fitting = |b: &&Backup| newest.continues(b) && b.is_restorable();
@@ -239,44 +245,50 @@ pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a B
     (newest_base.verification == Verification::Suspicious && !is_decided).then_some(newest_base)
 }
 
-/// Whether the current line of the archive continues from this backup. Before the first WAL of the
-/// line is stored, its time decides.
-fn is_base(base: &Backup, stretches: &[Stretch<'_>], line: &WalChain) -> bool {
-    match stretches.iter().filter(|s| s.line == line.id).max_by_key(|s| s.until) {
+/// Whether the current chain of the archive continues from this backup. Before the first WAL of the
+/// chain is stored, its time decides.
+fn is_base(base: &Backup, stretches: &[Stretch<'_>], chain: &WalChain) -> bool {
+    match stretches.iter().filter(|s| s.chain == chain.id).max_by_key(|s| s.until) {
         Some(newest) => newest.will_continue(base),
-        None => base.created_at >= line.started_at,
+        None => base.created_at >= chain.started_at,
     }
 }
 
-/// Whether `until` can be restored as soon as the newest WAL is archived. `line` is `None` if
+/// Whether `until` can be restored as soon as the newest WAL is archived. `chain` is `None` if
 /// nothing is archived any more.
-fn will_reach(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>, until: Time) -> bool {
-    let (Some(line), stretches) = (line, stretches(parts)) else { return false };
+fn will_reach(bases: &[Backup], parts: &[WalPart], chain: Option<&WalChain>, until: Time) -> bool {
+    let (Some(chain), stretches) = (chain, stretches(parts)) else { return false };
     let before = |b: &&Backup| b.is_good() && consistent_at(b).is_some_and(|at| at <= until);
-    bases.iter().filter(before).any(|b| is_base(b, &stretches, line))
+    bases.iter().filter(before).any(|b| is_base(b, &stretches, chain))
 }
 
 /// Why the latest moments cannot be restored yet, and when that changes. `None` if they can.
-pub fn awaited(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>) -> Option<String> {
+pub fn describe_pending_window(
+    bases: &[Backup],
+    parts: &[WalPart],
+    chain: Option<&WalChain>,
+) -> Option<String> {
     const AFTER_NEXT_BACKUP: &str = "the recovery window starts with the next good backup, which Mainstay makes by itself within minutes";
-    let Some(line) = line else { return Some(AFTER_NEXT_BACKUP.into()) };
+    let Some(chain) = chain else { return Some(AFTER_NEXT_BACKUP.into()) };
     let stretches = stretches(parts);
-    let line_bases: Vec<&Backup> = bases.iter().filter(|b| is_base(b, &stretches, line)).collect();
+    let chain_bases: Vec<&Backup> =
+        bases.iter().filter(|b| is_base(b, &stretches, chain)).collect();
     let starts_window = |s: &Stretch<'_>| {
-        s.line == line.id
-            && line_bases
+        s.chain == chain.id
+            && chain_bases
                 .iter()
                 .any(|b| b.is_good() && s.continues(b) && consistent_at(b) < Some(s.until))
     };
     if stretches.iter().any(starts_window) {
         return None;
     }
-    let running = |b: &Backup| b.status == BackupStatus::Running && b.created_at >= line.started_at;
-    Some(if line_bases.iter().any(|b| b.is_good()) {
+    let running =
+        |b: &Backup| b.status == BackupStatus::Running && b.created_at >= chain.started_at;
+    Some(if chain_bases.iter().any(|b| b.is_good()) {
         "the base backup is ready; the recovery window starts in some seconds, when the WAL after it is archived".into()
     } else if bases.iter().any(running) {
         "the recovery window starts when the running backup is complete".into()
-    } else if let Some(doubtful) = line_bases.iter().find(|b| b.is_restorable()) {
+    } else if let Some(doubtful) = chain_bases.iter().find(|b| b.is_restorable()) {
         format!(
             "backup {} is suspicious; the recovery window starts if its restore test succeeds",
             doubtful.id
@@ -288,23 +300,23 @@ pub fn awaited(bases: &[Backup], parts: &[WalPart], line: Option<&WalChain>) -> 
 
 /// What a restore to a point in time needs.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Chosen {
+pub struct RecoverySource {
     pub base: Backup,
     /// The storage to read the WAL from.
     pub storage: StorageId,
     pub parts: Vec<WalPart>,
 }
 
-/// The latest backup before `until`, or the given one, and the WAL after it. `line` is the current
+/// The latest backup before `until`, or the given one, and the WAL after it. `chain` is the current
 /// one of the archive.
-pub fn choose(
+pub fn choose_source(
     bases: &[Backup],
     parts: &[WalPart],
     requested: Option<&Backup>,
-    line: Option<&WalChain>,
+    chain: Option<&WalChain>,
     until: Time,
     now: Time,
-) -> Result<Chosen> {
+) -> Result<RecoverySource> {
     let refuse = |code: ErrorCode, why: String| Err(Error::invalid("until", why).with_code(code));
     if until > now {
         return refuse(
@@ -313,7 +325,7 @@ pub fn choose(
         );
     }
     if let Some(base) = requested {
-        check_base(base, until)?;
+        validate_base(base, until)?;
     }
     let stretches = stretches(parts);
     let candidates = bases.iter().filter(|b| b.is_good() && requested.is_none_or(|n| n.id == b.id));
@@ -333,13 +345,13 @@ pub fn choose(
                 format!("the WAL archive of the selected backup does not reach {until}"),
             );
         }
-        return Ok(Chosen { base: base.clone(), storage: stretch.storage.clone(), parts });
+        return Ok(RecoverySource { base: base.clone(), storage: stretch.storage.clone(), parts });
     }
-    let spans = spans(bases, parts);
-    let is_coming = will_reach(bases, parts, line, until);
+    let spans = recovery_windows(bases, parts);
+    let is_coming = will_reach(bases, parts, chain, until);
     let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
         if is_coming {
-            return Err(not_archived(format!("the WAL of {until} is not archived yet")));
+            return Err(not_archived_error(format!("the WAL of {until} is not archived yet")));
         }
         let enable = ActionKind::EnablePitr.action().with_args("CLUSTER");
         let why = format!(
@@ -355,7 +367,9 @@ pub fn choose(
         return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }
     if until > last.to && is_coming {
-        return Err(not_archived(format!("the WAL archive does not reach {until} yet: {range}")));
+        return Err(not_archived_error(format!(
+            "the WAL archive does not reach {until} yet: {range}"
+        )));
     }
     if until > last.to {
         let why = format!(
@@ -378,14 +392,14 @@ pub fn choose(
     refuse(ErrorCode::LogDoesNotFollow, format!("{until}: {why}"))
 }
 
-fn not_archived(why: String) -> Error {
+fn not_archived_error(why: String) -> Error {
     let show = ActionKind::ShowPitr.action().with_args("CLUSTER");
     let why =
         format!("{why}; try again in 10 seconds; if it still fails, {show} shows what is wrong");
     Error::invalid("until", why).with_code(ErrorCode::UntilAfterWindow).with_action(show)
 }
 
-fn check_base(base: &Backup, until: Time) -> Result<()> {
+fn validate_base(base: &Backup, until: Time) -> Result<()> {
     if !base.is_good() {
         let test = ActionKind::TestRestore.target(&base.id).short();
         let why = format!(
@@ -411,7 +425,7 @@ fn check_base(base: &Backup, until: Time) -> Result<()> {
 }
 
 /// What is wrong with WAL archiving: any time until just now should be restorable.
-pub fn behind(
+pub fn describe_archive_problem(
     cluster: &Cluster,
     bases: &[Backup],
     parts: &[WalPart],
@@ -431,8 +445,8 @@ pub fn behind(
     let oldest_error = archive.last_error.iter().chain(storage_errors).min_by_key(|t| t.since);
     let why =
         oldest_error.map(|t| format!(": since {} {}", t.since, t.sentence)).unwrap_or_default();
-    let started_at = archive.chain.as_ref().map_or(cutoff, |l| l.started_at);
-    match spans(bases, parts).last() {
+    let started_at = archive.chain.as_ref().map_or(cutoff, |chain| chain.started_at);
+    match recovery_windows(bases, parts).last() {
         Some(span) if span.to > cutoff => oldest_error.filter(|t| t.since <= cutoff).map(|_| {
             format!("the WAL archive of {name} is incomplete in at least one storage{why}")
         }),
@@ -449,7 +463,7 @@ pub fn behind(
 }
 
 /// The recovery window that starts with this backup.
-pub fn span_of(base: &Backup, parts: &[WalPart]) -> Option<Span> {
+pub fn recovery_window_of(base: &Backup, parts: &[WalPart]) -> Option<Span> {
     let from = consistent_at(base)?;
     let to = stretches(parts).iter().filter(|s| s.continues(base)).map(|s| s.until).max()?;
     (to > from).then_some(Span { from, to })

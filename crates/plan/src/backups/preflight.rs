@@ -11,7 +11,7 @@ const SPARE_BYTES: u64 = 64 << 20;
 
 /// The bytes that the next backup will add to the storage: one and a half times what the last one
 /// added, or a tenth of the first one, which added everything. `None` without a previous backup.
-pub fn expected(newest_first: &[Backup], storage: &StorageId) -> Option<u64> {
+pub fn expected_added_bytes(newest_first: &[Backup], storage: &StorageId) -> Option<u64> {
     let copies = newest_first
         .iter()
         .flat_map(|b| &b.copies)
@@ -25,22 +25,24 @@ pub fn expected(newest_first: &[Backup], storage: &StorageId) -> Option<u64> {
 }
 
 /// The free space that a later copy of a backup of `data_bytes` bytes needs.
-pub fn room_for_copy(newest_first: &[Backup], storage: &StorageId, data_bytes: u64) -> u64 {
-    expected(newest_first, storage).unwrap_or(data_bytes / 2).saturating_add(SPARE_BYTES)
+pub fn bytes_needed_for_copy(newest_first: &[Backup], storage: &StorageId, data_bytes: u64) -> u64 {
+    expected_added_bytes(newest_first, storage)
+        .unwrap_or(data_bytes / 2)
+        .saturating_add(SPARE_BYTES)
 }
 
 /// Whether the backup was finished in the future.
-pub fn is_ahead(finished: Time, now: Time) -> bool {
+pub fn is_in_future(finished: Time, now: Time) -> bool {
     finished.seconds_since(now) > MAX_CLOCK_SKEW_SECONDS
 }
 
 /// An error if the clock is earlier than the end of the latest good backup. A backup with too early
 /// a date would expire first, would not be chosen as the latest, and would hide overdue backups.
-pub fn clock_is_sane(now: Time, newest: Option<&Backup>) -> Result<()> {
+pub fn require_sane_clock(now: Time, newest: Option<&Backup>) -> Result<()> {
     let Some((newest, finished)) = newest.and_then(|b| Some((b, b.finished_at?))) else {
         return Ok(());
     };
-    if !is_ahead(finished, now) {
+    if !is_in_future(finished, now) {
         return Ok(());
     }
     let sentence = format!(
@@ -77,18 +79,24 @@ mod tests {
         let first = stored(&[(&a, Some(1000), Completed), (&b, Some(900), Completed)]);
         let second = stored(&[(&a, Some(40), Completed), (&b, None, Failed)]);
         let all = [second.clone(), first.clone()];
-        assert_eq!((expected(&[], &a), expected(&all, &StorageId::new())), (None, None));
         assert_eq!(
-            expected(std::slice::from_ref(&first), &a),
+            (expected_added_bytes(&[], &a), expected_added_bytes(&all, &StorageId::new())),
+            (None, None)
+        );
+        assert_eq!(
+            expected_added_bytes(std::slice::from_ref(&first), &a),
             Some(100),
             "the first brought everything"
         );
-        assert_eq!(expected(&all, &a), Some(60));
-        assert_eq!(expected(&all, &b), Some(90), "what failed there says nothing");
+        assert_eq!(expected_added_bytes(&all, &a), Some(60));
+        assert_eq!(expected_added_bytes(&all, &b), Some(90), "what failed there says nothing");
         let huge = stored(&[(&a, Some(u64::MAX), Completed)]);
-        assert_eq!(room_for_copy(&[], &a, 1000), 500 + SPARE_BYTES);
-        assert_eq!(room_for_copy(std::slice::from_ref(&first), &a, 1000), 100 + SPARE_BYTES);
-        assert_eq!(expected(&[huge, second], &a), Some(u64::MAX));
+        assert_eq!(bytes_needed_for_copy(&[], &a, 1000), 500 + SPARE_BYTES);
+        assert_eq!(
+            bytes_needed_for_copy(std::slice::from_ref(&first), &a, 1000),
+            100 + SPARE_BYTES
+        );
+        assert_eq!(expected_added_bytes(&[huge, second], &a), Some(u64::MAX));
     }
 
     #[test]
@@ -100,7 +108,7 @@ mod tests {
             [(3600, true), (0, true), (-299, true), (-300, true), (-301, false), (-86_400, false)]
         {
             let now = finished.plus_seconds(seconds);
-            let verdict = clock_is_sane(now, Some(&newest));
+            let verdict = require_sane_clock(now, Some(&newest));
             assert_eq!(verdict.is_ok(), sane, "{seconds}");
             if let Err(e) = verdict {
                 let told = [now.to_string(), finished.to_string(), newest.id.to_string()]
@@ -111,7 +119,7 @@ mod tests {
             }
         }
         newest.finished_at = None;
-        assert!(clock_is_sane(Time(0), Some(&newest)).is_ok());
-        assert!(clock_is_sane(Time(0), None).is_ok());
+        assert!(require_sane_clock(Time(0), Some(&newest)).is_ok());
+        assert!(require_sane_clock(Time(0), None).is_ok());
     }
 }

@@ -10,9 +10,11 @@ use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recoverability {
+    /// The latest time that the cluster can be restored to.
     pub to: Option<Time>,
     pub copies_verified: u32,
     pub copies: u32,
+    /// When the last restore test (*drill* in the API) passed.
     pub last_drill_at: Option<Time>,
     pub last_drill_seconds: Option<f64>,
     /// What the latest good backup contains, for engines whose backups differ in that.
@@ -35,7 +37,7 @@ pub struct CopyLocation {
 
 /// The restore tests of a cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Drills {
+pub struct LatestRestoreTests {
     /// The latest one, whatever its result.
     pub newest: Option<RestoreTestRecord>,
     /// The latest one that passed.
@@ -52,13 +54,13 @@ pub const RECENT_DAYS: i64 = 7;
 pub fn recoverability(
     newest_good: Option<&Backup>,
     recent: &[StorageId],
-    drills: &Drills,
+    tests: &LatestRestoreTests,
     storages: &[CopyLocation],
     moment: Option<Time>,
 ) -> Recoverability {
     let locations: Vec<&CopyLocation> =
         storages.iter().filter(|s| recent.contains(&s.storage)).collect();
-    let passed_test = drills.passed.as_ref();
+    let passed_test = tests.passed.as_ref();
     let to = newest_good.map(Backup::data_as_of).max(moment);
     let verified =
         newest_good.map_or(0, |b| b.copies.iter().filter(|c| c.is_good()).count() as u32);
@@ -71,18 +73,18 @@ pub fn recoverability(
         copies,
         last_drill_at: passed_test.map(|d| d.at),
         last_drill_seconds: passed_test.and_then(|d| d.seconds),
-        three_two_one: three_two_one(&locations),
-        sentence: sentence(to, contents.as_deref(), verified, copies, drills),
+        three_two_one: describe_three_two_one(&locations),
+        sentence: describe_recoverability(to, contents.as_deref(), verified, copies, tests),
         contents,
     }
 }
 
-fn sentence(
+fn describe_recoverability(
     to: Option<Time>,
     contents: Option<&str>,
     verified: u32,
     copies: u32,
-    drills: &Drills,
+    tests: &LatestRestoreTests,
 ) -> String {
     let Some(to) = to else {
         return "No good backup yet, so the cluster cannot be restored.".into();
@@ -90,12 +92,12 @@ fn sentence(
     let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
     format!(
         "The latest restore point is {to}{contents}. {verified} of {copies} copies verified; {}.",
-        describe_restore_tests(drills)
+        describe_restore_tests(tests)
     )
 }
 
 /// If a later test did not pass, the sentence says so.
-fn describe_restore_tests(drills: &Drills) -> String {
+fn describe_restore_tests(tests: &LatestRestoreTests) -> String {
     let duration = |test: &RestoreTestRecord| format!("{:.0} s", test.seconds.unwrap_or_default());
     let why = |test: &RestoreTestRecord| {
         test.reason
@@ -104,7 +106,7 @@ fn describe_restore_tests(drills: &Drills) -> String {
             .unwrap_or("it could not run")
             .to_string()
     };
-    match (&drills.newest, &drills.passed) {
+    match (&tests.newest, &tests.passed) {
         (Some(newest), _) if newest.result == RestoreTestOutcome::Failed => {
             format!("the last restore or restore test, at {}, failed", newest.at)
         }
@@ -124,7 +126,7 @@ fn describe_restore_tests(drills: &Drills) -> String {
 
 /// Counts the live data as one copy. Storages in a directory are on this host, whatever their
 /// region label says. Snapshots are on the same disk as the data and are no additional copy.
-fn three_two_one(locations: &[&CopyLocation]) -> String {
+fn describe_three_two_one(locations: &[&CopyLocation]) -> String {
     const LOCAL_KIND: &str = "local";
     let copies: Vec<&CopyLocation> =
         locations.iter().copied().filter(|c| c.kind != REFLINK_KIND).collect();
@@ -178,7 +180,7 @@ mod tests {
 
     #[test]
     fn without_a_good_backup_nothing_sounds_good() {
-        let r = recoverability(None, &[], &Drills::default(), &[], None);
+        let r = recoverability(None, &[], &LatestRestoreTests::default(), &[], None);
         assert_eq!((r.to, r.copies), (None, 0));
         assert!(r.sentence.ends_with("cannot be restored."));
     }
@@ -199,7 +201,13 @@ mod tests {
             checks: vec![],
         };
         let said = |newest: Option<RestoreTestRecord>, passed: Option<RestoreTestRecord>| {
-            sentence(Some(Time(0)), None, 1, 2, &Drills { newest, passed })
+            describe_recoverability(
+                Some(Time(0)),
+                None,
+                1,
+                2,
+                &LatestRestoreTests { newest, passed },
+            )
         };
         let passed = Some(drill(RestoreTestOutcome::Passed, Some(41.2), None));
         let s = said(passed.clone(), passed.clone());
@@ -239,7 +247,8 @@ mod tests {
         let storages = [kept("local"), kept("s3")];
         let of = |recent: &[CopyLocation]| {
             let recent: Vec<_> = recent.iter().map(|s| s.storage.clone()).collect();
-            recoverability(None, &recent, &Drills::default(), &storages, None).three_two_one
+            recoverability(None, &recent, &LatestRestoreTests::default(), &storages, None)
+                .three_two_one
         };
         assert!(of(&storages[..1]).contains("are on this host"));
         assert!(of(&storages).starts_with("3-2-1: 3 copies"));
@@ -254,23 +263,28 @@ mod tests {
             region: region.map(Into::into),
         };
         let borg_here = CopyLocation { is_here: true, ..at("borg", Some("cellar")) };
-        assert!(three_two_one(&[&at("local", None), &borg_here]).contains("are on this host"));
+        assert!(
+            describe_three_two_one(&[&at("local", None), &borg_here]).contains("are on this host")
+        );
         let here = at("local", None);
         let labelled = at("local", Some("moon"));
         let far = at("s3", Some("eu"));
         let nowhere = at("s3", None);
-        assert!(three_two_one(&[]).contains("No good backup"));
-        assert!(three_two_one(&[&here, &labelled]).contains("Add off-site storage"));
+        assert!(describe_three_two_one(&[]).contains("No good backup"));
+        assert!(describe_three_two_one(&[&here, &labelled]).contains("Add off-site storage"));
         let beside = at(REFLINK_KIND, Some("eu"));
-        assert!(three_two_one(&[&beside]).contains("only snapshots on the same disk as the data"));
-        assert!(three_two_one(&[&beside, &here]).contains("are on this host"));
         assert!(
-            three_two_one(&[&beside, &far]).contains("missing: one more copy."),
+            describe_three_two_one(&[&beside])
+                .contains("only snapshots on the same disk as the data")
+        );
+        assert!(describe_three_two_one(&[&beside, &here]).contains("are on this host"));
+        assert!(
+            describe_three_two_one(&[&beside, &far]).contains("missing: one more copy."),
             "a snapshot is no copy of its own"
         );
-        assert!(three_two_one(&[&far]).contains("missing: one more copy."));
-        assert!(three_two_one(&[&here, &nowhere]).contains("missing: a region label"));
-        let whole = three_two_one(&[&here, &far]);
+        assert!(describe_three_two_one(&[&far]).contains("missing: one more copy."));
+        assert!(describe_three_two_one(&[&here, &nowhere]).contains("missing: a region label"));
+        let whole = describe_three_two_one(&[&here, &far]);
         assert_eq!(
             whole,
             "3-2-1: 3 copies including the live data, on 2 storage types (local, s3), one in eu."

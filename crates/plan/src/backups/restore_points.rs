@@ -3,6 +3,9 @@
 //!
 //! The off-site restore point that Mainstay shows, a disaster recovery, its rehearsal and
 //! `cluster repair` all choose with these functions.
+//!
+//! A *history* is the cluster's data between two replacements, such as restores; the *live* one is
+//! the current one. See [`histories`].
 
 #[cfg(test)]
 mod tests;
@@ -70,7 +73,9 @@ impl Inventory {
         let stretches = pitr::stretches(&self.parts);
         let mut ranked = vec![];
         for backup in self.backups.iter().filter(|backup| backup.is_good()) {
-            let Some(history) = histories::number_of(&self.lineage, backup) else { continue };
+            let Some(history) = histories::history_number_of(&self.lineage, backup) else {
+                continue;
+            };
             let Some(limit) = descent.limit(history).map(|at| at.min(latest)) else { continue };
             let is_ancestor = descent.is_ancestor(history);
             let is_origin = is_ancestor && limit == backup.data_as_of();
@@ -102,14 +107,16 @@ impl Inventory {
     /// Whether the history that was live at `until`, or the live one, descends from this backup.
     pub fn is_live(&self, backup: &Backup, until: Option<Time>) -> bool {
         let descent = Descent::new(&self.lineage, until);
-        histories::number_of(&self.lineage, backup)
+        histories::history_number_of(&self.lineage, backup)
             .is_some_and(|history| descent.contains(history, backup.data_as_of()))
     }
 
     /// The inventory as it was before the history with that number began.
     fn before(&self, number: u32) -> Inventory {
         let mut earlier = Inventory { lineage: self.lineage.before(number), ..self.clone() };
-        earlier.backups.retain(|backup| histories::number_of(&self.lineage, backup) < Some(number));
+        earlier
+            .backups
+            .retain(|backup| histories::history_number_of(&self.lineage, backup) < Some(number));
         earlier
     }
 
@@ -122,13 +129,13 @@ impl Inventory {
 
     /// The recent recoveries that left out more than `tolerance_seconds` of data, each with the
     /// restore point of that data. It competes with the live history.
-    pub fn left_out(&self, tolerance_seconds: i64) -> Vec<(&History, RestorePoint)> {
+    pub fn rivals_of_recoveries(&self, tolerance_seconds: i64) -> Vec<(&History, RestorePoint)> {
         let Some(newest) = self.newest() else { return vec![] };
         let mut rivals = vec![];
-        for recovery in histories::on_probation(&self.lineage, newest.at) {
+        for recovery in histories::recoveries_on_probation(&self.lineage, newest.at) {
             let Some(rival) = self.before(recovery.number).newest() else { continue };
             let at = rival.at.plus_seconds(-tolerance_seconds);
-            if histories::lacks(recovery, HistoryPoint { history: rival.history, at }) {
+            if histories::branched_before(recovery, HistoryPoint { history: rival.history, at }) {
                 rivals.push((recovery, rival));
             }
         }
@@ -136,8 +143,8 @@ impl Inventory {
     }
 
     /// A warning for a restore of this backup, if its data was replaced.
-    pub fn replaced(&self, backup: &Backup) -> Option<String> {
-        let history = histories::number_of(&self.lineage, backup)?;
+    pub fn replaced_data_warning(&self, backup: &Backup) -> Option<String> {
+        let history = histories::history_number_of(&self.lineage, backup)?;
         let next = self.lineage.get(history.saturating_add(1))?;
         let event = histories::describe(next);
         let sentence = format!("backup {} has data that was replaced by {event}", backup.id);
@@ -148,8 +155,9 @@ impl Inventory {
     pub fn wal_after_gap(&self, point: &RestorePoint) -> Option<Time> {
         let backup = self.backups.iter().find(|backup| backup.id == point.backup)?;
         let stretches = pitr::stretches(&self.parts);
-        let line = stretches.iter().find(|stretch| stretch.continues(backup))?.line;
-        let parts = self.parts.iter().filter(|part| part.chain_id == line && part.damage.is_none());
+        let chain = stretches.iter().find(|stretch| stretch.continues(backup))?.chain;
+        let parts =
+            self.parts.iter().filter(|part| part.chain_id == chain && part.damage.is_none());
         let is_live = point.history == self.lineage.live_number();
         parts
             .map(|part| part.until)
@@ -162,7 +170,7 @@ impl Inventory {
     }
 
     /// A warning for a restore to `at`, if the cluster can be restored to a later time.
-    pub fn newer_than(&self, at: Time, cluster: &ClusterName) -> Option<Message> {
+    pub fn newer_data_warning(&self, at: Time, cluster: &ClusterName) -> Option<Message> {
         let is_safety_backup = |id: &BackupId| {
             self.backups
                 .iter()
@@ -189,9 +197,10 @@ impl Inventory {
     }
 
     /// A warning for a restore of `chosen`, if that has no messages and an older backup has them.
-    pub fn older_with_messages(&self, chosen: &Backup) -> Option<String> {
+    pub fn missing_messages_warning(&self, chosen: &Backup) -> Option<String> {
         let has_contents = |backup: &Backup, contents: &str| {
-            backup.metadata.as_ref().and_then(|facts| facts.contents.as_deref()) == Some(contents)
+            backup.metadata.as_ref().and_then(|metadata| metadata.contents.as_deref())
+                == Some(contents)
         };
         if !has_contents(chosen, DEFINITIONS_ONLY) {
             return None;
@@ -212,7 +221,7 @@ impl Inventory {
     }
 
     /// Sentences about data that is newer than the newest restore point, and why it is not used.
-    pub fn unusable(&self) -> Vec<String> {
+    pub fn describe_unusable_data(&self) -> Vec<String> {
         let newest = self.newest().map_or(Time(i64::MIN), |point| point.at);
         let mut sentences = vec![];
         for backup in self.backups.iter().filter(|backup| {
@@ -239,7 +248,7 @@ impl Inventory {
 
 /// The ways to restore each member of a group to the same time, the newest that they have in
 /// common: a moment of all their WAL archives, or a backup of the group. `None` if they have none.
-pub fn consistent(
+pub fn consistent_group_points(
     members: &BTreeMap<ClusterId, Inventory>,
     group_backups: &[GroupBackup],
     until: Option<Time>,
@@ -260,8 +269,10 @@ pub fn consistent(
 /// Returns the times that all members can be restored to. They are whole seconds, as some engines
 /// log no fractions.
 fn common_moments(members: &BTreeMap<ClusterId, Inventory>, until: Option<Time>) -> BTreeSet<Time> {
-    let windows: Vec<Vec<pitr::Span>> =
-        members.values().map(|member| pitr::spans(&member.backups, &member.parts)).collect();
+    let windows: Vec<Vec<pitr::Span>> = members
+        .values()
+        .map(|member| pitr::recovery_windows(&member.backups, &member.parts))
+        .collect();
     let ends = members.values().flat_map(|member| member.restore_points(until));
     let seconds = ends.map(|end| Time(end.at.micros() - end.at.micros().rem_euclid(1_000_000)));
     seconds
@@ -299,7 +310,7 @@ fn points_of_group_backup(
         let backup =
             member.backups.iter().find(|backup| backup.id == part.backup && backup.is_good())?;
         let at = Some(backup.data_as_of()).filter(|_| member.is_live(backup, until))?;
-        let history = histories::number_of(&member.lineage, backup)?;
+        let history = histories::history_number_of(&member.lineage, backup)?;
         let copies = backup.copies.iter().filter(|copy| copy.is_good());
         let points = copies.map(|copy| RestorePoint {
             at,

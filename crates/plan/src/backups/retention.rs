@@ -9,7 +9,11 @@
 //! oldest. So a new backup can only replace older ones, and a plan that was interrupted can be made
 //! again.
 //!
-//! The members' backups of a group backup are kept or deleted together ([`together`]).
+//! The members' backups of a group backup are kept or deleted together ([`plan_clusters`]).
+//!
+//! The *catalogue* is the list of all backups of the cluster. A backup is *leaving* once its
+//! deletion is announced, and *drilled* once it has passed a restore test. An *idle* schedule is
+//! disabled or deleted.
 
 mod copies;
 #[cfg(test)]
@@ -22,8 +26,8 @@ mod rules;
 #[cfg(test)]
 mod table_tests;
 
-pub use copies::{CopyId, CopyKeepReason, CopyPlan, copies};
-pub use groups::{RetentionInput, together};
+pub use copies::{CopyId, CopyKeepReason, CopyPlan, plan_copies};
+pub use groups::{RetentionInput, plan_clusters};
 pub use reasons::{DeleteReason, KeepReason, Period};
 pub use rules::{Class, CopyItem, RetentionItem, RetentionStatus, Rules};
 
@@ -35,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 pub struct Policy {
     /// At least this many of the latest good full backups are kept, whatever the rules say.
     pub min_keep: u32,
-    pub schedules: BTreeMap<ScheduleId, ScheduleFacts>,
+    pub schedules: BTreeMap<ScheduleId, ScheduleInfo>,
     /// Every point in time since then should be restorable. This keeps the latest good full backup
     /// before that time, or the oldest one if there is none.
     pub window_from: Option<Time>,
@@ -52,7 +56,7 @@ pub struct Policy {
 pub struct Bin(pub Option<Time>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScheduleFacts {
+pub struct ScheduleInfo {
     pub name: String,
     pub time_zone: String,
     pub enabled: bool,
@@ -75,12 +79,12 @@ pub const MIN_KEEP: u32 = 2;
 
 /// What must not be deleted now, whatever the rules say.
 #[derive(Debug, Clone, Default)]
-pub struct Pins {
+pub struct DeletionBlockers {
     pub held: BTreeMap<BackupId, Hold>,
     /// Storages whose content differs from the list of backups, and how.
     pub suspended: BTreeMap<StorageId, String>,
     /// Storages that did not respond: their copies do not count.
-    pub silent: BTreeSet<StorageId>,
+    pub unreachable: BTreeSet<StorageId>,
     /// Whether the latest restore test failed: then an older backup may be the only one that works.
     pub frozen: bool,
     /// Group backups that are kept because of another cluster.
@@ -104,15 +108,15 @@ pub struct Clock {
 }
 
 /// If the clock changed by more than this since the last run, this run deletes nothing.
-pub const LEAP_SECONDS: i64 = 48 * 3600;
+pub const MAX_CLOCK_JUMP_SECONDS: i64 = 48 * 3600;
 
 impl Clock {
     /// Why nothing may be deleted with this clock.
-    pub fn doubt(&self) -> Option<&'static str> {
+    pub fn distrust_reason(&self) -> Option<&'static str> {
         match self.last {
             None => Some("Mainstay has just started"),
             Some(last) if self.now < last => Some("the clock was set back"),
-            Some(last) if self.now > last.plus_seconds(LEAP_SECONDS) => {
+            Some(last) if self.now > last.plus_seconds(MAX_CLOCK_JUMP_SECONDS) => {
                 Some("the clock has moved forward by more than 48 hours")
             }
             Some(_) => None,
@@ -133,20 +137,21 @@ pub struct RetentionPlan {
 /// How many good backups would be deleted, and how many there are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeletionLimit {
-    pub going: usize,
-    pub of: usize,
+    pub to_delete: usize,
+    pub total: usize,
 }
 
 impl DeletionLimit {
     /// Up to this many backups are deleted without a confirmation, whatever their share is.
-    pub const FEW: usize = 3;
+    pub const ALWAYS_ALLOWED: usize = 3;
     /// Deleting more backups than this always needs a confirmation.
-    pub const MANY: usize = 50;
+    pub const MAX_UNCONFIRMED: usize = 50;
 
-    fn of(going: usize, of: usize) -> Option<DeletionLimit> {
-        let needs_confirmation =
-            going > DeletionLimit::FEW && going * 4 > of || going > DeletionLimit::MANY;
-        needs_confirmation.then_some(DeletionLimit { going, of })
+    /// Returns the counts if deleting so many backups needs a confirmation.
+    fn if_exceeded(to_delete: usize, total: usize) -> Option<DeletionLimit> {
+        let is_over_a_quarter = to_delete > DeletionLimit::ALWAYS_ALLOWED && to_delete * 4 > total;
+        let needs_confirmation = is_over_a_quarter || to_delete > DeletionLimit::MAX_UNCONFIRMED;
+        needs_confirmation.then_some(DeletionLimit { to_delete, total })
     }
 }
 
@@ -154,7 +159,7 @@ impl DeletionLimit {
 pub fn plan(
     policy: &Policy,
     catalogue: &[RetentionItem],
-    pins: &Pins,
+    pins: &DeletionBlockers,
     clock: Clock,
 ) -> RetentionPlan {
     let mut pass = RetentionPass::new(policy, catalogue, clock.now);
@@ -200,7 +205,7 @@ impl<'a> RetentionPass<'a> {
     }
 
     fn keep_in_progress(&mut self) {
-        self.keep_where(|i| match i.lane {
+        self.keep_where(|i| match i.status {
             RetentionStatus::Running => Some(KeepReason::Running),
             RetentionStatus::Leaving => Some(KeepReason::Leaving),
             _ => None,
@@ -212,7 +217,7 @@ impl<'a> RetentionPass<'a> {
         self.keep_where(|_| bin.map(|Bin(until)| KeepReason::Bin(until)));
     }
 
-    fn keep_held(&mut self, pins: &Pins) {
+    fn keep_held(&mut self, pins: &DeletionBlockers) {
         let now = self.now;
         self.keep_where(|i| match pins.held.get(&i.id) {
             Some(Hold::Pinned) => Some(KeepReason::Pinned),
@@ -227,15 +232,16 @@ impl<'a> RetentionPass<'a> {
 
     /// Applies the rules separately to each combination of class and status.
     fn keep_by_rules(&mut self) {
-        let mut lanes: HashMap<(&Class, RetentionStatus), Vec<usize>> = HashMap::new();
+        let mut groups: HashMap<(&Class, RetentionStatus), Vec<usize>> = HashMap::new();
         for (index, item) in self.items.iter().enumerate() {
-            lanes.entry((&item.class, item.lane)).or_default().push(index);
+            groups.entry((&item.class, item.status)).or_default().push(index);
         }
-        for ((class, lane), indexes) in lanes {
+        for ((class, status), indexes) in groups {
             let items: Vec<&RetentionItem> =
                 indexes.iter().map(|index| self.items[*index]).collect();
-            let facts = class.schedule().and_then(|s| self.policy.schedules.get(s));
-            let kept = rules::apply(&items, lane, facts.map(|f| f.time_zone.as_str()), self.now);
+            let schedule = class.schedule().and_then(|s| self.policy.schedules.get(s));
+            let kept =
+                rules::apply(&items, status, schedule.map(|f| f.time_zone.as_str()), self.now);
             for (index, reason) in indexes.into_iter().zip(kept) {
                 if let Some(reason) = reason {
                     self.keep(index, reason);
@@ -249,10 +255,10 @@ impl<'a> RetentionPass<'a> {
     fn keep_newest(&mut self) {
         let first =
             |matches: &dyn Fn(&RetentionItem) -> bool| self.items.iter().position(|i| matches(i));
-        let good = first(&|i| i.lane == RetentionStatus::Good);
-        let drilled = first(&|i| i.lane == RetentionStatus::Good && i.drilled);
-        let doubtful =
-            first(&|i| i.lane == RetentionStatus::Doubtful).filter(|d| good.is_none_or(|g| *d < g));
+        let good = first(&|i| i.status == RetentionStatus::Good);
+        let drilled = first(&|i| i.status == RetentionStatus::Good && i.drilled);
+        let doubtful = first(&|i| i.status == RetentionStatus::Doubtful)
+            .filter(|d| good.is_none_or(|g| *d < g));
         for (index, reason) in [
             (good, KeepReason::NewestGood),
             (drilled, KeepReason::NewestDrilled),
@@ -300,8 +306,8 @@ impl<'a> RetentionPass<'a> {
     }
 
     /// Keeps what must not be deleted now.
-    fn keep_if_deletion_is_unsafe(&mut self, pins: &Pins, clock: Clock) {
-        let doubt = clock.doubt();
+    fn keep_if_deletion_is_unsafe(&mut self, pins: &DeletionBlockers, clock: Clock) {
+        let doubt = clock.distrust_reason();
         let frozen = pins.frozen.then_some(KeepReason::Frozen);
         self.keep_where(|i| {
             doubt
@@ -312,7 +318,7 @@ impl<'a> RetentionPass<'a> {
     }
 
     /// Keeps members of a group backup that is kept.
-    fn keep_group_members(&mut self, pins: &Pins) {
+    fn keep_group_members(&mut self, pins: &DeletionBlockers) {
         self.keep_where(|i| {
             i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(KeepReason::PartOf)
         });
@@ -342,7 +348,7 @@ impl<'a> RetentionPass<'a> {
         let mut deleted_good = 0;
         let mut total_good = 0;
         for (item, kept) in self.items.into_iter().zip(self.kept) {
-            total_good += usize::from(item.lane == RetentionStatus::Good);
+            total_good += usize::from(item.status == RetentionStatus::Good);
             match kept {
                 Some(reason) => {
                     if item.is_full() {
@@ -351,17 +357,17 @@ impl<'a> RetentionPass<'a> {
                     plan.keep.push((item.id.clone(), reason));
                 }
                 None => {
-                    deleted_good += usize::from(item.lane == RetentionStatus::Good);
-                    plan.delete.push((item.id.clone(), item.gone()));
+                    deleted_good += usize::from(item.status == RetentionStatus::Good);
+                    plan.delete.push((item.id.clone(), item.delete_reason()));
                 }
             }
         }
-        plan.to_confirm = DeletionLimit::of(deleted_good, total_good);
+        plan.to_confirm = DeletionLimit::if_exceeded(deleted_good, total_good);
         plan
     }
 }
 
-impl Pins {
+impl DeletionBlockers {
     fn suspended_for(&self, item: &RetentionItem) -> Option<StorageId> {
         if self.suspended.is_empty() {
             return None;
@@ -372,7 +378,7 @@ impl Pins {
 
 impl RetentionPlan {
     /// The IDs of the backups to delete.
-    pub fn going(&self) -> HashSet<&BackupId> {
+    pub fn deleted_ids(&self) -> HashSet<&BackupId> {
         self.delete.iter().map(|(id, _)| id).collect()
     }
     pub fn kept(&self) -> BTreeSet<&BackupId> {

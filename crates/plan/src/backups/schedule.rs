@@ -45,7 +45,7 @@ pub struct ScheduleDecision {
 }
 
 /// Finds a time zone of the IANA database.
-pub fn zone(name: &str) -> Result<TimeZone> {
+pub fn find_time_zone(name: &str) -> Result<TimeZone> {
     let unknown = |_| {
         let why = format!(
             "\"{}\" is not a time zone; use a name such as Europe/Berlin or UTC",
@@ -68,7 +68,7 @@ pub struct Slots<'a> {
 }
 
 pub fn slots(timing: &Timing, after: Time) -> Result<Slots<'_>> {
-    let zone = zone(&timing.time_zone)?;
+    let zone = find_time_zone(&timing.time_zone)?;
     let at = jiff::Timestamp::from_microsecond(after.micros()).unwrap_or(jiff::Timestamp::MIN);
     // If a time zone moved across the date line, a date may occur twice or not at all.
     let today = zone.to_datetime(at).date();
@@ -102,7 +102,7 @@ impl Slots<'_> {
     fn queue_slots_of(&mut self, date: Date) {
         for at in &self.times {
             if let Some(slot) =
-                instant(&self.zone, at.on_date(date)).filter(|slot| *slot > self.last)
+                resolve_local_time(&self.zone, at.on_date(date)).filter(|slot| *slot > self.last)
             {
                 self.last = slot;
                 self.pending.push_back(slot);
@@ -112,7 +112,7 @@ impl Slots<'_> {
 }
 
 /// The instant of a local time.
-pub(crate) fn instant(zone: &TimeZone, at: DateTime) -> Option<Time> {
+pub(crate) fn resolve_local_time(zone: &TimeZone, at: DateTime) -> Option<Time> {
     let with_offset = |offset: Offset| offset.to_timestamp(at).ok();
     let timestamp = match zone.to_ambiguous_timestamp(at).offset() {
         AmbiguousOffset::Unambiguous { offset } => with_offset(offset),
@@ -134,15 +134,15 @@ pub fn upcoming(timing: &Timing, after: Time, count: usize) -> Result<Vec<Time>>
 }
 
 /// When the window begins that is open now, or else the next one.
-pub fn window(window: &RecurringWindow, now: Time) -> Result<Option<Time>> {
+pub fn window_start(window: &RecurringWindow, now: Time) -> Result<Option<Time>> {
     Ok(slots(&window.begins, now.plus_seconds(-60 * window.minutes))?.next())
 }
 
 /// Whether work that takes `seconds` ends inside the window if it begins now. Work that takes about
 /// as long as the window may begin in its first two minutes.
-pub fn has_time(window: &RecurringWindow, now: Time, seconds: f64) -> Result<bool> {
+pub fn fits_in_window(window: &RecurringWindow, now: Time, seconds: f64) -> Result<bool> {
     let spare = (60.0 * window.minutes as f64 - seconds).max(120.0);
-    Ok(self::window(window, now)?
+    Ok(self::window_start(window, now)?
         .is_some_and(|begins| begins <= now && now.seconds_since(begins) <= spare))
 }
 
@@ -227,7 +227,10 @@ fn why_missed(schedule: &Schedule, run: Option<Time>, rules: Rules) -> String {
 /// The local time in the schedule's time zone, with its offset.
 pub fn format_local_time(timing: &Timing, at: Time) -> Result<String> {
     let stamp = jiff::Timestamp::from_microsecond(at.micros()).map_err(Error::internal)?;
-    Ok(stamp.to_zoned(zone(&timing.time_zone)?).strftime("%a %Y-%m-%d %H:%M %:z").to_string())
+    Ok(stamp
+        .to_zoned(find_time_zone(&timing.time_zone)?)
+        .strftime("%a %Y-%m-%d %H:%M %:z")
+        .to_string())
 }
 
 #[cfg(test)]
@@ -240,7 +243,7 @@ mod tests {
         let at = |time: &str| Time::parse(&format!("2026-01-04T{time}Z")).unwrap();
         let window = RecurringWindow::parse("sun 03:00-05:00", "UTC").unwrap();
         let begins =
-            |time: &str, minutes: f64| has_time(&window, at(time), minutes * 60.0).unwrap();
+            |time: &str, minutes: f64| fits_in_window(&window, at(time), minutes * 60.0).unwrap();
         for (time, minutes, expected) in [
             ("02:59:59", 1.0, false),
             ("03:00:00", 1.0, true),

@@ -18,56 +18,63 @@ use mainstay_model::{
 use std::collections::BTreeMap;
 
 /// The reason, if the backup is suspicious. `previous` comes from [`baseline`].
-pub fn suspicious(
+pub fn suspicion_reason(
     data_bytes: u64,
-    facts: &BackupMetadata,
+    metadata: &BackupMetadata,
     previous: Option<&Backup>,
 ) -> Option<String> {
-    if facts.is_unverified {
-        return Some(unverified(facts));
+    if metadata.is_unverified {
+        return Some(unverified_reason(metadata));
     }
     let previous = previous.filter(|p| {
-        p.metadata.as_ref().is_none_or(|previous_facts| previous_facts.contents == facts.contents)
+        p.metadata
+            .as_ref()
+            .is_none_or(|previous_metadata| previous_metadata.contents == metadata.contents)
     })?;
-    let previous_facts = previous.metadata.as_ref();
+    let previous_metadata = previous.metadata.as_ref();
     // The backup that was restored comes without its version, and may be of another cluster.
-    let is_restored =
-        previous_facts.is_some_and(|previous_facts| previous_facts.engine_version.is_empty());
-    let new_history = facts.provenance.as_ref().filter(|_| !is_restored).and_then(|provenance| {
-        let history = histories::number_of(&provenance.lineage, previous);
-        provenance
-            .lineage
-            .live()
-            .filter(|live| history != Some(live.number))
-            .map(|live| (live, history))
-    });
+    let is_restored = previous_metadata
+        .is_some_and(|previous_metadata| previous_metadata.engine_version.is_empty());
+    let new_history =
+        metadata.provenance.as_ref().filter(|_| !is_restored).and_then(|provenance| {
+            let history = histories::history_number_of(&provenance.lineage, previous);
+            provenance
+                .lineage
+                .live()
+                .filter(|live| history != Some(live.number))
+                .map(|live| (live, history))
+        });
     if let Some((live, history)) = new_history {
-        live.origin.filter(|origin| {
+        let continues_previous = live.origin.is_some_and(|origin| {
             Some(origin.history) == history && previous.data_as_of() <= origin.at
-        })?;
+        });
+        if !continues_previous {
+            return None;
+        }
     }
     let size_reason = previous
         .data_bytes
         .filter(|_| {
-            previous_facts.is_none_or(|previous_facts| are_sizes_comparable(facts, previous_facts))
+            previous_metadata
+                .is_none_or(|previous_metadata| are_sizes_comparable(metadata, previous_metadata))
         })
-        .and_then(|before| fewer_bytes(data_bytes, before));
+        .and_then(|before| size_drop_reason(data_bytes, before));
     let version_reason = || {
         // An upgrade or its undo explains another version.
         let is_explained = is_restored || new_history.is_some();
-        let previous_facts = previous_facts.filter(|previous_facts| {
-            !is_explained && previous_facts.engine_version != facts.engine_version
+        let previous_metadata = previous_metadata.filter(|previous_metadata| {
+            !is_explained && previous_metadata.engine_version != metadata.engine_version
         })?;
         Some(format!(
             "made by version {}, the previous one by {}",
-            facts.engine_version, previous_facts.engine_version
+            metadata.engine_version, previous_metadata.engine_version
         ))
     };
-    size_reason.or_else(version_reason).or_else(|| fewer_items(facts, previous_facts?))
+    size_reason.or_else(version_reason).or_else(|| count_drop_reason(metadata, previous_metadata?))
 }
 
-fn unverified(facts: &BackupMetadata) -> String {
-    format!("it was read from {} before its rewind was verified", facts.node)
+fn unverified_reason(metadata: &BackupMetadata) -> String {
+    format!("it was read from {} before its rewind was verified", metadata.node)
 }
 
 /// The backup to compare with: the last good one, unless a restore has replaced the data since.
@@ -81,7 +88,7 @@ pub fn baseline(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backu
 }
 
 /// The restore that the data of a cluster comes from.
-pub fn source(restores: &[Restore]) -> Option<&Restore> {
+pub fn source_restore(restores: &[Restore]) -> Option<&Restore> {
     let finished = restores
         .iter()
         .filter(|r| matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone));
@@ -94,25 +101,39 @@ pub use mainstay_model::backup::SIZE_CHECK;
 const REVISIONED_KEYS: &str = "keys.all";
 
 /// A compaction shrinks such a store without any loss, so only its keys are compared.
-fn are_sizes_comparable(facts: &BackupMetadata, previous_facts: &BackupMetadata) -> bool {
-    counts(facts, REVISIONED_KEYS).is_empty() || counts(previous_facts, REVISIONED_KEYS).is_empty()
+fn are_sizes_comparable(metadata: &BackupMetadata, previous_metadata: &BackupMetadata) -> bool {
+    counts_with_prefix(metadata, REVISIONED_KEYS).is_empty()
+        || counts_with_prefix(previous_metadata, REVISIONED_KEYS).is_empty()
 }
 
-fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
+fn size_drop_reason(bytes: u64, before: u64) -> Option<String> {
     let is_less_than_half = bytes.saturating_mul(2) < before;
     is_less_than_half.then(|| {
         format!("{bytes} bytes, less than half of the {before} bytes of the previous backup")
     })
 }
 
-/// The prefix and name of each number, and whether a missing one is 0 or unknown.
-const COUNTED: [(&str, &str, bool); 3] =
-    [("keys.", "keys", true), ("tables.", "tables", false), ("live_rows.", "rows", false)];
+/// A kind of count in a backup's metadata.
+struct CountKind {
+    prefix: &'static str,
+    noun: &'static str,
+    /// Whether a count that a backup lacks is 0. Otherwise it is unknown, and not compared.
+    missing_is_zero: bool,
+}
 
-fn fewer_items(facts: &BackupMetadata, previous_facts: &BackupMetadata) -> Option<String> {
-    COUNTED.iter().find_map(|(prefix, noun, missing_is_zero)| {
-        let current_counts = counts(facts, prefix);
-        let previous_counts = counts(previous_facts, prefix);
+const COMPARED_COUNTS: [CountKind; 3] = [
+    CountKind { prefix: "keys.", noun: "keys", missing_is_zero: true },
+    CountKind { prefix: "tables.", noun: "tables", missing_is_zero: false },
+    CountKind { prefix: "live_rows.", noun: "rows", missing_is_zero: false },
+];
+
+fn count_drop_reason(
+    metadata: &BackupMetadata,
+    previous_metadata: &BackupMetadata,
+) -> Option<String> {
+    COMPARED_COUNTS.iter().find_map(|CountKind { prefix, noun, missing_is_zero }| {
+        let current_counts = counts_with_prefix(metadata, prefix);
+        let previous_counts = counts_with_prefix(previous_metadata, prefix);
         let mut total = 0u64;
         let mut previous_total = 0u64;
         for (name, count) in &previous_counts {
@@ -135,8 +156,8 @@ previous_total = previous_total.saturating_add(*count);
 }
 
 /// The exact numbers if there are any, else the estimates.
-fn counts<'a>(facts: &'a BackupMetadata, prefix: &str) -> BTreeMap<&'a str, u64> {
-    let all = facts.estimates.iter().chain(&facts.exact);
+fn counts_with_prefix<'a>(metadata: &'a BackupMetadata, prefix: &str) -> BTreeMap<&'a str, u64> {
+    let all = metadata.estimates.iter().chain(&metadata.exact);
     all.filter(|(name, _)| name.starts_with(prefix))
         .map(|(name, count)| (name.as_str(), *count))
         .collect()
@@ -147,23 +168,24 @@ fn counts<'a>(facts: &'a BackupMetadata, prefix: &str) -> BTreeMap<&'a str, u64>
 /// The suspicious backups among those found in a storage, oldest first: they failed a restore test,
 /// or are much smaller than the previous backup that is not suspicious, and no restore test has
 /// cleared them.
-pub fn doubts(backups: &[DiscoveredBackup]) -> BTreeMap<BackupId, String> {
+pub fn find_suspicious(backups: &[DiscoveredBackup]) -> BTreeMap<BackupId, String> {
     let mut doubts = BTreeMap::new();
     let mut baseline: Option<&DiscoveredBackup> = None;
     for backup in backups.iter().filter(|b| is_cluster_backup(b)) {
-        baseline = baseline.filter(|m| histories::lineage_of(m) == histories::lineage_of(backup));
-        let smaller = |m: &DiscoveredBackup| {
-            fewer_bytes(backup.data_bytes, m.data_bytes)
-                .filter(|_| are_sizes_comparable(&backup.facts, &m.facts))
-                .or_else(|| fewer_items(&backup.facts, &m.facts))
+        baseline = baseline
+            .filter(|previous| histories::lineage_of(previous) == histories::lineage_of(backup));
+        let smaller = |previous: &DiscoveredBackup| {
+            size_drop_reason(backup.data_bytes, previous.data_bytes)
+                .filter(|_| are_sizes_comparable(&backup.facts, &previous.facts))
+                .or_else(|| count_drop_reason(&backup.facts, &previous.facts))
         };
         let doubt = match &backup.tested {
             Some(TestVerdict::Passed) => None,
             Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => Some(why.clone()),
-            None if backup.facts.is_unverified => Some(unverified(&backup.facts)),
-            None => {
-                baseline.filter(|m| m.facts.contents == backup.facts.contents).and_then(smaller)
-            }
+            None if backup.facts.is_unverified => Some(unverified_reason(&backup.facts)),
+            None => baseline
+                .filter(|previous| previous.facts.contents == backup.facts.contents)
+                .and_then(smaller),
         };
         match doubt {
             Some(why) => drop(doubts.insert(backup.backup.clone(), why)),
@@ -192,18 +214,19 @@ pub enum DefaultBackup<'a> {
     /// The latest complete one.
     Newest(&'a DiscoveredBackup),
     /// The latest one is suspicious: the user has to choose between it and an older one.
-    Asks { newest: &'a DiscoveredBackup, why: String, older: &'a DiscoveredBackup },
+    NeedsChoice { newest: &'a DiscoveredBackup, why: String, older: &'a DiscoveredBackup },
 }
 
 /// `None` if no backup is complete.
-pub fn choose(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
-    let mut doubts = doubts(backups);
+pub fn default_backup(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
+    let mut doubts = find_suspicious(backups);
     let mut complete: Vec<&DiscoveredBackup> =
         backups.iter().filter(|b| is_cluster_backup(b)).collect();
-    let lineage = histories::lineage_of(histories::candidates(&complete).first().copied()?);
+    let lineage =
+        histories::lineage_of(histories::live_history_candidates(&complete).first().copied()?);
     let descent = Descent::new(lineage, None);
     let history =
-        |b: &DiscoveredBackup| histories::number_in(lineage, Some(&b.facts), b.created_at);
+        |b: &DiscoveredBackup| histories::history_number_in(lineage, Some(&b.facts), b.created_at);
     complete.retain(|b| history(b).is_some_and(|n| descent.contains(n, histories::data_as_of(b))));
     complete.sort_by_key(|b| history(b));
     let newest = *complete.last()?;
@@ -226,7 +249,7 @@ pub fn choose(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
     let why = doubts
         .remove(&newest.backup)
         .unwrap_or_else(|| "it contains the data that a restore replaced right after it".into());
-    Some(DefaultBackup::Asks { newest, why, older })
+    Some(DefaultBackup::NeedsChoice { newest, why, older })
 }
 
 const REPLAY_HINT: &str =
@@ -234,19 +257,19 @@ const REPLAY_HINT: &str =
 
 /// The backup to restore, or an error that names both and says how to choose. A newer backup that
 /// could not be checked is never skipped.
-pub fn chosen<'a>(
+pub fn require_default_backup<'a>(
     backups: &'a [DiscoveredBackup],
     cluster: &str,
 ) -> Result<Option<&'a DiscoveredBackup>> {
     let complete: Vec<&DiscoveredBackup> =
         backups.iter().filter(|b| is_cluster_backup(b)).collect();
-    let candidates = histories::candidates(&complete);
+    let candidates = histories::live_history_candidates(&complete);
     if candidates.len() > 1 {
         let subject = format!("cluster {}", mainstay_model::error::sanitize(cluster));
-        let question = histories::ask_to_choose(&subject, &candidates);
+        let question = histories::choose_history_error(&subject, &candidates);
         return Err(Error { message: format!("{}. {REPLAY_HINT}", question.message), ..question });
     }
-    let (newest, why, older) = match choose(backups) {
+    let (newest, why, older) = match default_backup(backups) {
         None => {
             backups.iter().rev().try_for_each(DiscoveredBackup::refuse_unchecked)?;
             return Ok(None);
@@ -255,7 +278,7 @@ pub fn chosen<'a>(
             newest.refuse_newer_unchecked(backups)?;
             return Ok(Some(newest));
         }
-        Some(DefaultBackup::Asks { newest, why, older }) => (newest, why, older),
+        Some(DefaultBackup::NeedsChoice { newest, why, older }) => (newest, why, older),
     };
     older.refuse_newer_unchecked(backups.iter().filter(|b| b.created_at > newest.created_at))?;
     let whole_seconds = |at: Time| Time::from_micros(at.micros() / 1_000_000 * 1_000_000);
@@ -291,13 +314,13 @@ mod tests {
     #[test]
     fn half_the_size_half_the_keys_or_another_version() {
         let before = backup(1000, facts("7.0", 100));
-        assert_eq!(suspicious(900, &facts("7.0", 90), Some(&before)), None);
-        assert!(suspicious(400, &facts("7.0", 90), Some(&before)).is_some());
-        assert!(suspicious(900, &facts("7.0", 0), Some(&before)).is_some());
-        assert!(suspicious(900, &facts("7.2", 100), Some(&before)).is_some());
-        assert_eq!(suspicious(1, &facts("7.0", 0), None), None);
+        assert_eq!(suspicion_reason(900, &facts("7.0", 90), Some(&before)), None);
+        assert!(suspicion_reason(400, &facts("7.0", 90), Some(&before)).is_some());
+        assert!(suspicion_reason(900, &facts("7.0", 0), Some(&before)).is_some());
+        assert!(suspicion_reason(900, &facts("7.2", 100), Some(&before)).is_some());
+        assert_eq!(suspicion_reason(1, &facts("7.0", 0), None), None);
         let other_kind = BackupMetadata { contents: Some("definitions".into()), ..facts("7.0", 0) };
-        assert_eq!(suspicious(1, &other_kind, Some(&before)), None);
+        assert_eq!(suspicion_reason(1, &other_kind, Some(&before)), None);
     }
 
     fn counted(exact: &[(&str, u64)], estimates: &[(&str, u64)]) -> BackupMetadata {
@@ -311,28 +334,31 @@ mod tests {
             &[("tables.shop", 4)],
             &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)],
         );
-        let fewer_items = |now: &BackupMetadata, previous_facts: &BackupMetadata| {
-            suspicious(1, now, Some(&backup(1, previous_facts.clone()))).is_some()
+        let fewer_items = |now: &BackupMetadata, previous_metadata: &BackupMetadata| {
+            suspicion_reason(1, now, Some(&backup(1, previous_metadata.clone()))).is_some()
         };
-        assert!(!fewer_items(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
-        assert!(!fewer_items(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
-        assert!(fewer_items(
+        assert!(
+            !count_drop_reason(&counted(&[("tables.shop", 4)], &[]), &whole),
+            "no statistics yet"
+        );
+        assert!(!count_drop_reason(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
+        assert!(count_drop_reason(
             &counted(&[], &[("live_rows.shop.public.a", 0), ("live_rows.shop.public.b", 10)]),
             &whole
         ));
-        assert!(fewer_items(&counted(&[("tables.shop", 1)], &[]), &whole));
+        assert!(count_drop_reason(&counted(&[("tables.shop", 1)], &[]), &whole));
         // Earlier versions recorded 0 if PostgreSQL did not know the number.
         let earlier = |rows| {
             counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)])
         };
-        assert!(!fewer_items(&earlier(0), &earlier(5000)));
+        assert!(!count_drop_reason(&earlier(0), &earlier(5000)));
         // The numbers of a busy server are estimates, those of a quiet one are exact too.
         let quiet = counted(&[("keys.db0", 100)], &[("keys.db0", 100)]);
         let busy = counted(&[], &[("keys.db0", 60)]);
-        assert!(!fewer_items(&busy, &quiet));
-        assert!(fewer_items(&counted(&[], &[]), &quiet));
+        assert!(!count_drop_reason(&busy, &quiet));
+        assert!(count_drop_reason(&counted(&[], &[]), &quiet));
         assert!(
-            !fewer_items(&counted(&[], &[("keys.db1", 100)]), &quiet),
+            !count_drop_reason(&counted(&[], &[("keys.db1", 100)]), &quiet),
             "moved to another database"
         );
     }
@@ -341,11 +367,11 @@ mod tests {
     fn a_compaction_is_not_suspicious_but_a_loss_of_keys_is() {
         let keys = |count| counted(&[], &[(REVISIONED_KEYS, count)]);
         let full = backup(1000, keys(100));
-        assert_eq!(suspicious(10, &keys(100), Some(&full)), None);
-        assert!(suspicious(10, &keys(10), Some(&full)).is_some());
+        assert_eq!(suspicion_reason(10, &keys(100), Some(&full)), None);
+        assert!(suspicion_reason(10, &keys(10), Some(&full)).is_some());
         let stored = [1000, 10]
             .map(|bytes| DiscoveredBackup { facts: keys(100), ..backups(bytes, "1", None) });
-        assert!(doubts(&stored).is_empty());
+        assert!(find_suspicious(&stored).is_empty());
     }
 
     #[test]
@@ -386,11 +412,11 @@ mod tests {
         let first = restore(11, RestoreStatus::Completed);
         let second = restore(12, RestoreStatus::Completed);
         assert_eq!(
-            source(&[first.clone(), second.clone(), restore(13, RestoreStatus::Failed)]),
+            source_restore(&[first.clone(), second.clone(), restore(13, RestoreStatus::Failed)]),
             Some(&second)
         );
         assert_eq!(
-            source(&[first, restore(12, RestoreStatus::Undone)]),
+            source_restore(&[first, restore(12, RestoreStatus::Undone)]),
             None,
             "what was there before is unknown"
         );
@@ -413,8 +439,8 @@ mod tests {
 
     /// The ID of the latest backup, and of the one that is proposed instead.
     fn asks(all: &[DiscoveredBackup]) -> Option<(&BackupId, &BackupId)> {
-        match choose(all) {
-            Some(DefaultBackup::Asks { newest, older, .. }) => {
+        match default_backup(all) {
+            Some(DefaultBackup::NeedsChoice { newest, older, .. }) => {
                 Some((&newest.backup, &older.backup))
             }
             _ => None,
@@ -434,8 +460,8 @@ mod tests {
             control_plane,
         ];
         assert_eq!(asks(&all), Some((&all[4].backup, &all[1].backup)));
-        assert_eq!(doubts(&all).len(), 2);
-        let refused = chosen(&all, "shop").unwrap_err();
+        assert_eq!(find_suspicious(&all).len(), 2);
+        let refused = require_default_backup(&all, "shop").unwrap_err();
         assert_eq!(refused.choices, [all[4].backup.to_string(), all[1].backup.to_string()]);
         assert!(
             refused.choices.iter().all(|id| refused.message.contains(&format!("--backup {id}"))),
@@ -444,11 +470,15 @@ mod tests {
         assert!(refused.message.contains("less than half of the 900 bytes"), "{refused}");
         // A passed restore test clears the backup, and later ones are compared with it.
         all[3].tested = Some(TestVerdict::Passed);
-        assert_eq!(choose(&all), Some(DefaultBackup::Newest(&all[4])));
+        assert_eq!(default_backup(&all), Some(DefaultBackup::Newest(&all[4])));
         all[4].tested = Some(TestVerdict::Damaged("no table".into()));
         assert_eq!(asks(&all), Some((&all[4].backup, &all[3].backup)));
-        assert_eq!(choose(&all[4..]), Some(DefaultBackup::Newest(&all[4])), "there is no other");
-        assert_eq!(choose(&[]), None);
+        assert_eq!(
+            default_backup(&all[4..]),
+            Some(DefaultBackup::Newest(&all[4])),
+            "there is no other"
+        );
+        assert_eq!(default_backup(&[]), None);
     }
 
     #[test]
@@ -456,17 +486,25 @@ mod tests {
         let of =
             |kind: &str, bytes| DiscoveredBackup { kind: kind.into(), ..backups(bytes, "1", None) };
         let all = [of("manual", 100), of("pre_restore", 1000), of("manual", 100)];
-        assert_eq!(choose(&all), Some(DefaultBackup::Newest(&all[2])), "it is measured by nothing");
+        assert_eq!(
+            default_backup(&all),
+            Some(DefaultBackup::Newest(&all[2])),
+            "it is measured by nothing"
+        );
         assert_eq!(
             asks(&all[..2]),
             Some((&all[1].backup, &all[0].backup)),
             "lost right after the restore"
         );
-        assert_eq!(choose(&all[1..2]), Some(DefaultBackup::Newest(&all[1])), "there is no other");
+        assert_eq!(
+            default_backup(&all[1..2]),
+            Some(DefaultBackup::Newest(&all[1])),
+            "there is no other"
+        );
         let shrunk = [of("manual", 900), of("final", 1000), of("manual", 100)];
         assert_eq!(asks(&shrunk), Some((&shrunk[2].backup, &shrunk[0].backup)));
         assert_eq!(
-            choose(&shrunk[..2]),
+            default_backup(&shrunk[..2]),
             Some(DefaultBackup::Newest(&shrunk[1])),
             "the cluster's last word"
         );
@@ -486,12 +524,12 @@ mod tests {
         let unchecked = |at| DiscoveredBackup { unchecked: true, ..damaged(at) };
         for all in [vec![good(1, 900), unchecked(3)], vec![good(1, 900), good(2, 9), unchecked(3)]]
         {
-            let refused = chosen(&all, "shop").unwrap_err();
+            let refused = require_default_backup(&all, "shop").unwrap_err();
             let hint = format!("try again, or choose an older one with --backup {}", all[0].backup);
             assert!(refused.is_transient() && refused.message.ends_with(&hint), "{refused}");
         }
-        assert!(chosen(&[unchecked(1)], "shop").unwrap_err().is_transient());
+        assert!(require_default_backup(&[unchecked(1)], "shop").unwrap_err().is_transient());
         let all = [unchecked(1), good(2, 900), damaged(3)];
-        assert_eq!(chosen(&all, "shop").unwrap(), Some(&all[1]));
+        assert_eq!(require_default_backup(&all, "shop").unwrap(), Some(&all[1]));
     }
 }

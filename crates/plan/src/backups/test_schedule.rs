@@ -16,33 +16,33 @@ pub struct Rules {
     /// 0 disables automatic restore tests.
     pub interval_days: i64,
     /// The minimum age of a backup for an automatic restore test.
-    pub quiet_seconds: i64,
+    pub min_backup_age_seconds: i64,
     /// How long after a test that could not run the next attempt starts.
-    pub again_seconds: i64,
+    pub retry_seconds: i64,
 }
 
 /// The backup to test: the latest suspicious one if no newer good one exists, because newer backups
 /// are compared with the one before it, and only a test can clear it. Else the latest good one that
 /// is old enough.
-pub fn candidate(now: Time, newest_first: &[Backup], rules: Rules) -> Option<&Backup> {
+pub fn choose_backup(now: Time, newest_first: &[Backup], rules: Rules) -> Option<&Backup> {
     let is_old_enough = |b: &&Backup| {
-        b.finished_at.is_some_and(|t| now.seconds_since(t) >= rules.quiet_seconds as f64)
+        b.finished_at.is_some_and(|t| now.seconds_since(t) >= rules.min_backup_age_seconds as f64)
     };
-    let newest = newest_first.iter().find(|b| b.is_good() || is_doubtful(b));
+    let newest = newest_first.iter().find(|b| b.is_good() || needs_clearing_test(b));
     newest
-        .filter(|b| is_doubtful(b))
+        .filter(|b| needs_clearing_test(b))
         .or_else(|| newest_first.iter().filter(|b| b.is_good()).find(is_old_enough))
 }
 
 /// Whether the backup is suspicious, and a restore test can clear it. A backup with damaged pages
 /// cannot pass.
-pub fn is_doubtful(backup: &Backup) -> bool {
+pub fn needs_clearing_test(backup: &Backup) -> bool {
     backup.is_restorable() && backup.verification == Verification::Suspicious && !is_damaged(backup)
 }
 
 /// Why a restore test is due: a suspicious backup, no test yet, the last one is too long ago or
 /// failed, or the engine version or the keys have changed.
-pub fn due(
+pub fn due_reason(
     now: Time,
     backup: &Backup,
     newest_first: &[RestoreTestRecord],
@@ -52,11 +52,11 @@ pub fn due(
     if rules.interval_days <= 0 {
         return None;
     }
-    if is_doubtful(backup) {
+    if needs_clearing_test(backup) {
         let last_attempt =
             newest_first.iter().find(|test| test.backup == backup.id && test.at <= now);
         let must_wait = last_attempt
-            .is_some_and(|test| now.seconds_since(test.at) < rules.again_seconds as f64);
+            .is_some_and(|test| now.seconds_since(test.at) < rules.retry_seconds as f64);
         return (!must_wait).then_some(
             "it is very different from the previous backup and must pass a restore test first",
         );
@@ -71,7 +71,7 @@ pub fn due(
     {
         return Some("the encryption keys changed since the last restore test");
     }
-    if seconds_since_last < rules.again_seconds as f64 {
+    if seconds_since_last < rules.retry_seconds as f64 {
         return None;
     }
     match last.result {
@@ -88,12 +88,15 @@ pub fn due(
 }
 
 /// The copy to read: that in the storage whose last test is the longest ago.
-pub fn turn<'a>(backup: &'a Backup, newest_first: &[RestoreTestRecord]) -> Option<&'a StoredCopy> {
-    turn_among(backup, newest_first, |_| true)
+pub fn choose_copy<'a>(
+    backup: &'a Backup,
+    newest_first: &[RestoreTestRecord],
+) -> Option<&'a StoredCopy> {
+    choose_copy_among(backup, newest_first, |_| true)
 }
 
-/// Like [`turn`], but only among the copies that `is_allowed` selects.
-pub fn turn_among<'a>(
+/// Like [`choose_copy`], but only among the copies that `is_allowed` selects.
+pub fn choose_copy_among<'a>(
     backup: &'a Backup,
     newest_first: &[RestoreTestRecord],
     is_allowed: impl Fn(&StoredCopy) -> bool,
@@ -112,7 +115,7 @@ pub fn turn_among<'a>(
 }
 
 /// Why retention deletes nothing after a failed restore test.
-pub fn frozen(failed: &RestoreTestRecord) -> String {
+pub fn describe_retention_freeze(failed: &RestoreTestRecord) -> String {
     let why = failed.reason.as_deref().unwrap_or("no reason given");
     format!(
         "no backup of this cluster is deleted until a restore test passes: the restore test of \
@@ -125,7 +128,7 @@ pub fn frozen(failed: &RestoreTestRecord) -> String {
 
 /// Whether a cluster needs a new backup after a failed restore test: there is no good or running
 /// one since, and the last attempt is long enough ago.
-pub fn needs_another(now: Time, failed: &RestoreTestRecord, newest_first: &[Backup]) -> bool {
+pub fn needs_new_backup(now: Time, failed: &RestoreTestRecord, newest_first: &[Backup]) -> bool {
     const RETRY_SECONDS: f64 = 3600.0;
     let mut later_backups = newest_first.iter().take_while(|b| b.created_at >= failed.at);
     later_backups.all(|b| {
@@ -140,7 +143,7 @@ const SPARE_BYTES: u64 = 512 << 20;
 
 /// `None` if there is space for a second copy of the data; else a sentence that also names the last
 /// passed test.
-pub fn no_room(
+pub fn describe_space_shortage(
     now: Time,
     backup: &Backup,
     free: u64,
@@ -169,7 +172,7 @@ pub fn no_room(
 pub type ShardResult = (u32, Vec<Check>, BTreeMap<String, String>);
 
 /// One check of each name, which passes if it did in all shards.
-pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Check> {
+pub fn merge_shard_results(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Check> {
     let mut merged: Vec<Check> = vec![];
     for (number, checks, _) in &results {
         for check in checks {

@@ -12,7 +12,10 @@ const MAX_LISTED: usize = 3;
 
 /// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right
 /// for the replicas.
-pub fn changed(cluster: &Cluster, nodes: &[(&Node, &NodeObservation)]) -> Option<Message> {
+pub fn describe_changed_collations(
+    cluster: &Cluster,
+    nodes: &[(&Node, &NodeObservation)],
+) -> Option<Message> {
     let affected = nodes.iter().filter_map(|(node, observation)| {
         Some((
             node,
@@ -52,7 +55,7 @@ pub fn condition(
     nodes: &[(&Node, &NodeObservation)],
     open: &[Alert],
 ) -> Option<AlertCondition> {
-    if let Some(sentence) = changed(cluster, nodes) {
+    if let Some(sentence) = describe_changed_collations(cluster, nodes) {
         return Some(AlertCondition::for_cluster(cluster, AlertKind::CollationChanged, sentence));
     }
     let is_unknown = nodes

@@ -24,7 +24,7 @@ pub fn apply_source_trust(
 }
 
 /// Chooses how the source is copied. If the user's choice is not possible, a failed check is added.
-pub fn method(
+pub fn choose_method(
     chosen: Option<MigrationMethod>,
     is_live: bool,
     checks: &mut Vec<MigrationCheck>,
@@ -44,7 +44,7 @@ pub fn method(
     }
 }
 
-pub fn may_start(checks: &[MigrationCheck]) -> Result<()> {
+pub fn require_no_blockers(checks: &[MigrationCheck]) -> Result<()> {
     describe_blockers(checks).map_or(Ok(()), |why| {
         Err(Error::conflict(
             ErrorCode::MigrationNotPossible,
@@ -72,11 +72,11 @@ mod tests {
     #[test]
     fn trust_replaces_safe_tools_and_nothing_else() {
         let old = MigrationCheck::stop(TOOLS_CHECK, "they are old", "update them");
-        assert!(may_start(&apply_source_trust(vec![old.clone()], false)).is_err());
-        assert!(may_start(&apply_source_trust(vec![old.clone()], true)).is_ok());
+        assert!(require_no_blockers(&apply_source_trust(vec![old.clone()], false)).is_err());
+        assert!(require_no_blockers(&apply_source_trust(vec![old.clone()], true)).is_ok());
         let full = MigrationCheck::stop("disk", "it is full", "free some space");
         assert!(
-            may_start(&apply_source_trust(vec![old, full], true))
+            require_no_blockers(&apply_source_trust(vec![old, full], true))
                 .is_err_and(|e| e.message.contains("it is full") && !e.message.contains("old"))
         );
     }
@@ -92,7 +92,7 @@ mod tests {
             (Some(Live), false, Live, 1),
         ] {
             let mut checks = vec![];
-            assert_eq!((method(chosen, is_live, &mut checks), checks.len()), (found, stops));
+            assert_eq!((choose_method(chosen, is_live, &mut checks), checks.len()), (found, stops));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Parses the operator's file of size plans. It is TOML, with a table for each plan in the order in
 //! which they are shown.
 
-use super::sizes::{MACHINE, sized};
+use super::sizes::{WHOLE_MACHINE_PLAN, fixed_size_plan};
 use mainstay_model::{
     Name, amount,
     error::{closest_name, sanitize},
@@ -57,10 +57,10 @@ fn parse_plan(name: &str, item: &Item) -> Result<SizePlan, ParseError> {
         return Err(ParseError::at(item, why));
     };
     Name::parse(name).map_err(|e| ParseError::at(item, e.message))?;
-    if name == MACHINE {
+    if name == WHOLE_MACHINE_PLAN {
         return Err(ParseError::at(
             item,
-            format!("{MACHINE} is always there; choose another name"),
+            format!("{WHOLE_MACHINE_PLAN} is always there; choose another name"),
         ));
     }
     if let Some((field, value)) = table.iter().find(|(field, _)| !FIELDS.contains(field)) {
@@ -72,9 +72,9 @@ fn parse_plan(name: &str, item: &Item) -> Result<SizePlan, ParseError> {
             format!("a plan has no \"{}\"{suggestion}", sanitize(field)),
         ));
     }
-    let memory = size(table, "memory")?;
-    let disk = size(table, "disk")?;
-    Ok(sized(name, cpus(table)?, memory, disk, price(table)?))
+    let memory = parse_size(table, "memory")?;
+    let disk = parse_size(table, "disk")?;
+    Ok(fixed_size_plan(name, parse_cpus(table)?, memory, disk, parse_price(table)?))
 }
 
 fn required_field<'a>(table: &'a Table, field: &str) -> Result<&'a Item, ParseError> {
@@ -83,7 +83,7 @@ fn required_field<'a>(table: &'a Table, field: &str) -> Result<&'a Item, ParseEr
         .ok_or_else(|| ParseError { span: table.span(), message: format!("{field} is missing") })
 }
 
-fn cpus(table: &Table) -> Result<u64, ParseError> {
+fn parse_cpus(table: &Table) -> Result<u64, ParseError> {
     let value = required_field(table, "cpus")?;
     let number = value.as_integer().filter(|n| CPUS.contains(n));
     let why = || {
@@ -95,7 +95,7 @@ fn cpus(table: &Table) -> Result<u64, ParseError> {
     number.map(i64::unsigned_abs).ok_or_else(why)
 }
 
-fn size(table: &Table, field: &str) -> Result<u64, ParseError> {
+fn parse_size(table: &Table, field: &str) -> Result<u64, ParseError> {
     let value = required_field(table, field)?;
     let bytes = value.as_str().and_then(amount::parse_size).filter(|bytes| *bytes >= MIN_BYTES);
     bytes.ok_or_else(|| {
@@ -104,7 +104,7 @@ fn size(table: &Table, field: &str) -> Result<u64, ParseError> {
     })
 }
 
-fn price(table: &Table) -> Result<Option<f64>, ParseError> {
+fn parse_price(table: &Table) -> Result<Option<f64>, ParseError> {
     let Some(value) = table.get("price_per_month") else { return Ok(None) };
     let number = value.as_float().or_else(|| value.as_integer().map(|n| n as f64));
     match number.filter(|n| PRICE.contains(n)) {

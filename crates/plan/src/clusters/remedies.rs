@@ -1,5 +1,8 @@
 //! Derives the next steps for an unhealthy cluster from what is observed. These are candidates: the
 //! dry run of each request decides whether it is offered, so no precondition is repeated here.
+//!
+//! The `holder` is the operation that has the cluster's lock. A node is *covered* if deleting it
+//! loses no data, and `seen` is the result of its latest probe.
 
 mod facts;
 mod operation;
@@ -8,15 +11,15 @@ mod outage;
 mod tests;
 mod unhealthy_node;
 
-pub use facts::{RemedyFacts, NodeFacts, SilentHost, Holder, RestorePoint};
+pub use facts::{LockingOperation, NodeFacts, RemedyFacts, RestorePoint, UnreachableHost};
 
+use facts::{remedy, with_unknown_loss};
 use mainstay_model::{
-     ActionKind,  Message,   
-    cluster::{  DesiredState},
-    node::{ NodeObservation},
+    ActionKind, Message,
+    cluster::DesiredState,
+    node::NodeObservation,
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
-use facts::{remedy, with_unknown_loss};
 
 /// Returns the candidate remedies. Remedies that lose no data come first, and a gentler step comes
 /// before a harsher one.
@@ -41,7 +44,7 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
             .extend(remedies_for_state(facts).into_iter().chain(operation::running(facts, holder))),
         None => remedies.extend(remedies_for_state(facts)),
     }
-    remedies.extend(silent_hosts(facts));
+    remedies.extend(remedies_for_unreachable_hosts(facts));
     remedies.sort_by_key(|remedy| {
         (remedy.loss != RemedyLoss::None, remedy.action != RemedyAction::Wait && !is_gentle(remedy))
     });
@@ -100,8 +103,11 @@ fn remedy_for_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     let mut letters = limit.advice.chars();
     let title: String =
         letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect();
-    let reason =
-        format!("{name} {}: it has used up {}", limit.effect.text(|effect| effect.present_tense()), limit.subject());
+    let reason = format!(
+        "{name} {}: it has used up {}",
+        limit.effect.text(|effect| effect.present_tense()),
+        limit.subject()
+    );
     let actions = limit.advice_actions.clone();
     Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, &reason, None) })
 }
@@ -127,7 +133,7 @@ fn remedies_for_state(facts: &RemedyFacts) -> Vec<Remedy> {
         .collect()
 }
 
-fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
+fn remedies_for_unreachable_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
     let mut remedies = vec![];
     for host in facts.nodes.iter().filter_map(|node| node.silent_host.as_ref()) {
         let name = &host.name;
@@ -156,4 +162,3 @@ fn silent_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
     }
     remedies
 }
-

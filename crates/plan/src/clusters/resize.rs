@@ -66,7 +66,7 @@ impl SizeRequest {
             self.memory_bytes.unwrap_or(base.memory_bytes),
             MIN_MEMORY_BYTES,
         )?;
-        Ok(sizes::sized(
+        Ok(sizes::fixed_size_plan(
             "custom",
             cpus,
             memory,
@@ -81,7 +81,7 @@ impl SizeRequest {
 }
 
 /// Describes a size, such as `the plan small (1 CPU, 2 GiB of memory, 20 GiB of disk space)`.
-pub fn in_words(size: &SizePlan) -> String {
+pub fn describe_size(size: &SizePlan) -> String {
     let cpus = mainstay_model::text::pluralize(size.cpus, "CPU");
     let memory = approximate_size(size.memory_bytes);
     let disk = approximate_size(size.storage_bytes);
@@ -96,7 +96,7 @@ pub fn in_words(size: &SizePlan) -> String {
 /// Returns the settings that change between the recommendations for the `old` size and those for
 /// the `new` one; `None` resets a setting to its default. Values that a user chose stay. A setting
 /// that is unset stays unset if both sizes recommend the same value.
-pub fn changes(
+pub fn setting_changes(
     cluster: &Cluster,
     old: &[RecommendedSetting],
     new: &[RecommendedSetting],

@@ -14,13 +14,13 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 /// The settings as they are stored, or the first error. Settings with the value `null` were removed
 /// before.
-pub fn read(
+pub fn validate_and_normalize(
     engine: &EngineEntry,
     settings: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>> {
     settings
         .iter()
-        .map(|(name, value)| Ok((name.clone(), checked_value(engine, name, value)?)))
+        .map(|(name, value)| Ok((name.clone(), validate_value(engine, name, value)?)))
         .collect()
 }
 
@@ -57,7 +57,7 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
     settings.iter().filter_map(assumed).collect()
 }
 
-fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String> {
+fn validate_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String> {
     let field = format!("settings.{}", sanitize(name));
     let Some(parameter) = engine.parameters.iter().find(|p| p.name == name) else {
         let detail = closest_name(name, engine.parameters.iter().map(|p| p.name.as_str()))
@@ -115,7 +115,7 @@ fn normalize_value(kind: &ParameterKind, value: &str) -> Option<String> {
             .filter(|v| (*min..=*max).contains(v))
             .and_then(|_| normalize_duration(value)),
         ParameterKind::Unknown(_) => None,
-ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
+        ParameterKind::Boolean => parse_bool(value).map(|on| if on { "on" } else { "off" }.into()),
         // The text ends up in configuration files, and in commands that people run.
         ParameterKind::Text { form } => {
             let is_safe = value.chars().count() <= 500
@@ -162,7 +162,7 @@ fn describe_range(kind: &ParameterKind) -> String {
             )
         }
         ParameterKind::Unknown(_) => "of a type that only a later version of Mainstay knows".into(),
-ParameterKind::Boolean => "on or off".into(),
+        ParameterKind::Boolean => "on or off".into(),
         ParameterKind::Text { form: Some(TextForm::Host) } => {
             "a host name or an address, without a port".into()
         }
@@ -327,7 +327,9 @@ mod tests {
             ("log_files", "10", "10"),
             ("idle", "5min", "300"),
         ] {
-            let read = read(&engine(), &[(name.to_string(), typed.to_string())].into()).unwrap();
+            let read =
+                validate_and_normalize(&engine(), &[(name.to_string(), typed.to_string())].into())
+                    .unwrap();
             assert_eq!(read[name], kept, "{name}={typed}");
         }
     }
@@ -355,7 +357,8 @@ mod tests {
             ("é", "1"),
         ];
         for (n, v) in bad {
-            let e = read(&engine(), &[(n.to_string(), v.to_string())].into()).expect_err(n);
+            let e = validate_and_normalize(&engine(), &[(n.to_string(), v.to_string())].into())
+                .expect_err(n);
             assert!(e.field.unwrap().starts_with("settings."));
         }
     }

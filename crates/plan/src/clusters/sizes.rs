@@ -7,7 +7,7 @@ use mainstay_model::{
 };
 
 /// The plan without limits: nodes share the machine. Clusters have it if no other plan is chosen.
-pub const MACHINE: &str = "this-machine";
+pub const WHOLE_MACHINE_PLAN: &str = "this-machine";
 
 const GB: u64 = 1 << 30;
 const HOURS_PER_MONTH: f64 = 730.0;
@@ -15,12 +15,12 @@ const HOURS_PER_MONTH: f64 = 730.0;
 /// The plans of an installation whose operator has written none.
 pub fn defaults() -> Vec<SizePlan> {
     [("small", 1), ("medium", 2), ("large", 4)]
-        .map(|(name, cpus)| sized(name, cpus, 2 * cpus * GB, 20 * cpus * GB, None))
+        .map(|(name, cpus)| fixed_size_plan(name, cpus, 2 * cpus * GB, 20 * cpus * GB, None))
         .into()
 }
 
 /// Builds a plan of a fixed size. `name` is a valid name, so its first byte is a letter.
-pub fn sized(
+pub fn fixed_size_plan(
     name: &str,
     cpus: u64,
     memory_bytes: u64,
@@ -41,14 +41,19 @@ pub fn sized(
     }
 }
 
-pub fn machine(host: &HostResources) -> SizePlan {
-    let whole_host =
-        sized(MACHINE, host.cpus.into(), host.memory_bytes, host.disk_total_bytes, None);
+pub fn whole_machine_plan(host: &HostResources) -> SizePlan {
+    let whole_host = fixed_size_plan(
+        WHOLE_MACHINE_PLAN,
+        host.cpus.into(),
+        host.memory_bytes,
+        host.disk_total_bytes,
+        None,
+    );
     SizePlan { title: "This machine".into(), shared: true, ..whole_host }
 }
 
 /// Says which resource the host lacks for a single node of this plan, if any.
-pub fn lacks(plan: &SizePlan, host: &HostResources) -> Option<String> {
+pub fn describe_shortage(plan: &SizePlan, host: &HostResources) -> Option<String> {
     let shortage = |resource: &str, wanted: u64, available: u64| {
         (!fits(wanted, available)).then(|| {
             format!(
@@ -70,13 +75,13 @@ pub fn lacks(plan: &SizePlan, host: &HostResources) -> Option<String> {
 }
 
 /// Why no host can run a node of this plan.
-pub fn all_lack(
+pub fn describe_shortage_on_all_hosts(
     plan: &SizePlan,
     first: &HostResources,
     others: &[HostResources],
 ) -> Option<String> {
-    let why =
-        lacks(plan, first).filter(|_| others.iter().all(|host| lacks(plan, host).is_some()))?;
+    let why = describe_shortage(plan, first)
+        .filter(|_| others.iter().all(|host| describe_shortage(plan, host).is_some()))?;
     Some(if others.is_empty() { why } else { format!("{why}, and no other host is large enough") })
 }
 
@@ -86,7 +91,7 @@ fn fits(wanted: u64, available: u64) -> bool {
 }
 
 /// A warning if the host lacks the memory for all nodes of a cluster together.
-pub fn together(plan: &SizePlan, nodes: u32, host: &HostResources) -> Option<String> {
+pub fn total_memory_warning(plan: &SizePlan, nodes: u32, host: &HostResources) -> Option<String> {
     let total_memory = plan.memory_bytes.saturating_mul(nodes.into());
     (nodes > 1 && !fits(total_memory, host.memory_bytes)).then(|| {
         let total_memory = approximate_size(total_memory);
@@ -147,22 +152,26 @@ mod tests {
             ),
             (4, 4, 40, host(2, 4 * GB), Some("needs 4 CPUs, but this host has 2")),
         ] {
-            let plan = sized("some", cpus, memory * GB, disk * GB, None);
-            assert_eq!(lacks(&plan, &available).as_deref(), lacking, "{cpus} {memory} {disk}");
+            let plan = fixed_size_plan("some", cpus, memory * GB, disk * GB, None);
+            assert_eq!(
+                describe_shortage(&plan, &available).as_deref(),
+                lacking,
+                "{cpus} {memory} {disk}"
+            );
         }
     }
 
     #[test]
     fn nodes_that_need_more_together_are_a_warning() {
-        let plan = sized("small", 1, 2 * GB, 20 * GB, None);
+        let plan = fixed_size_plan("small", 1, 2 * GB, 20 * GB, None);
         for (nodes, memory, warns) in [(1, 2, false), (2, 4, false), (2, 3, true), (3, 4, true)] {
             assert_eq!(
-                together(&plan, nodes, &host(2, memory * GB)).is_some(),
+                total_memory_warning(&plan, nodes, &host(2, memory * GB)).is_some(),
                 warns,
                 "{nodes} in {memory}GB"
             );
         }
-        let warning = together(&plan, 3, &host(2, 4 * GB)).unwrap();
+        let warning = total_memory_warning(&plan, 3, &host(2, 4 * GB)).unwrap();
         assert_eq!(
             warning,
             "3 nodes of the plan small need 6GB of memory together, but this host has 4GB"
@@ -175,7 +184,7 @@ mod tests {
         let all = || {
             defaults()
                 .into_iter()
-                .map(|p| SizePlan { unavailable: lacks(&p, &available), ..p })
+                .map(|p| SizePlan { unavailable: describe_shortage(&p, &available), ..p })
                 .collect::<Vec<_>>()
         };
         for (typed, found) in [("small", "small"), (" Medium ", "medium")] {
@@ -203,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_price_is_of_a_month() {
-        let plan = sized("small", 1, GB, GB, Some(7.3));
+        let plan = fixed_size_plan("small", 1, GB, GB, Some(7.3));
         assert_eq!((plan.title.as_str(), plan.price_per_month), ("Small", Some(7.3)));
         assert!((plan.price_per_hour.unwrap() - 0.01).abs() < 1e-9);
     }

@@ -14,14 +14,14 @@ pub struct SeenSlots {
 }
 
 /// The names of the slots that a consumer can still read.
-pub fn usable(slots: &[ReplicationSlot]) -> Vec<String> {
+pub fn usable_names(slots: &[ReplicationSlot]) -> Vec<String> {
     slots.iter().filter(|slot| !slot.lost).map(|slot| slot.name.clone()).collect()
 }
 
 /// The slots that were lost in between, each with the sentence of its alert. A slot that disappears
 /// from the same data was dropped by its consumer. `copied` has the slots that a new primary got as
 /// a replica: any other was created anew, and starts after a gap.
-pub fn lost(
+pub fn find_lost(
     cluster: &str,
     before: &SeenSlots,
     now: &SeenSlots,
@@ -59,7 +59,7 @@ pub fn lost(
 }
 
 /// The warning of a plan that loses these slots.
-pub fn will_be_lost(names: &[String]) -> Option<String> {
+pub fn loss_warning(names: &[String]) -> Option<String> {
     match names {
         [] => None,
         [name] => Some(format!(
@@ -103,7 +103,7 @@ mod tests {
         ] {
             let now = SeenSlots { names: names(present), ..data.clone() };
             let (found, sentences): (Vec<_>, Vec<_>) =
-                lost("shop", &same, &now, copied.map(names).as_deref()).into_iter().unzip();
+                find_lost("shop", &same, &now, copied.map(names).as_deref()).into_iter().unzip();
             assert_eq!(found, names(expected), "{now:?}");
             assert!(sentences.iter().all(|sentence| sentence.contains(phrase)), "{sentences:?}");
         }
@@ -111,8 +111,8 @@ mod tests {
 
     #[test]
     fn a_plan_names_each_slot() {
-        assert_eq!(will_be_lost(&[]), None);
-        assert!(will_be_lost(&names("a")).unwrap().contains("slot a will be lost"));
-        assert!(will_be_lost(&names("a b")).unwrap().contains("slots a, b will be lost"));
+        assert_eq!(loss_warning(&[]), None);
+        assert!(loss_warning(&names("a")).unwrap().contains("slot a will be lost"));
+        assert!(loss_warning(&names("a b")).unwrap().contains("slots a, b will be lost"));
     }
 }

@@ -35,21 +35,21 @@ pub struct AwaitingUpdates {
     pub end_of_life: Option<Time>,
 }
 
-/// `engine` and `facts` are as the first host has them. `builds` are those of the engine and of
+/// `engine` and `properties` are as the first host has them. `builds` are those of the engine and of
 /// what it needs, such as Java.
 pub fn pending(
     cluster: &Cluster,
     nodes: &[(&Node, &NodeObservation)],
     engine: &EngineEntry,
-    facts: &EngineProperties,
+    properties: &EngineProperties,
     builds: &[EngineBuild],
 ) -> AwaitingUpdates {
     let version = &cluster.version;
-    let series = facts.patch_numbers.unwrap_or(facts.series_numbers).max(1);
+    let series = properties.patch_numbers.unwrap_or(properties.series_numbers).max(1);
     let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
     let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
     AwaitingUpdates {
-        new_build: build_updates::newest(builds, &cluster.engine, version)
+        new_build: build_updates::newest_patch_version(builds, &cluster.engine, version)
             .filter(|to| same_series(version, to, series)),
         replaced_file: nodes.iter().find_map(|(node, observation)| {
             Some((node.name.clone(), observation.health.replaced_files.first()?.clone()))
@@ -61,7 +61,7 @@ pub fn pending(
         settings_wait: nodes
             .iter()
             .any(|(_, observation)| !observation.pending_settings.is_empty()),
-        end_of_life: end_of_life(&facts.end_of_life, version),
+        end_of_life: end_of_life(&properties.end_of_life, version),
     }
 }
 
@@ -73,7 +73,7 @@ fn end_of_life(days: &BTreeMap<String, String>, version: &str) -> Option<Time> {
 }
 
 /// Formats the date in UTC, such as `2027-11-11`.
-pub fn day(at: Time) -> String {
+pub fn format_day(at: Time) -> String {
     at.format_utc().chars().take(10).collect()
 }
 
@@ -88,7 +88,7 @@ fn describe_target(from: &str, to: &str) -> String {
     format!("{build}version {}", plain_version(to))
 }
 
-pub fn update_to(from: &str, to: &str) -> String {
+pub fn describe_update(from: &str, to: &str) -> String {
     format!("the update from {} to {}", plain_version(from), describe_target(from, to))
 }
 
@@ -99,7 +99,7 @@ pub fn bad_build<'a>(cluster: &'a Cluster, pending: &AwaitingUpdates) -> Option<
 }
 
 impl AwaitingUpdates {
-    pub fn sentences(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
+    pub fn describe(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
         let name = &cluster.name;
         let version = &cluster.version;
         let window = cluster.setup.maintenance_window.as_ref();
@@ -144,7 +144,7 @@ impl AwaitingUpdates {
                 let state = format!(
                     "version {} {ends} the end of its life on {}",
                     plain_version(version),
-                    day(at)
+                    format_day(at)
                 );
                 let leave = upgrade().with_args("--to VERSION");
                 let sentence = format!(
@@ -182,7 +182,7 @@ pub enum MaintenanceWork {
 impl MaintenanceWork {
     pub fn in_words(&self, version: &str) -> String {
         match self {
-            MaintenanceWork::NewBuild(to) => update_to(version, to),
+            MaintenanceWork::NewBuild(to) => describe_update(version, to),
             MaintenanceWork::ReplacedPackage => "the restart for replaced packages".into(),
             MaintenanceWork::Settings => "the restart for changed settings".into(),
             MaintenanceWork::WeeklyRestart => "the weekly restart".into(),
@@ -191,7 +191,11 @@ impl MaintenanceWork {
 }
 
 /// Chooses the work for the maintenance window that opens at `begins`.
-pub fn work(cluster: &Cluster, pending: &AwaitingUpdates, begins: Time) -> Option<MaintenanceWork> {
+pub fn choose_work(
+    cluster: &Cluster,
+    pending: &AwaitingUpdates,
+    begins: Time,
+) -> Option<MaintenanceWork> {
     let window = cluster.setup.maintenance_window.as_ref()?;
     let restarted_in = cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in);
     let is_week_over =
@@ -302,7 +306,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                work(&cluster, &pending, now),
+                choose_work(&cluster, &pending, now),
                 expected,
                 "{pending:?} with {:?}",
                 cluster.setup
@@ -320,7 +324,7 @@ mod tests {
         };
         let cluster = shop(false, false, MaintenanceLog::default());
         let shown = |day: &str| {
-            pending.sentences(&cluster, Time::parse(&format!("{day}T12:00:00Z")).unwrap())
+            pending.describe(&cluster, Time::parse(&format!("{day}T12:00:00Z")).unwrap())
         };
         assert_eq!(shown("2027-05-01"), []);
         assert!(

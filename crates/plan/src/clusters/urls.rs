@@ -20,7 +20,7 @@ impl UrlForm {
     pub fn database_path(&self, database: Option<&str>) -> String {
         database
             .filter(|_| !self.0.starts_with("http"))
-            .map(|name| format!("/{}", encoded(name)))
+            .map(|name| format!("/{}", percent_encode(name)))
             .unwrap_or_default()
     }
 
@@ -40,10 +40,15 @@ pub struct UrlForms {
 }
 
 impl UrlForms {
-    /// `facts` are `None` for an unknown engine. Without `ca`, no form contains the CA certificate.
-    pub fn new(cluster: &Cluster, facts: Option<&EngineProperties>, ca: Option<&str>) -> UrlForms {
+    /// `properties` are `None` for an unknown engine. Without `ca`, no form contains the CA certificate.
+    pub fn new(
+        cluster: &Cluster,
+        properties: Option<&EngineProperties>,
+        ca: Option<&str>,
+    ) -> UrlForms {
         let unknown = || UrlForms { usual: UrlForm("://{}".into()), verified: None };
-        facts.map_or_else(unknown, |facts| choose(facts, cluster.setup.require_tls, ca))
+        properties
+            .map_or_else(unknown, |properties| choose(properties, cluster.setup.require_tls, ca))
     }
 
     /// The forms for the cluster's extra endpoint.
@@ -55,25 +60,25 @@ impl UrlForms {
     }
 }
 
-fn choose(facts: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlForms {
-    let plain = UrlForm(format!("{}://{{}}", facts.url_scheme));
+fn choose(properties: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlForms {
+    let plain = UrlForm(format!("{}://{{}}", properties.url_scheme));
     let unverified =
-        Some(UrlForm(facts.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
-    let verified = verified(&facts.tls_url, ca);
+        Some(UrlForm(properties.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
+    let verified = verified_form(&properties.tls_url, ca);
     let with_tls = verified.clone().or(unverified).filter(|_| is_required);
     UrlForms { usual: with_tls.unwrap_or(plain), verified }
 }
 
-fn verified(form: &str, ca: Option<&str>) -> Option<UrlForm> {
+fn verified_form(form: &str, ca: Option<&str>) -> Option<UrlForm> {
     if form.contains(CA_PLACEHOLDER) {
         let json = Value::from(ca?).to_string();
-        return Some(UrlForm(form.replace(CA_PLACEHOLDER, &encoded(&json))));
+        return Some(UrlForm(form.replace(CA_PLACEHOLDER, &percent_encode(&json))));
     }
     (!form.is_empty()).then(|| UrlForm(form.into()))
 }
 
 /// Percent-encodes a part of a URL.
-pub fn encoded(name: &str) -> String {
+pub fn percent_encode(name: &str) -> String {
     name.bytes()
         .map(|b| {
             if b.is_ascii_alphanumeric() || b"-._~".contains(&b) {
@@ -90,28 +95,28 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn facts(tls_url: &str, unverified_tls_url: &str) -> EngineProperties {
-        let facts = json!({
+    fn properties(tls_url: &str, unverified_tls_url: &str) -> EngineProperties {
+        let properties = json!({
             "chunking": "ContentDefined", "url_scheme": "db", "download_extension": "", "consistent": false,
             "tls_url": tls_url, "unverified_tls_url": unverified_tls_url,
         });
-        serde_json::from_value(facts).unwrap()
+        serde_json::from_value(properties).unwrap()
     }
 
     #[test]
     fn a_url_is_plain_only_where_that_works() {
-        let by_file = facts("dbs://{}", "");
-        let inline = facts("db://{}?ca={ca}", "db://{}?tls");
-        for (facts, is_required, ca, expected) in [
+        let by_file = properties("dbs://{}", "");
+        let inline = properties("db://{}?ca={ca}", "db://{}?tls");
+        for (properties, is_required, ca, expected) in [
             (&by_file, false, None, "db://h"),
             (&by_file, true, None, "dbs://h"),
             (&inline, false, Some("a"), "db://h"),
             (&inline, true, Some("a+\n"), "db://h?ca=%22a%2B%5Cn%22"),
             (&inline, true, None, "db://h?tls"),
         ] {
-            assert_eq!(choose(facts, is_required, ca).usual.with("h"), expected);
+            assert_eq!(choose(properties, is_required, ca).usual.with("h"), expected);
         }
-        assert_eq!(choose(&facts("", ""), false, Some("a")).verified, None);
+        assert_eq!(choose(&properties("", ""), false, Some("a")).verified, None);
     }
 
     #[test]

@@ -54,7 +54,7 @@ fn replaced_package_note(cluster: &Cluster, installed: &[String]) -> Option<Mess
 
 fn planned_upgrade_note(cluster: &Cluster, now: Time) -> Option<Message> {
     let planned = cluster.setup.planned_upgrade.as_ref()?;
-    let begins = schedule::window(&planned.window, now).ok()??;
+    let begins = schedule::window_start(&planned.window, now).ok()??;
     let version = &planned.version;
     let name = &cluster.name;
     let text = format!("upgrades to version {version} at {begins}; to cancel");
@@ -62,14 +62,14 @@ fn planned_upgrade_note(cluster: &Cluster, now: Time) -> Option<Message> {
 }
 
 pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
-    schedule::window(&cluster.setup.maintenance.as_ref()?.window, now).ok()?
+    schedule::window_start(&cluster.setup.maintenance.as_ref()?.window, now).ok()?
 }
 
 fn maintenance_note(cluster: &Cluster, now: Time) -> Option<Message> {
     let planned = cluster.setup.maintenance.as_ref()?;
     let begins = maintenance_at(cluster, now)?;
     let (verb, new_size) = planned.size.as_ref().map_or(("restart", String::new()), |size| {
-        ("resize", format!(" to {}", super::resize::in_words(size)))
+        ("resize", format!(" to {}", super::resize::describe_size(size)))
     });
     let problem = planned
         .problem

@@ -37,13 +37,15 @@ pub fn first_after(window: &RecurringWindow, after: Time) -> Result<Option<Span>
 }
 
 fn end(window: &RecurringWindow, begins: Time) -> Result<Time> {
-    let zone = schedule::zone(&window.begins.time_zone)?;
+    let zone = schedule::find_time_zone(&window.begins.time_zone)?;
     let timestamp = jiff::Timestamp::from_microsecond(begins.micros()).map_err(Error::internal)?;
     let date = zone.to_datetime(timestamp).date();
     let length = jiff::SignedDuration::from_mins(window.minutes);
     let local_end =
         window.begins.times().first().and_then(|from| from.on_date(date).checked_add(length).ok());
-    let ends = local_end.and_then(|at| schedule::instant(&zone, at)).filter(|ends| *ends > begins);
+    let ends = local_end
+        .and_then(|at| schedule::resolve_local_time(&zone, at))
+        .filter(|ends| *ends > begins);
     Ok(ends.unwrap_or(begins.plus_seconds(60 * window.minutes)))
 }
 

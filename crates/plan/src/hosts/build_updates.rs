@@ -13,7 +13,7 @@ const KEPT_REPLACED: usize = 2;
 /// The pinned version that a cluster of `engine` with `version` gets by a patch: each of its builds
 /// is exchanged for the newest one that replaces it. `None` if there is none, and for packages.
 /// `builds` are all known builds, as an engine may use those of others.
-pub fn newest(builds: &[EngineBuild], engine: &str, version: &str) -> Option<String> {
+pub fn newest_patch_version(builds: &[EngineBuild], engine: &str, version: &str) -> Option<String> {
     let mut number = plain_version(version);
     let mut newest = build_ids(version);
     for id in &mut newest {
@@ -34,7 +34,7 @@ fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuil
 
 /// Returns the newest known successor of each build that is installed or in use. `spec` limits the
 /// builds; if none of its matches is used, all of them count.
-pub fn to_search(
+pub fn ids_to_search(
     builds: &[EngineBuild],
     in_use: &[&str],
     spec: Option<&str>,
@@ -58,7 +58,7 @@ pub fn to_search(
 }
 
 /// Returns the builds among `found` (oldest first) that may be removed unless something needs them.
-pub fn outdated<'a>(builds: &[EngineBuild], found: &[&'a str]) -> Vec<&'a str> {
+pub fn removable_builds<'a>(builds: &[EngineBuild], found: &[&'a str]) -> Vec<&'a str> {
     let successor = |id: &str| replacement(builds, id).map(|next| next.id.clone());
     let mut outdated = vec![];
     for (index, id) in found.iter().enumerate() {
@@ -112,25 +112,25 @@ mod tests {
             (version("9.1.0", "9"), None),
             (version("9.1.0", ""), None),
         ] {
-            assert_eq!(newest(&builds(), "memo", &current), patched, "{current}");
+            assert_eq!(newest_patch_version(&builds(), "memo", &current), patched, "{current}");
         }
     }
 
     #[test]
     fn the_search_starts_from_the_newest_successors() {
-        let search = |in_use: &[&str], spec| to_search(&builds(), in_use, spec).unwrap();
+        let search = |in_use: &[&str], spec| ids_to_search(&builds(), in_use, spec).unwrap();
         assert_eq!(search(&[], None), [id('e')]);
         assert_eq!(search(&[&id('b'), &id('f')], None), [id('e'), id('f')]);
         assert_eq!(search(&[], Some("memo")), [id('e')]);
         assert_eq!(search(&[], Some("java")), [id('2')]);
-        assert!(to_search(&builds(), &[], Some("other")).is_err());
+        assert!(ids_to_search(&builds(), &[], Some("other")).is_err());
     }
 
     #[test]
     fn the_newest_builds_stay() {
         let found = ['b', 'c', 'd', 'e', '2'].map(id);
         assert_eq!(
-            outdated(&builds(), &Vec::from_iter(found.iter().map(String::as_str))),
+            removable_builds(&builds(), &Vec::from_iter(found.iter().map(String::as_str))),
             [id('b')]
         );
     }

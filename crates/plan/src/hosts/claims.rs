@@ -1,5 +1,9 @@
 //! Decides with which claim a control plane starts. The control plane with the highest claim leads
 //! the installation.
+//!
+//! A *claim* is a number that grows with each recovery or move of the control plane. Hosts and
+//! storages remember the highest one that they have seen, so a replaced control plane learns of its
+//! successor.
 
 use mainstay_model::{
     Time,
@@ -20,7 +24,7 @@ pub enum Start {
 
 /// A claim that is higher than `highest`. The clock also puts it above those that could not be
 /// read, as far as clocks agree.
-pub fn outrank(highest: &LeadershipClaim, now: Time, machine: &str) -> LeadershipClaim {
+pub fn claim_above(highest: &LeadershipClaim, now: Time, machine: &str) -> LeadershipClaim {
     LeadershipClaim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
 }
 
@@ -35,13 +39,13 @@ pub fn decide(
 ) -> Result<LeadershipClaim, ReplacementCause> {
     let claim = match start {
         Start::Recovered => {
-            return Ok(outrank(
+            return Ok(claim_above(
                 highest_seen.as_ref().map_or(own, |(claim, _)| claim.max(own)),
                 now,
                 machine,
             ));
         }
-        Start::RecoveredEarlier(at) => outrank(own, at, machine),
+        Start::RecoveredEarlier(at) => claim_above(own, at, machine),
         Start::Usual | Start::Moved => own.clone(),
     };
     match highest_seen {

@@ -37,7 +37,7 @@ pub fn obstacle(duties: &Duties) -> Option<String> {
     }
 }
 
-pub fn stays(machine: &Machine, obstacle: &str) -> String {
+pub fn describe_kept_machine(machine: &Machine, obstacle: &str) -> String {
     format!(
         "machine {} stays, because {obstacle}, and still costs {}",
         machine.name,

@@ -6,6 +6,8 @@ use mainstay_model::{NodeId, Time};
 
 const PERIOD_SECONDS: f64 = 30.0;
 const MIN_CHANGE_BYTES: u64 = 1 << 20;
+/// The position of a reader that may need the whole log.
+const UNKNOWN_POSITION: u64 = 0;
 
 /// The state of a host when its limits were applied.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -52,8 +54,10 @@ impl ClusterReaders {
                 ..reader("the WAL archive", stored)
             }),
         );
-        consumers.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
-        consumers.extend(self.has_operation.then(|| reader("a running operation", 0)));
+        consumers
+            .extend(self.has_consumers.then(|| reader("consumers of changes", UNKNOWN_POSITION)));
+        consumers
+            .extend(self.has_operation.then(|| reader("a running operation", UNKNOWN_POSITION)));
         consumers
     }
 }

@@ -19,7 +19,7 @@ use std::{
 
 /// The SSH user on rented machines. It is not root, whose password has expired at providers that
 /// send one by mail.
-pub const USER: &str = "admin";
+pub const SSH_USER: &str = "admin";
 /// Without it, useradd creates a group with the user's name, and fails on Ubuntu, which has one.
 const PRIMARY_GROUP: &str = "users";
 pub const SSH_PORT: u16 = 22;
@@ -29,14 +29,14 @@ const OLDEST_GLIBC: &str = "2.34";
 const MAX_CLOCK_SKEW_SECONDS: u64 = 60;
 
 /// An error unless this program can be installed on the machine, and run there.
-pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
+pub fn require_installable(inspection: &MachineInspection, architecture: &str) -> Result<()> {
     let token = ActionKind::CreateHostToken.action();
     let by_hand = format!("install Mainstay there yourself, and use {token}");
-    let why = match &facts.glibc {
-        _ if facts.architecture != architecture => {
+    let why = match &inspection.glibc {
+        _ if inspection.architecture != architecture => {
             format!(
                 "its processor is {}, and the first host's is {architecture}; {by_hand}",
-                mainstay_model::error::sanitize(&facts.architecture)
+                mainstay_model::error::sanitize(&inspection.architecture)
             )
         }
         None => "it does not have the GNU C library; use Debian 12, Ubuntu 22.04 or later".into(),
@@ -45,13 +45,13 @@ pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
                 "its C library is older than {OLDEST_GLIBC}; use Debian 12, Ubuntu 22.04 or later"
             )
         }
-        _ if !facts.has_systemd => format!("it does not run systemd; {by_hand}"),
-        _ if facts.clock_skew_seconds.unsigned_abs() > MAX_CLOCK_SKEW_SECONDS => format!(
+        _ if !inspection.has_systemd => format!("it does not run systemd; {by_hand}"),
+        _ if inspection.clock_skew_seconds.unsigned_abs() > MAX_CLOCK_SKEW_SECONDS => format!(
             "its clock differs from the first host's by {} s; run `timedatectl set-ntp true` on \
              both",
-            facts.clock_skew_seconds.unsigned_abs()
+            inspection.clock_skew_seconds.unsigned_abs()
         ),
-        _ if facts.is_packaged && !facts.has_same_binary => {
+        _ if inspection.is_packaged && !inspection.has_same_binary => {
             "it has another version of Mainstay as a package; install the first host's version \
              there with apt"
                 .into()
@@ -64,7 +64,7 @@ pub fn check(facts: &MachineInspection, architecture: &str) -> Result<()> {
 
 /// An error unless the machine has, or will get, an etcd that failover can rely on. An installed
 /// program is used before a build.
-pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
+pub fn require_usable_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
     let by_build = "download etcd from etcd.io and run `mainstay engine install --from FILE` first";
     let why = match &etcd.installed {
         Some(version) => etcd_version_problem(version).map(|problem| format!("its {problem}")),
@@ -87,7 +87,7 @@ pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
 
 /// The address that a machine announces, if it is reached at `reached`. `None`: the one from which
 /// it reaches the first host.
-pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
+pub fn announced_address(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
     Some(reached).filter(|_| is_public(first) && is_public(reached))
 }
 
@@ -95,7 +95,7 @@ pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
 /// the first connection, because user data stays readable.
 pub fn cloud_config(logins: &[String], host_key: &Secret, public: &SshPublicKey) -> Secret {
     let user = serde_json::json!({
-        "name": USER, "primary_group": PRIMARY_GROUP, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true,
+        "name": SSH_USER, "primary_group": PRIMARY_GROUP, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true,
         "ssh_authorized_keys": logins,
     });
     let keys =
@@ -106,7 +106,7 @@ pub fn cloud_config(logins: &[String], host_key: &Secret, public: &SshPublicKey)
 
 /// Computes the firewall rules. They are the same for all machines, as every host has every
 /// endpoint. An empty allow-list opens nothing.
-pub fn firewall<'a>(
+pub fn firewall_rules<'a>(
     hosts: &[Host],
     machines: &[Machine],
     clusters: impl Iterator<Item = &'a Cluster>,
@@ -158,7 +158,7 @@ pub fn firewall<'a>(
 }
 
 /// Names such as `hz-fsn1-1` that are not taken.
-pub fn names(provider: &str, region: &str, taken: &[String], count: usize) -> Vec<String> {
+pub fn unused_names(provider: &str, region: &str, taken: &[String], count: usize) -> Vec<String> {
     let stem: String =
         format!("{provider}-{region}").to_ascii_lowercase().chars().take(56).collect();
     (1..)
@@ -180,7 +180,7 @@ mod tests {
             has_systemd: true,
             ..Default::default()
         };
-        for (facts, word) in [
+        for (inspection, word) in [
             (fit.clone(), None),
             (
                 MachineInspection {
@@ -198,11 +198,11 @@ mod tests {
             (MachineInspection { clock_skew_seconds: -61, ..fit.clone() }, Some("61 s")),
             (MachineInspection { is_packaged: true, ..fit.clone() }, Some("apt")),
         ] {
-            let why = check(&facts, "x86_64").err().map(|e| e.message);
-            assert!(why.is_some() == word.is_some(), "{facts:?}: {why:?}");
+            let why = require_installable(&inspection, "x86_64").err().map(|e| e.message);
+            assert!(why.is_some() == word.is_some(), "{inspection:?}: {why:?}");
             assert!(
                 why.iter().zip(word).all(|(why, word)| why.contains(word)),
-                "{facts:?}: {why:?}"
+                "{inspection:?}: {why:?}"
             );
         }
     }
@@ -224,7 +224,7 @@ mod tests {
                 has_apt,
                 package: package.map(String::from),
             };
-            let why = check_etcd(&etcd, has_build).err().map(|e| e.message);
+            let why = require_usable_etcd(&etcd, has_build).err().map(|e| e.message);
             assert!(why.is_some() == word.is_some(), "{etcd:?}: {why:?}");
             assert!(
                 why.iter().zip(word).all(|(why, word)| why.contains(word)),
@@ -239,13 +239,20 @@ mod tests {
         let other = [198, 51, 100, 1].into();
         let private = [10, 0, 0, 1].into();
         assert_eq!(
-            [announced(public, other), announced(private, other), announced(public, private)],
+            [
+                announced_address(public, other),
+                announced_address(private, other),
+                announced_address(public, private)
+            ],
             [Some(other), None, None]
         );
     }
 
     #[test]
     fn names_fill_gaps() {
-        assert_eq!(names("hz", "fsn1", &["hz-fsn1-2".into()], 2), ["hz-fsn1-1", "hz-fsn1-3"]);
+        assert_eq!(
+            unused_names("hz", "fsn1", &["hz-fsn1-2".into()], 2),
+            ["hz-fsn1-1", "hz-fsn1-3"]
+        );
     }
 }

@@ -12,7 +12,7 @@ pub struct PlacementHost {
     pub name: String,
     pub region: Option<String>,
     /// Why it cannot take the node.
-    pub unfit: Option<String>,
+    pub obstacle: Option<String>,
     /// The number of nodes on the host, from all clusters.
     pub nodes: usize,
     pub primaries: usize,
@@ -24,7 +24,7 @@ pub struct PlacementHost {
 pub struct PlacementRequest<'a> {
     pub count: usize,
     /// Hosts of the nodes that the cluster has and keeps.
-    pub beside: &'a [Option<HostId>],
+    pub existing_hosts: &'a [Option<HostId>],
     /// Names of hosts: one for all nodes, or one for each. Empty leaves the choice to this planner.
     pub named: &'a [String],
     /// Whether all of the cluster's nodes must be on one host.
@@ -46,7 +46,7 @@ pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result
         ));
     }
     let mut taken: Vec<&PlacementHost> = request
-        .beside
+        .existing_hosts
         .iter()
         .filter_map(|key| candidates.iter().find(|candidate| &candidate.key == key))
         .collect();
@@ -72,7 +72,7 @@ pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result
         vec![]
     };
     if candidates.len() > 1 {
-        warnings.extend(shared_hosts(
+        warnings.extend(shared_host_warning(
             &taken.iter().map(|candidate| candidate.name.as_str()).collect::<Vec<_>>(),
         ));
     }
@@ -97,7 +97,8 @@ pub fn place_shards(
         names.iter().map(|name| find_by_name(candidates, name)).collect::<Result<_>>()?;
     while names.is_empty()
         && (ring.is_empty()
-            || ring.len() < candidates.iter().filter(|candidate| candidate.unfit.is_none()).count())
+            || ring.len()
+                < candidates.iter().filter(|candidate| candidate.obstacle.is_none()).count())
     {
         ring.push(least_crowded(candidates, &ring, 0)?);
     }
@@ -153,7 +154,7 @@ fn find_by_name<'a>(candidates: &'a [PlacementHost], name: &str) -> Result<&'a P
             ),
         ));
     };
-    match &candidate.unfit {
+    match &candidate.obstacle {
         Some(why) => Err(Error::conflict(
             ErrorCode::NoHost,
             format!("host {} cannot take the node: {why}", candidate.name),
@@ -184,15 +185,18 @@ fn least_crowded<'a>(
             candidate.nodes,
         )
     };
-    candidates.iter().filter(|candidate| candidate.unfit.is_none()).min_by_key(crowding).ok_or_else(
-        || {
+    candidates
+        .iter()
+        .filter(|candidate| candidate.obstacle.is_none())
+        .min_by_key(crowding)
+        .ok_or_else(|| {
             let reasons: Vec<String> = candidates
                 .iter()
                 .map(|candidate| {
                     format!(
                         "{}: {}",
                         candidate.name,
-                        candidate.unfit.as_deref().unwrap_or_default()
+                        candidate.obstacle.as_deref().unwrap_or_default()
                     )
                 })
                 .collect();
@@ -200,8 +204,7 @@ fn least_crowded<'a>(
                 ErrorCode::NoHost,
                 format!("no host can take the node ({})", reasons.join("; ")),
             )
-        },
-    )
+        })
 }
 
 /// If nodes share a host, says why each unused host could not take one.
@@ -210,7 +213,7 @@ fn unused_host_warnings(candidates: &[PlacementHost], taken: &[&PlacementHost]) 
         |candidate: &PlacementHost| taken.iter().filter(|other| other.key == candidate.key).count();
     let is_shared = candidates.iter().any(|candidate| count(candidate) > 1);
     let why = |candidate: &PlacementHost| {
-        Some(format!("host {} is not used: {}", candidate.name, candidate.unfit.as_ref()?))
+        Some(format!("host {} is not used: {}", candidate.name, candidate.obstacle.as_ref()?))
     };
     candidates
         .iter()
@@ -220,7 +223,7 @@ fn unused_host_warnings(candidates: &[PlacementHost], taken: &[&PlacementHost]) 
 }
 
 /// Warns if several of a cluster's nodes are on the same host.
-pub fn shared_hosts(hosts: &[&str]) -> Option<String> {
+pub fn shared_host_warning(hosts: &[&str]) -> Option<String> {
     let count = |host: &str| hosts.iter().filter(|other| **other == host).count();
     let (most, host) = hosts.iter().map(|host| (count(host), host)).max()?;
     match most {
@@ -246,7 +249,7 @@ mod tests {
                 key: Some(HostId::new()),
                 name: parts[0].into(),
                 region: parts.get(1).map(|region| region.to_string()),
-                unfit: text.starts_with('!').then(|| "it is drained".into()),
+                obstacle: text.starts_with('!').then(|| "it is drained".into()),
                 nodes: parts.get(2).map_or(0, |n| n.parse().unwrap()),
                 primaries: parts.get(3).map_or(0, |n| n.parse().unwrap()),
                 room_for: if text.starts_with('-') { 0 } else { 9 },
@@ -260,7 +263,7 @@ mod tests {
         let named: Vec<String> = named.split_whitespace().map(Into::into).collect();
         match place(
             &candidates(hosts),
-            &PlacementRequest { count, beside: &[], named: &named, together },
+            &PlacementRequest { count, existing_hosts: &[], named: &named, together },
         ) {
             Ok(Placement { names, warnings, .. }) => {
                 [names, warnings.into_iter().filter(|w| !w.contains("if it fails")).collect()]
@@ -334,9 +337,11 @@ mod tests {
 
     #[test]
     fn what_a_lost_host_costs() {
-        assert_eq!([shared_hosts(&["a"]), shared_hosts(&["a", "b"])], [None, None]);
-        assert!(shared_hosts(&["a", "a"]).unwrap().contains("the cluster is down"));
-        assert!(shared_hosts(&["b", "a", "b"]).unwrap().starts_with("2 nodes are on host b"));
+        assert_eq!([shared_host_warning(&["a"]), shared_host_warning(&["a", "b"])], [None, None]);
+        assert!(shared_host_warning(&["a", "a"]).unwrap().contains("the cluster is down"));
+        assert!(
+            shared_host_warning(&["b", "a", "b"]).unwrap().starts_with("2 nodes are on host b")
+        );
     }
 
     proptest! {
@@ -344,9 +349,9 @@ mod tests {
         fn no_host_gets_a_second_node_before_all_have_one(hosts in prop::collection::vec((0..3u8, 0..9usize, any::<bool>()), 1..6), count in 1..9usize) {
             let text: Vec<_> = hosts.iter().enumerate().map(|(n, (region, nodes, full))| format!("{}h{n}/{region}/{nodes}", if *full { "-" } else { "" })).collect();
             let candidates = candidates(&text.join(" "));
-            let beside = [candidates[0].key.clone()];
-            let placed = place(&candidates, &PlacementRequest { count, beside: &beside, named: &[], together: false }).unwrap().hosts;
-            let each: Vec<_> = candidates.iter().map(|candidate| placed.iter().chain(&beside).filter(|key| **key == candidate.key).count()).collect();
+            let existing_hosts = [candidates[0].key.clone()];
+            let placed = place(&candidates, &PlacementRequest { count, existing_hosts: &existing_hosts, named: &[], together: false }).unwrap().hosts;
+            let each: Vec<_> = candidates.iter().map(|candidate| placed.iter().chain(&existing_hosts).filter(|key| **key == candidate.key).count()).collect();
             prop_assert!(each.iter().max().unwrap() - each.iter().min().unwrap() <= 1, "{each:?}");
         }
     }

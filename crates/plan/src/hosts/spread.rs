@@ -80,7 +80,7 @@ pub fn are_apart(
 }
 
 /// The note in the plan if the machines are known to be apart.
-pub fn promise(spread: &SpreadStrategy) -> &'static str {
+pub fn separation_note(spread: &SpreadStrategy) -> &'static str {
     match spread {
         SpreadStrategy::Zones(_) => "the machines are in different availability zones",
         SpreadStrategy::Groups(_) | SpreadStrategy::Unsupported => {

@@ -49,7 +49,7 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> TunnelConfig {
 /// The nodes of those clusters that have a node on this host and one elsewhere. `engines` has the
 /// clusters whose nodes use further ports. Those in `with_extra_endpoint` count on every host,
 /// because that endpoint forwards to such a port.
-pub fn peers(
+pub fn multi_port_nodes(
     host: &Host,
     nodes: &[Node],
     engines: &BTreeMap<ClusterId, String>,
@@ -140,7 +140,9 @@ mod tests {
         let nodes = [node(&shop, &hosts[1], 1)];
         let engines = BTreeMap::from([(shop.clone(), "any".to_string())]);
         let counts = |with_extra_endpoint: BTreeSet<ClusterId>| {
-            hosts.each_ref().map(|host| peers(host, &nodes, &engines, &with_extra_endpoint).len())
+            hosts
+                .each_ref()
+                .map(|host| multi_port_nodes(host, &nodes, &engines, &with_extra_endpoint).len())
         };
         assert_eq!(counts(BTreeSet::new()), [0, 0, 0]);
         assert_eq!(counts(BTreeSet::from([shop])), [1, 1, 1]);

@@ -31,9 +31,10 @@ struct ProblemPeriod {
 pub struct PendingAlerts(HashMap<AlertKind, HashMap<String, ProblemPeriod>>);
 
 impl PendingAlerts {
-    /// Records the current state. Returns since when the problem lasts if there should be an alert.
-    /// `is_bad` is `None` if the state is unknown; `raised_at` is when the open alert was raised.
-    pub fn lasts(
+    /// Records whether the problem exists now. Returns the time at which it began if there should
+    /// be an alert, and `None` otherwise. `is_bad` is `None` if the state is unknown; `raised_at`
+    /// is when the open alert was raised.
+    pub fn alerting_since(
         &mut self,
         (kind, object): (AlertKind, &str),
         is_bad: Option<bool>,
@@ -111,7 +112,7 @@ mod tests {
                 '.' => Some(false),
                 _ => None,
             };
-            let holds = pending.lasts((AlertKind::NodeDown, "n"), bad, DELAYS, open, now);
+            let holds = pending.alerting_since((AlertKind::NodeDown, "n"), bad, DELAYS, open, now);
             open = holds.map(|_| open.unwrap_or(now));
             if holds.is_some() { 'A' } else { '-' }
         };
@@ -144,7 +145,7 @@ mod tests {
         let raised = Time::from_micros(0);
         let mut fresh = PendingAlerts::default();
         let mut look = |seconds, bad| {
-            fresh.lasts(
+            fresh.alerting_since(
                 (AlertKind::NodeDown, "n"),
                 bad,
                 DELAYS,
@@ -163,7 +164,7 @@ mod tests {
     fn a_clock_that_is_set_back_begins_anew() {
         let mut pending = PendingAlerts::default();
         let mut look = |seconds, bad| {
-            pending.lasts(
+            pending.alerting_since(
                 (AlertKind::NodeDown, "n"),
                 Some(bad),
                 DELAYS,

@@ -8,7 +8,7 @@ use mainstay_model::{
 };
 
 /// Whether [`conditions`] decides about this alert.
-pub fn decides(condition: &AlertCondition) -> bool {
+pub fn owns_alert(condition: &AlertCondition) -> bool {
     matches!(condition.kind, AlertKind::DataDamaged | AlertKind::DataUnverified)
         && condition.object_kind == "node"
 }
@@ -19,9 +19,10 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition>
     let node_condition = |node: &NodeHealth| {
         let report = node.seen.health.report.as_ref();
         let read_damage = report.and_then(|report| report.damage.as_ref());
-        let rewind_message = node.node.damage().map(|damage| after_rewind(health, node, damage));
-        if let Some(text) =
-            rewind_message.or_else(|| read_damage.map(|damage| sentence(health, node, damage)))
+        let rewind_message =
+            node.node.damage().map(|damage| rewind_damage_message(health, node, damage));
+        if let Some(text) = rewind_message
+            .or_else(|| read_damage.map(|damage| damaged_read_message(health, node, damage)))
         {
             return Some(AlertCondition::for_node(
                 &health.cluster,
@@ -35,11 +36,15 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition>
         })?;
         (report.is_none() || alert.acknowledged_at.is_none()).then(|| alert.condition.clone())
     };
-    let unverified = health.nodes.iter().filter_map(|node| without_reference(health, node));
+    let unverified =
+        health.nodes.iter().filter_map(|node| unverifiable_data_condition(health, node));
     health.nodes.iter().filter_map(node_condition).chain(unverified).collect()
 }
 
-fn without_reference(health: &ClusterHealth, node: &NodeHealth) -> Option<AlertCondition> {
+fn unverifiable_data_condition(
+    health: &ClusterHealth,
+    node: &NodeHealth,
+) -> Option<AlertCondition> {
     let node = &node.node;
     let is_primary = health.cluster.primary_of(&node.id) == Some(&node.id);
     (is_primary && node.unverified.as_ref()?.lacks_reference).then(|| {
@@ -54,7 +59,7 @@ fn without_reference(health: &ClusterHealth, node: &NodeHealth) -> Option<AlertC
     })
 }
 
-fn after_rewind(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
+fn rewind_damage_message(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let advice = if health.cluster.primary_of(&node.node.id) == Some(&node.node.id) {
@@ -73,7 +78,7 @@ fn after_rewind(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Mess
     Message::new(sentence, advice.actions)
 }
 
-fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
+fn damaged_read_message(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let resync = ActionKind::Resync.on(cluster).target(name);
@@ -125,7 +130,7 @@ mod tests {
         assert_eq!(conditions(&health, &[]), []);
         health.nodes[0].seen.health.report = report(Some("database shop"));
         let alert = raised_at(conditions(&health, &[]).remove(0), at(0));
-        assert!(decides(&alert.condition), "{alert:?}");
+        assert!(owns_alert(&alert.condition), "{alert:?}");
         assert!(alert.condition.sentence.contains("shop-primary"), "{alert:?}");
         for (reported, acknowledged_at, stays) in [
             (report(Some("database shop")), Some(at(1)), true),

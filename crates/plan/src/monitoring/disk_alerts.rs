@@ -22,7 +22,7 @@ const FORECAST_DAYS: f64 = 3.0;
 
 /// The clusters and storages of a project on a disk.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Tenant {
+pub struct ProjectOnDisk {
     pub project: ProjectId,
     pub clusters: Vec<(ClusterId, String)>,
     pub storages: Vec<String>,
@@ -31,15 +31,15 @@ pub struct Tenant {
     critical_percent: u64,
 }
 
-impl Tenant {
+impl ProjectOnDisk {
     /// Finds or adds the project's entry, and lowers its thresholds to these.
-    pub fn among<'a>(
-        tenants: &'a mut Vec<Tenant>,
+    pub fn find_or_insert<'a>(
+        tenants: &'a mut Vec<ProjectOnDisk>,
         project: &ProjectId,
         thresholds: &Thresholds,
-    ) -> &'a mut Tenant {
+    ) -> &'a mut ProjectOnDisk {
         let index = tenants.iter().position(|t| &t.project == project).unwrap_or_else(|| {
-            tenants.push(Tenant {
+            tenants.push(ProjectOnDisk {
                 project: project.clone(),
                 clusters: vec![],
                 storages: vec![],
@@ -64,11 +64,11 @@ pub struct DiskUsage {
     pub steady_days_to_full: Option<f64>,
     /// Whether the disk answered at the latest measurement.
     pub is_known: bool,
-    pub tenants: Vec<Tenant>,
+    pub tenants: Vec<ProjectOnDisk>,
 }
 
 /// Percentage of the space that users other than root can write to.
-pub fn percent(disk: &DiskStatus) -> f64 {
+pub fn used_percent(disk: &DiskStatus) -> f64 {
     if disk.total_bytes == 0 {
         0.0
     } else {
@@ -80,7 +80,7 @@ pub fn is_full(disk: &DiskStatus) -> bool {
     disk.total_bytes > 0 && disk.free_bytes < FULL_BYTES
 }
 
-pub fn full(disk: &DiskStatus) -> String {
+pub fn describe_full_disk(disk: &DiskStatus) -> String {
     format!(
         "the disk {} is full; databases on it refuse writes or stop{}",
         disk.path.display(),
@@ -114,7 +114,8 @@ pub fn conditions(
         let mut has_worse_alert = false;
         for kind in KINDS {
             let open = is_open(kind, &object);
-            let holds = if usage.is_known { reaches(kind, usage, tenant, open) } else { open };
+            let holds =
+                if usage.is_known { is_threshold_reached(kind, usage, tenant, open) } else { open };
             if holds && (open || !has_worse_alert) {
                 all.push(condition(kind, usage, tenant, object.clone()));
             }
@@ -124,14 +125,19 @@ pub fn conditions(
     all
 }
 
-fn reaches(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, open: bool) -> bool {
+fn is_threshold_reached(
+    kind: AlertKind,
+    usage: &DiskUsage,
+    tenant: &ProjectOnDisk,
+    open: bool,
+) -> bool {
     let threshold = match kind {
         AlertKind::DiskFull => return is_full(&usage.disk),
         AlertKind::DiskCritical => tenant.critical_percent,
         _ if is_full_soon(usage, open) => return true,
         _ => tenant.warning_percent,
     };
-    percent(&usage.disk) >= threshold as f64 - if open { MARGIN_PERCENT } else { 0.0 }
+    used_percent(&usage.disk) >= threshold as f64 - if open { MARGIN_PERCENT } else { 0.0 }
 }
 
 fn is_full_soon(usage: &DiskUsage, open: bool) -> bool {
@@ -143,17 +149,17 @@ fn is_full_soon(usage: &DiskUsage, open: bool) -> bool {
 fn condition(
     kind: AlertKind,
     usage: &DiskUsage,
-    tenant: &Tenant,
+    tenant: &ProjectOnDisk,
     object: String,
 ) -> AlertCondition {
     let path = usage.disk.path.display().to_string();
     let is_forecast =
-        percent(&usage.disk) < tenant.warning_percent as f64 && is_full_soon(usage, true);
+        used_percent(&usage.disk) < tenant.warning_percent as f64 && is_full_soon(usage, true);
     let days = if is_forecast { usage.steady_days_to_full } else { usage.days_to_full };
     let left = days.map(describe_time_left).unwrap_or_default();
     let contents = describe_contents(tenant);
     let sentence = match kind {
-        AlertKind::DiskFull => format!("{}. {contents}", full(&usage.disk)),
+        AlertKind::DiskFull => format!("{}. {contents}", describe_full_disk(&usage.disk)),
         AlertKind::DiskCritical => format!(
             "the disk {path} is more than {} % full{left}. When it is full, databases on it refuse writes or stop{}. {contents}",
             tenant.critical_percent,
@@ -198,7 +204,7 @@ fn describe_time_left(days: f64) -> String {
     }
 }
 
-fn describe_contents(tenant: &Tenant) -> String {
+fn describe_contents(tenant: &ProjectOnDisk) -> String {
     let clusters: Vec<&str> = tenant.clusters.iter().map(|(_, name)| name.as_str()).collect();
     let list = |noun: &str, names: &[&str]| match names {
         [] => None,
@@ -231,7 +237,7 @@ mod tests {
         };
         let mut tenants = vec![];
         let shop = (ClusterId::new(), "shop".to_string());
-        Tenant::among(&mut tenants, &ProjectId::new(), &held).clusters.push(shop);
+        ProjectOnDisk::find_or_insert(&mut tenants, &ProjectId::new(), &held).clusters.push(shop);
         DiskUsage { disk, days_to_full: None, steady_days_to_full: None, is_known: true, tenants }
     }
 

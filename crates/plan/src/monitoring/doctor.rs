@@ -64,7 +64,7 @@ pub fn acceptance_key(object: &str, code: &str) -> String {
 pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for check in CHECKS {
-        let mut objects = failing(check, facts);
+        let mut objects = failing_objects(check, facts);
         objects.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
         let mut groups = [State::Open, State::Unknown, State::Accepted]
             .map(|state| DoctorFinding { check, state, count: 0, objects: vec![] });
@@ -88,10 +88,10 @@ pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFin
 
 /// Whether the object with this ID has the finding, in any state.
 pub fn applies(check: &Check, facts: &DoctorFacts, id: &str) -> bool {
-    failing(check, facts).iter().any(|object| object.id == id)
+    failing_objects(check, facts).iter().any(|object| object.id == id)
 }
 
-fn failing(check: &Check, facts: &DoctorFacts) -> Vec<Object> {
+fn failing_objects(check: &Check, facts: &DoctorFacts) -> Vec<Object> {
     match check.test {
         Test::Cluster(test) => {
             let clusters = facts.clusters.iter();

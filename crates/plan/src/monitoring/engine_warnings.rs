@@ -86,7 +86,7 @@ pub fn conditions(
         let is_unknown = sentence.is_none() && !(can_judge && is_checked);
         let is_bad = if is_unknown && alert.is_some() { None } else { Some(sentence.is_some()) };
         let raised_at = alert.map(|alert| alert.raised_at);
-        if pending.lasts((kind, object), is_bad, DELAYS, raised_at, now).is_none() {
+        if pending.alerting_since((kind, object), is_bad, DELAYS, raised_at, now).is_none() {
             continue;
         }
         let current = sentence.map(|sentence| {

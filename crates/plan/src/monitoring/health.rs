@@ -1,4 +1,8 @@
 //! Alerts about nodes that are down and operations that are stuck.
+//!
+//! It also covers hosts and etcd that do not answer, and blocked writes. Each function returns the
+//! *conditions* of the alerts that should be open now. `open` has the alerts that are open already,
+//! and `pending` times the problems, so that a short one raises no alert.
 
 use crate::{
     clusters::status,
@@ -15,7 +19,7 @@ use mainstay_model::{
 };
 use mainstay_operations::OperationView;
 
-/// The alerts that [`nodes_down`], [`nodes_slow`] and [`stuck`] decide about.
+/// The alerts that [`nodes_down`], [`nodes_slow`] and [`stuck_operations`] decide about.
 pub const KINDS: [AlertKind; 3] =
     [AlertKind::NodeDown, AlertKind::NodeSlow, AlertKind::OperationStuck];
 
@@ -55,16 +59,16 @@ pub fn nodes_down(
     for (health, node) in
         clusters.iter().flat_map(|health| health.nodes.iter().map(move |n| (health, n)))
     {
-        let (is_down, delay, why) = assess(health, node, now);
+        let NodeOutage { is_down, grace_seconds, reason } = detect_outage(health, node, now);
         let open_alert =
             open.iter().find(|a| a.condition.is_about(AlertKind::NodeDown, node.node.id.as_str()));
-        let delays = Delays { raise: delay, pause: 10.0, clear: 30.0 };
+        let delays = Delays { raise: grace_seconds, pause: 10.0, clear: 30.0 };
         let key = (AlertKind::NodeDown, node.node.id.as_str());
         if let Some(since) =
-            pending.lasts(key, is_down, delays, open_alert.map(|a| a.raised_at), now)
+            pending.alerting_since(key, is_down, delays, open_alert.map(|a| a.raised_at), now)
         {
             conditions.push(open_alert.map_or_else(
-                || node_down_condition(health, node, &why, (since, now)),
+                || node_down_condition(health, node, &reason, (since, now)),
                 |a| a.condition.clone(),
             ));
         }
@@ -89,7 +93,13 @@ pub fn nodes_slow(
                 .find(|a| a.condition.is_about(kind, node.id.as_str()))
                 .map(|a| a.raised_at);
             let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
-            pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
+            pending.alerting_since(
+                (kind, node.id.as_str()),
+                Some(seen.slow),
+                delays,
+                raised,
+                now,
+            )?;
             let metrics = ActionKind::ShowMetrics.on(cluster);
             let logs = ActionKind::ShowLogs.on(cluster).target(name);
             let sentence = format!(
@@ -133,7 +143,7 @@ pub fn host_unreachable(
         let kind = AlertKind::HostUnreachable;
         let object = format!("{project}:{}", host.id);
         let raised = open.iter().find(|a| a.condition.is_about(kind, &object)).map(|a| a.raised_at);
-        pending.lasts(
+        pending.alerting_since(
             (kind, &object),
             is_silent,
             Delays { raise, pause: 10.0, clear: 10.0 },
@@ -173,7 +183,7 @@ pub fn etcd_unwell(
     let kind = AlertKind::EtcdUnwell;
     let etcd = String::from("etcd");
     let open_alert = open.iter().find(|a| a.condition.is_about(kind, &etcd));
-    pending.lasts(
+    pending.alerting_since(
         (kind, &etcd),
         Some(is_unwell),
         Delays { raise: 30.0, pause: 10.0, clear: 10.0 },
@@ -206,7 +216,7 @@ pub fn writes_blocked(
     let kind = AlertKind::WritesBlocked;
     let object = cluster.id.as_str();
     let open_alert = open.iter().find(|a| a.condition.is_about(kind, object));
-    pending.lasts(
+    pending.alerting_since(
         (kind, object),
         Some(why.is_some()),
         Delays { raise: 5.0, pause: 5.0, clear: 5.0 },
@@ -251,7 +261,7 @@ pub fn writes_refused(
         pause: 10.0,
         clear: 10.0,
     };
-    pending.lasts(
+    pending.alerting_since(
         (kind, cluster.id.as_str()),
         is_refusing,
         delays,
@@ -263,19 +273,27 @@ pub fn writes_refused(
         .or_else(|| Some(AlertCondition::for_cluster(cluster, kind, why?)))
 }
 
-/// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the
-/// reason.
-fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
+/// Whether a node is down, as far as its alert is concerned.
+#[derive(Default)]
+struct NodeOutage {
+    /// `None` if that is unknown.
+    is_down: Option<bool>,
+    /// For how long the outage is normal, and raises no alert.
+    grace_seconds: f64,
+    reason: String,
+}
+
+fn detect_outage(health: &ClusterHealth, node: &NodeHealth, now: Time) -> NodeOutage {
     let cluster = &health.cluster;
     if cluster.desired_state != DesiredState::Running {
-        return (Some(false), 0.0, String::new());
+        return NodeOutage { is_down: Some(false), ..NodeOutage::default() };
     }
     let is_in_transition =
         cluster.phase.is_some() || node.node.phase.is_some_and(|phase| phase != NodeStatus::Fenced);
     let is_stale =
         now.seconds_since(node.seen.at) > status::STALE_SECONDS && !node.node.is_fenced();
     if is_in_transition || is_stale {
-        return (None, 0.0, String::new());
+        return NodeOutage { is_down: None, ..NodeOutage::default() };
     }
     let (status, why) =
         status::node_status(&node.node, node.role, cluster.desired_state, &node.seen, now);
@@ -283,17 +301,15 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
         NodeStatus::Running | NodeStatus::Lagging | NodeStatus::Ahead
             if node.seen.post_start_problem.is_none() =>
         {
-            return (Some(false), 0.0, String::new());
+            return NodeOutage { is_down: Some(false), ..NodeOutage::default() };
         }
         _ if health.is_worked_on => DURING_OPERATION_SECONDS,
         NodeStatus::Unknown | NodeStatus::Seeding | NodeStatus::Running => STARTING_SECONDS,
         _ => DOWN_SECONDS,
     };
-    (
-        Some(true),
-        delay,
-        why.or(node.seen.post_start_problem.clone()).unwrap_or_else(|| "it does not answer".into()),
-    )
+    let reason =
+        why.or(node.seen.post_start_problem.clone()).unwrap_or_else(|| "it does not answer".into());
+    NodeOutage { is_down: Some(true), grace_seconds: delay, reason }
 }
 
 fn node_down_condition(
@@ -369,7 +385,7 @@ fn node_down_condition(
 
 /// One alert for each operation that needs a decision. If a child operation is stuck, the alert is
 /// about its parent.
-pub fn stuck(operations: &[OperationView]) -> Vec<AlertCondition> {
+pub fn stuck_operations(operations: &[OperationView]) -> Vec<AlertCondition> {
     let is_child = |operation: &OperationView| {
         operations.iter().any(|other| operation.parent.as_ref() == Some(&other.id))
     };
@@ -407,9 +423,9 @@ fn stuck_condition(operation: &OperationView) -> Option<AlertCondition> {
 pub(crate) mod tests {
     use super::*;
     use mainstay_operations::ExecutionStatus;
+    use mainstay_operations::Wording;
     use serde_json::json;
     use {mainstay_model::NodeId, mainstay_model::OperationId};
-    use mainstay_operations::Wording;
 
     const RESTART: Wording = Wording::new("Restart", "could not restart {}");
 
@@ -649,7 +665,7 @@ pub(crate) mod tests {
     #[test]
     fn a_stuck_operation_is_told_of_as_a_whole() {
         let whole = operation(None);
-        let found = stuck(&[operation(Some(&whole)), whole.clone(), operation(None)]);
+        let found = stuck_operations(&[operation(Some(&whole)), whole.clone(), operation(None)]);
         assert_eq!(found.len(), 2);
         assert!(found[0].is_about(AlertKind::OperationStuck, whole.id.as_str()));
         assert!(found[0].cluster_name.as_deref() == Some("shop"));

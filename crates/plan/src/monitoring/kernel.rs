@@ -37,7 +37,7 @@ pub fn conditions(
             let is_bad = report.map(|_| sentence.is_some());
             let delays = if kind == AlertKind::OutOfMemory { NO_DELAYS } else { MISSING_DELAYS };
             if pending
-                .lasts(key, is_bad, delays, open_alert.map(|alert| alert.raised_at), now)
+                .alerting_since(key, is_bad, delays, open_alert.map(|alert| alert.raised_at), now)
                 .is_some()
             {
                 let condition = sentence.map(|sentence| {

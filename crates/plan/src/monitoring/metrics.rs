@@ -16,11 +16,11 @@ pub const RECENT_SECONDS: i64 = HOUR;
 pub const BUCKET_SECONDS: i64 = 300;
 pub const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
-const FINE_SECONDS: i64 = 2 * DAY;
+const FIVE_MINUTE_BUCKETS_KEPT_SECONDS: i64 = 2 * DAY;
 const STORED_SECONDS: i64 = 31 * DAY;
 
 /// An aggregate function, such as [`average`] or [`maximum`].
-pub type Join = fn(&[f64]) -> f64;
+pub type Aggregator = fn(&[f64]) -> f64;
 
 pub fn average(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
@@ -32,20 +32,20 @@ pub fn maximum(values: &[f64]) -> f64 {
 
 /// Aggregates and rounds to three decimals. Without values the result is `None`, so that charts
 /// show a gap and not a zero.
-fn aggregate(values: &[f64], join: Join) -> Option<f64> {
-    (!values.is_empty()).then(|| (join(values) * 1000.0).round() / 1000.0)
+fn aggregate(values: &[f64], aggregator: Aggregator) -> Option<f64> {
+    (!values.is_empty()).then(|| (aggregator(values) * 1000.0).round() / 1000.0)
 }
 
 /// One value for each metric.
-fn aggregate_rows(rows: &[&[Option<f64>]], join: Join) -> Vec<Option<f64>> {
+fn aggregate_rows(rows: &[&[Option<f64>]], aggregator: Aggregator) -> Vec<Option<f64>> {
     let metrics = rows.iter().map(|r| r.len()).max().unwrap_or(0);
     let column =
         |i: usize| rows.iter().filter_map(|r| r.get(i).copied().flatten()).collect::<Vec<_>>();
-    (0..metrics).map(|i| aggregate(&column(i), join)).collect()
+    (0..metrics).map(|i| aggregate(&column(i), aggregator)).collect()
 }
 
 /// Returns the average and the maximum of each metric over these measurements.
-pub fn usage(measured: &[&[Option<f64>]]) -> MetricValues {
+pub fn summarize(measured: &[&[Option<f64>]]) -> MetricValues {
     MetricValues {
         average: aggregate_rows(measured, average),
         maximum: aggregate_rows(measured, maximum),
@@ -53,7 +53,7 @@ pub fn usage(measured: &[&[Option<f64>]]) -> MetricValues {
 }
 
 /// Merges five-minute buckets into hourly ones.
-pub fn hourly(fine: &[MetricsBucket]) -> Vec<MetricsBucket> {
+pub fn merge_into_hours(fine: &[MetricsBucket]) -> Vec<MetricsBucket> {
     let mut hours: BTreeMap<i64, Vec<&MetricsBucket>> = BTreeMap::new();
     for bucket in fine {
         hours.entry(bucket.at.div_euclid(HOUR) * HOUR).or_default().push(bucket);
@@ -81,12 +81,12 @@ fn merge_buckets(buckets: &[&MetricsBucket]) -> BTreeMap<NodeId, MetricValues> {
 }
 
 /// Five-minute buckets that begin before this time are merged into hours. It is on a full hour.
-pub fn fine_since(now: i64) -> i64 {
-    (now - FINE_SECONDS).div_euclid(HOUR) * HOUR
+pub fn hourly_merge_cutoff(now: i64) -> i64 {
+    (now - FIVE_MINUTE_BUCKETS_KEPT_SECONDS).div_euclid(HOUR) * HOUR
 }
 
 /// Buckets that begin before this time are deleted.
-pub fn stored_since(now: i64) -> i64 {
+pub fn deletion_cutoff(now: i64) -> i64 {
     now - STORED_SECONDS
 }
 
@@ -118,12 +118,12 @@ impl Range {
                 "the start of the period must be before its end, and in the past",
             ));
         }
-        let since = since.max(stored_since(now));
+        let since = since.max(deletion_cutoff(now));
         let until = until.min(now);
         let step = match now - since {
             ..=900 => STEP_SECONDS,
             901..=RECENT_SECONDS => 15,
-            age if age <= FINE_SECONDS => BUCKET_SECONDS,
+            age if age <= FIVE_MINUTE_BUCKETS_KEPT_SECONDS => BUCKET_SECONDS,
             _ => HOUR,
         };
         match until.div_euclid(step) - since.div_euclid(step) + 1 {
@@ -155,7 +155,7 @@ impl Range {
         &self,
         to: i64,
         points: impl Iterator<Item = (i64, f64)>,
-        join: Join,
+        aggregator: Aggregator,
     ) -> Vec<Option<f64>> {
         let mut steps = vec![vec![]; self.slots()];
         for (at, value) in points {
@@ -164,7 +164,7 @@ impl Range {
                 values.push(value);
             }
         }
-        steps.iter().map(|values| aggregate(values, join)).collect()
+        steps.iter().map(|values| aggregate(values, aggregator)).collect()
     }
 }
 
@@ -186,10 +186,10 @@ mod tests {
     fn measurements_become_averages_and_maxima_and_the_unknown_stays_unknown() {
         let rows: [&[Option<f64>]; 3] = [&[Some(1.0), None], &[Some(2.0), None], &[None, None]];
         assert_eq!(
-            usage(&rows),
+            summarize(&rows),
             MetricValues { average: vec![Some(1.5), None], maximum: vec![Some(2.0), None] }
         );
-        assert_eq!(usage(&[]), MetricValues::default());
+        assert_eq!(summarize(&[]), MetricValues::default());
     }
 
     #[test]
@@ -207,7 +207,7 @@ mod tests {
             ),
             bucket(2 * HOUR, &[(&b, [None; 2], [None; 2])]),
         ];
-        let hours = hourly(&fine);
+        let hours = merge_into_hours(&fine);
         assert_eq!(
             hours.iter().map(|h| (h.at, h.seconds, h.nodes.len())).collect::<Vec<_>>(),
             [(HOUR, HOUR, 2), (2 * HOUR, HOUR, 1)]
@@ -225,13 +225,13 @@ mod tests {
     #[test]
     fn five_minutes_are_kept_for_two_days_and_only_whole_hours_are_made_of_them() {
         let now = 100 * DAY + 1234;
-        assert_eq!((fine_since(now), stored_since(now)), (98 * DAY, 69 * DAY + 1234));
+        assert_eq!((hourly_merge_cutoff(now), deletion_cutoff(now)), (98 * DAY, 69 * DAY + 1234));
         for text in ["24h", "7d", "30d"] {
             let range = Range::parse(text).unwrap();
-            assert!(range.times(now).1[0] >= stored_since(now), "{text}");
+            assert!(range.times(now).1[0] >= deletion_cutoff(now), "{text}");
         }
         assert!(
-            Range::parse("24h").unwrap().times(now).1[0] >= fine_since(now),
+            Range::parse("24h").unwrap().times(now).1[0] >= hourly_merge_cutoff(now),
             "an hour does not fit its steps"
         );
     }

@@ -40,7 +40,11 @@ pub fn refusal(node_name: &str, observation: &NodeObservation) -> Option<String>
         return Some(format!("{node_name} refuses writes: {why}"));
     }
     let limit = observation.health.all_limits().find(|limit| limit.refuses_clients())?;
-    Some(format!("{node_name} {}: {}", limit.effect.text(|effect| effect.present_tense()), limit.reason()))
+    Some(format!(
+        "{node_name} {}: {}",
+        limit.effect.text(|effect| effect.present_tense()),
+        limit.reason()
+    ))
 }
 
 /// The kind of the alert that reports the node's [`refusal`].
@@ -72,8 +76,8 @@ pub fn conditions(
             let limit = node.seen.health.all_limits().find(|limit| limit.name == name);
             let is_known = now.seconds_since(node.seen.at) <= STALE_SECONDS
                 && (limit.is_some() || is_measured(&node.seen, name));
-            let near = limit.and_then(|limit| near(health, node, limit, percent));
-            let reached = limit.and_then(|limit| reached(health, node, limit));
+            let near = limit.and_then(|limit| near_limit_message(health, node, limit, percent));
+            let reached = limit.and_then(|limit| reached_limit_message(health, node, limit));
             // At the limit, the warning is neither raised nor resolved.
             let is_near_known = is_known && !limit.is_some_and(NodeLimit::refuses_clients);
             for (kind, delays, is_known, sentence) in [
@@ -83,7 +87,13 @@ pub fn conditions(
                 let alert = open.iter().find(|alert| alert.condition.is_about(kind, &object));
                 let is_bad = is_known.then_some(sentence.is_some());
                 if pending
-                    .lasts((kind, &object), is_bad, delays, alert.map(|alert| alert.raised_at), now)
+                    .alerting_since(
+                        (kind, &object),
+                        is_bad,
+                        delays,
+                        alert.map(|alert| alert.raised_at),
+                        now,
+                    )
                     .is_some()
                 {
                     let current = sentence.map(|sentence| {
@@ -112,7 +122,7 @@ fn is_measured(observation: &NodeObservation, name: LimitName) -> bool {
     }
 }
 
-fn near(
+fn near_limit_message(
     health: &ClusterHealth,
     node: &NodeHealth,
     limit: &NodeLimit,
@@ -131,7 +141,11 @@ fn near(
     })
 }
 
-fn reached(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit) -> Option<String> {
+fn reached_limit_message(
+    health: &ClusterHealth,
+    node: &NodeHealth,
+    limit: &NodeLimit,
+) -> Option<String> {
     (limit.refuses_clients() && limit.effect != LimitEffect::RefusesWrites).then(|| {
         format!(
             "node {} of cluster {} {}: {}",

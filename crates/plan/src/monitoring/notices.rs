@@ -39,7 +39,7 @@ fn notified_outcome<'a>(
 }
 
 /// The notification for a backup, in its state after the operation.
-pub fn backup(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
+pub fn backup_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let outcome = notified_outcome(end)?;
     let name = &backup.cluster_name;
     let good_copies = backup.copies.iter().filter(|c| c.is_good()).count();
@@ -112,7 +112,7 @@ pub fn failed_because_of_group(end: OperationOutcome<'_>) -> bool {
 }
 
 /// The notification for the backup of a group.
-pub fn group_backup(
+pub fn group_backup_draft(
     group: &str,
     id: &str,
     record: &GroupBackup,
@@ -176,7 +176,7 @@ fn about_backup(
 }
 
 /// The notification for a verification that found damage.
-pub fn verification(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
+pub fn verification_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let Err((_, e)) = notified_outcome(end)? else { return None };
     if e.kind != mainstay_model::ErrorKind::Integrity {
         return None;
@@ -189,7 +189,7 @@ pub fn verification(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft>
     Some(about_backup(backup, NotificationKind::BackupFailed, false, title, text))
 }
 
-pub fn drill(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
+pub fn restore_test_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let Err((_, e)) = notified_outcome(end)? else { return None };
     let name = &backup.cluster_name;
     let (title, consequence) = match e.kind {
@@ -230,7 +230,7 @@ pub fn restore(restore: &Restore, undo: bool, end: OperationOutcome<'_>) -> Opti
     restore_draft(restore, short, &subject, end)
 }
 
-pub fn cluster_copy(restore: &Restore, end: OperationOutcome<'_>) -> Option<Draft> {
+pub fn cluster_copy_draft(restore: &Restore, end: OperationOutcome<'_>) -> Option<Draft> {
     let origin = match restore.until {
         Some(_) => "the present data".into(),
         None => format!("backup {}", restore.backup),
@@ -285,7 +285,7 @@ fn advice_after_failure(end: OperationOutcome<'_>) -> &'static str {
 
 /// The notification for other operations on a cluster, for example `promotion of shop-2` or
 /// `resync`.
-pub fn verb(
+pub fn operation_draft(
     kind: NotificationKind,
     cluster: &str,
     id: &str,
@@ -361,7 +361,7 @@ mod tests {
     fn every_end_of_a_backup_has_its_kind() {
         use BackupStatus::{Completed, Failed};
         let e = Error::failed("x".into(), "no space");
-        let of = |b: &Backup, end| backup(b, end).map(|d| (d.kind, d.good));
+        let of = |b: &Backup, end| backup_draft(b, end).map(|d| (d.kind, d.good));
         assert_eq!(
             of(&made(&[Completed]), OperationOutcome::Succeeded),
             Some((NotificationKind::BackupSucceeded, true))
@@ -386,7 +386,7 @@ mod tests {
             (None, None)
         );
         assert!(
-            backup(&made(&[Completed, Failed]), OperationOutcome::Succeeded)
+            backup_draft(&made(&[Completed, Failed]), OperationOutcome::Succeeded)
                 .unwrap()
                 .text
                 .contains("far: far\r\nis away")
@@ -398,12 +398,22 @@ mod tests {
         let b = made(&[BackupStatus::Completed]);
         let bad = Error::integrity("rows differ");
         let away = Error::unavailable("x".into(), "no room");
-        assert!(drill(&b, OperationOutcome::Failed(&bad)).unwrap().title.contains("failed"));
-        assert!(drill(&b, OperationOutcome::Failed(&away)).unwrap().text.contains("unknown"));
-        assert_eq!(drill(&b, OperationOutcome::Succeeded), None);
-        assert_eq!(verification(&b, OperationOutcome::Failed(&away)), None);
+        assert!(
+            restore_test_draft(&b, OperationOutcome::Failed(&bad))
+                .unwrap()
+                .title
+                .contains("failed")
+        );
+        assert!(
+            restore_test_draft(&b, OperationOutcome::Failed(&away))
+                .unwrap()
+                .text
+                .contains("unknown")
+        );
+        assert_eq!(restore_test_draft(&b, OperationOutcome::Succeeded), None);
+        assert_eq!(verification_draft(&b, OperationOutcome::Failed(&away)), None);
         assert_eq!(
-            verification(&b, OperationOutcome::Failed(&bad)).unwrap().kind,
+            verification_draft(&b, OperationOutcome::Failed(&bad)).unwrap().kind,
             NotificationKind::BackupFailed
         );
     }
@@ -438,8 +448,9 @@ mod tests {
         };
         let done = whole(GroupBackupStatus::Completed, None);
         let partial = whole(GroupBackupStatus::Partial, Some("shop: far: full"));
-        let of = |end| group_backup("suite", "gr_1", &done, end).map(|d| (d.kind, d.good));
-        let lacking = group_backup("suite", "gr_1", &partial, OperationOutcome::Succeeded).unwrap();
+        let of = |end| group_backup_draft("suite", "gr_1", &done, end).map(|d| (d.kind, d.good));
+        let lacking =
+            group_backup_draft("suite", "gr_1", &partial, OperationOutcome::Succeeded).unwrap();
         assert!(lacking.kind == NotificationKind::BackupPartial);
         assert!(!lacking.good);
         assert!(lacking.text.contains("shop: far: full"));
@@ -455,8 +466,14 @@ mod tests {
     fn a_verb_says_what_stands() {
         let e = Error::failed("x".into(), "it broke");
         let of = |end| {
-            verb(NotificationKind::PromotionDone, "shop", "cl_1", "promotion of shop-2", end)
-                .map(|d| (d.good, d.text))
+            operation_draft(
+                NotificationKind::PromotionDone,
+                "shop",
+                "cl_1",
+                "promotion of shop-2",
+                end,
+            )
+            .map(|d| (d.good, d.text))
         };
         assert_eq!(
             of(OperationOutcome::Succeeded).unwrap(),

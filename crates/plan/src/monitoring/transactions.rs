@@ -43,7 +43,7 @@ pub fn conditions(
                 open.iter().find(|alert| alert.condition.is_about(kind, node.node.id.as_str()));
             let is_bad = report.map(|_| sentence.is_some());
             if pending
-                .lasts(
+                .alerting_since(
                     (kind, node.node.id.as_str()),
                     is_bad,
                     DELAYS,

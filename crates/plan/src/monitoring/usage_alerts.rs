@@ -16,7 +16,7 @@ use mainstay_model::{
     threshold::{Threshold, Thresholds},
 };
 
-/// The alerts that [`machine`] and [`lagging`] decide about.
+/// The alerts that [`machine_conditions`] and [`lag_conditions`] decide about.
 pub const KINDS: [AlertKind; 3] =
     [AlertKind::CpuHigh, AlertKind::MemoryHigh, AlertKind::ReplicationLag];
 
@@ -34,7 +34,7 @@ const CLEAR_SECONDS: f64 = 300.0;
 const STOPPED_SECONDS: f64 = 10.0;
 
 /// A cluster with its thresholds.
-pub type Held<'a> = (&'a ClusterHealth, Thresholds);
+pub type ClusterWithThresholds<'a> = (&'a ClusterHealth, Thresholds);
 
 fn delays(minutes: u64) -> Delays {
     Delays { raise: minutes as f64 * MINUTE, pause: 0.0, clear: CLEAR_SECONDS }
@@ -45,8 +45,8 @@ fn open_alert<'a>(open: &'a [Alert], kind: AlertKind, object: &str) -> Option<&'
 }
 
 /// One alert for each project, with the lowest thresholds of its clusters. `name` is the machine's.
-pub fn machine(
-    clusters: &[Held<'_>],
+pub fn machine_conditions(
+    clusters: &[ClusterWithThresholds<'_>],
     name: &str,
     used: MachineUsage,
     open: &[Alert],
@@ -59,7 +59,7 @@ pub fn machine(
     projects.dedup();
     let mut all = vec![];
     for project in projects {
-        let project_clusters: Vec<&Held<'_>> =
+        let project_clusters: Vec<&ClusterWithThresholds<'_>> =
             clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
         let lowest = |threshold| {
             project_clusters
@@ -82,9 +82,13 @@ pub fn machine(
             let existing = open_alert(open, kind, &object);
             let is_high = used.map(|used| used > percent as f64);
             let delays = delays(lowest(Threshold::UsageMinutes));
-            let Some(since) =
-                pending.lasts((kind, &object), is_high, delays, existing.map(|a| a.raised_at), now)
-            else {
+            let Some(since) = pending.alerting_since(
+                (kind, &object),
+                is_high,
+                delays,
+                existing.map(|a| a.raised_at),
+                now,
+            ) else {
                 continue;
             };
             let metrics = ActionKind::ShowMetrics.action();
@@ -107,7 +111,7 @@ fn machine_condition(
     kind: AlertKind,
     name: &str,
     object: String,
-    clusters: &[&Held<'_>],
+    clusters: &[&ClusterWithThresholds<'_>],
     message: Message,
 ) -> AlertCondition {
     AlertCondition {
@@ -125,8 +129,8 @@ fn machine_condition(
 }
 
 /// One alert for each replica that stays behind.
-pub fn lagging(
-    clusters: &[Held<'_>],
+pub fn lag_conditions(
+    clusters: &[ClusterWithThresholds<'_>],
     open: &[Alert],
     pending: &mut PendingAlerts,
     now: Time,
@@ -152,7 +156,7 @@ pub fn lagging(
         } else {
             usual
         };
-        let Some(since) = pending.lasts(
+        let Some(since) = pending.alerting_since(
             (kind, id),
             is_behind(cluster, node, thresholds),
             delays,
@@ -264,7 +268,7 @@ mod tests {
         let mut pending = PendingAlerts::default();
         let one = [(&health, held)];
         (0..40).find(|minute| {
-            !machine(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty()
+            !machine_conditions(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty()
         })
     }
 
@@ -290,7 +294,7 @@ mod tests {
         let mut pending = PendingAlerts::default();
         let clusters = [(&health, Thresholds::default())];
         let raised = (0..60).find_map(|seconds| {
-            Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?))
+            Some((seconds, lag_conditions(&clusters, &[], &mut pending, at(seconds)).pop()?))
         });
         let (seconds, alert) = raised.unwrap();
         assert!(seconds == 10, "{seconds} {alert:?}");
@@ -320,8 +324,9 @@ mod tests {
             );
             let mut pending = PendingAlerts::default();
             let clusters = [(&health, Thresholds::default())];
-            let after = (0..20)
-                .find(|minute| !lagging(&clusters, &[], &mut pending, at(minute * 60)).is_empty());
+            let after = (0..20).find(|minute| {
+                !lag_conditions(&clusters, &[], &mut pending, at(minute * 60)).is_empty()
+            });
             assert_eq!(after, behind_condition.filter(|b| *b).map(|_| 5));
         }
         let down = health(vec![node(NodeRole::Replica, None, EngineState::Crashed)]);

@@ -10,7 +10,7 @@ use mainstay_model::{
 };
 use std::cmp::Reverse;
 
-/// Whether the error of [`may_promote`] is only about data loss, so that [`may_force`] may ignore
+/// Whether the error of [`require_promotable`] is only about data loss, so that [`forced_promotion_loss`] may ignore
 /// it.
 pub fn is_about_loss(refused: &Error) -> bool {
     matches!(
@@ -23,7 +23,7 @@ pub fn is_about_loss(refused: &Error) -> bool {
 }
 
 /// An error with numbers if the node is unhealthy, too far behind, or has another history.
-pub fn may_promote(
+pub fn require_promotable(
     name: &str,
     candidate: &NodeObservation,
     primary: &NodeObservation,
@@ -94,7 +94,7 @@ pub fn may_promote(
 }
 
 /// An error if the node's data is trusted less than that of `other`, which has all of its writes.
-pub fn refuse_unverified(node: &Node, other: &Node) -> Result<()> {
+pub fn require_equal_trust(node: &Node, other: &Node) -> Result<()> {
     if node.trust() >= other.trust() {
         return Ok(());
     }
@@ -111,13 +111,13 @@ pub fn refuse_unverified(node: &Node, other: &Node) -> Result<()> {
 }
 
 /// The primary's position when it was last known, and when that was.
-pub type LastKnown = (WalPosition, Time);
+pub type LastKnownPosition = (WalPosition, Time);
 
 /// What may be lost if the node is promoted; an error if it cannot be promoted at all.
-pub fn may_force(
+pub fn forced_promotion_loss(
     node: &Node,
     candidate: &NodeObservation,
-    primary: Option<&LastKnown>,
+    primary: Option<&LastKnownPosition>,
     now: Time,
 ) -> Result<DataLoss> {
     let refuse = |code: ErrorCode, why: String| {
@@ -205,7 +205,7 @@ pub fn best<'n, 'o>(
 /// An error that names the better replica, if a promotion of `node` would lose what that one has.
 /// Replicas that are connected are not probed at the same moment, so one of them may be `max_lag`
 /// behind.
-pub fn no_better(
+pub fn require_best_replica(
     cluster: &str,
     (node, observation): (&Node, &NodeObservation),
     replicas: &[(&Node, &NodeObservation)],
@@ -215,7 +215,7 @@ pub fn no_better(
         let has_all_writes = other_state.apply_error.is_none()
             && bytes_behind_other(other_state, observation) == Some(0);
         if has_all_writes && best(&[(*other, *other_state)]).is_some() {
-            refuse_unverified(node, other)?;
+            require_equal_trust(node, other)?;
         }
     }
     let comparable: Vec<_> = replicas
@@ -255,7 +255,7 @@ fn detail(observation: &NodeObservation) -> String {
 
 /// Replicas that get no reads: those that are known to be disconnected, while another one is known
 /// to be connected.
-pub fn outdated(replicas: &[(&Node, NodeObservation)], now: Time) -> Vec<NodeId> {
+pub fn disconnected_replicas(replicas: &[(&Node, NodeObservation)], now: Time) -> Vec<NodeId> {
     let link = |observation: &NodeObservation| {
         observation.link_up.filter(|_| {
             observation.state == EngineState::Ready
@@ -274,7 +274,7 @@ pub fn outdated(replicas: &[(&Node, NodeObservation)], now: Time) -> Vec<NodeId>
 
 /// Whether the replica is connected and has the primary's history, so that a backup can read from
 /// it.
-pub fn may_capture(replica: &NodeObservation, primary: &NodeObservation) -> bool {
+pub fn can_be_backup_source(replica: &NodeObservation, primary: &NodeObservation) -> bool {
     replica.state == EngineState::Ready
         && replica.role == Some(NodeRole::Replica)
         && replica.link_up == Some(true)
@@ -323,7 +323,7 @@ mod tests {
             ),
         ];
         for (candidate, primary, code) in cases {
-            let got = may_promote("abc-2", &candidate, primary, 500);
+            let got = require_promotable("abc-2", &candidate, primary, 500);
             assert_eq!(got.as_ref().err().map(|e| e.code.as_str()), code, "{candidate:?}: {got:?}");
         }
     }
@@ -348,8 +348,9 @@ mod tests {
         };
         let here = look(Ready, Replica, false, "h", 900);
         let now = Time(0).plus_seconds(40);
-        let said =
-            |primary: Option<&LastKnown>| may_force(&node(None), &here, primary, now).unwrap();
+        let said = |primary: Option<&LastKnownPosition>| {
+            forced_promotion_loss(&node(None), &here, primary, now).unwrap()
+        };
         let some = said(Some(&known("h", 1000)));
         assert_eq!((some.bytes, some.seconds), (Some(100), Some(40.0)));
         assert_eq!(
@@ -357,7 +358,8 @@ mod tests {
             "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
              lost"
         );
-        let counted = DataLoss { unit: PositionUnit::Transactions.into(), bytes: Some(4 * 1024), ..some };
+        let counted =
+            DataLoss { unit: PositionUnit::Transactions.into(), bytes: Some(4 * 1024), ..some };
         assert!(counted.warning("abc-2").starts_with("4 transactions will be lost"));
         assert!(counted.outcome_message().starts_with("4 transactions"));
         assert!(
@@ -374,7 +376,10 @@ mod tests {
             (node(None), look(Stopped, Replica, false, "h", 900), "candidate_unhealthy"),
             (node(None), look(Ready, Primary, false, "h", 900), "candidate_diverged"),
         ] {
-            assert_eq!(may_force(&node, &observation, None, now).unwrap_err().code, code);
+            assert_eq!(
+                forced_promotion_loss(&node, &observation, None, now).unwrap_err().code,
+                code
+            );
         }
     }
 
@@ -416,7 +421,7 @@ mod tests {
             ("it has stopped applying", broken(900), at(false, 1), Some("Duplicate entry")),
             ("both have", broken(1), broken(900), None),
         ] {
-            let refused = no_better(
+            let refused = require_best_replica(
                 "shop",
                 (&chosen, &observation),
                 &[(&chosen, &observation), (&other, &other_state)],
@@ -435,15 +440,19 @@ mod tests {
             let observation = at(false, bytes);
             let other_state = at(false, 900);
             let both = [(&rewound, &observation), (&other, &other_state)];
-            assert_eq!(no_better("shop", both[0], &both, 500).is_ok(), is_allowed, "{bytes}");
+            assert_eq!(
+                require_best_replica("shop", both[0], &both, 500).is_ok(),
+                is_allowed,
+                "{bytes}"
+            );
             assert_eq!(best(&both).unwrap().0.id == rewound.id, is_allowed, "{bytes}");
         }
         let without_reads = |observation, other_state| {
-            outdated(&[(&chosen, observation), (&other, other_state)], Time(0))
+            disconnected_replicas(&[(&chosen, observation), (&other, other_state)], Time(0))
         };
         assert_eq!(without_reads(at(false, 1), at(true, 9)), std::slice::from_ref(&chosen.id));
         assert_eq!(without_reads(at(false, 1), at(false, 9)), [], "old data is better than none");
-        let loss = may_force(
+        let loss = forced_promotion_loss(
             &chosen,
             &broken(900),
             Some(&(at(false, 900).position.unwrap(), Time(0))),
@@ -459,9 +468,9 @@ mod tests {
         use EngineState::*;
         use NodeRole::*;
         let primary = look(Ready, Primary, false, "h", 1000);
-        assert!(may_capture(&look(Ready, Replica, true, "h", 10), &primary));
-        assert!(!may_capture(&look(Ready, Replica, true, "x", 10), &primary));
-        assert!(!may_capture(&look(Ready, Replica, false, "h", 10), &primary));
-        assert!(!may_capture(&look(Starting, Replica, true, "h", 10), &primary));
+        assert!(can_be_backup_source(&look(Ready, Replica, true, "h", 10), &primary));
+        assert!(!can_be_backup_source(&look(Ready, Replica, true, "x", 10), &primary));
+        assert!(!can_be_backup_source(&look(Ready, Replica, false, "h", 10), &primary));
+        assert!(!can_be_backup_source(&look(Starting, Replica, true, "h", 10), &primary));
     }
 }

@@ -7,7 +7,9 @@
 //!
 //! Refused settings cause no failover: the node starts with its previous settings instead.
 
-use crate::nodes::candidate::{LastKnown, apply_error_message, best, may_force};
+use crate::nodes::candidate::{
+    LastKnownPosition, apply_error_message, best, forced_promotion_loss,
+};
 use mainstay_model::{
     NodeId, Time,
     node::{Node, NodeObservation},
@@ -39,7 +41,7 @@ impl Outage {
     }
 
     /// Adds the result of another probe.
-    pub fn note(&mut self, observation: &NodeObservation, now: Time) {
+    pub fn record_probe(&mut self, observation: &NodeObservation, now: Time) {
         let Some(crashes) = observation.crashes else { return };
         if observation.is_serving() || crashes < self.earlier_crashes {
             *self = Outage::new(observation);
@@ -56,7 +58,7 @@ impl Outage {
         self.replicas_ahead.clone_from(&observation.replicas_ahead);
     }
 
-    fn has_better_than(&self, replica: &Node) -> bool {
+    fn has_replica_ahead_of(&self, replica: &Node) -> bool {
         !self.replicas_ahead.is_empty() && !self.replicas_ahead.contains(&replica.id)
     }
 
@@ -69,7 +71,7 @@ impl Outage {
         }
     }
 
-    fn is_final(&self, now: Time) -> bool {
+    fn is_permanent(&self, now: Time) -> bool {
         self.since.is_some_and(|since| {
             self.failed_starts >= MAX_FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS
         })
@@ -92,7 +94,7 @@ pub struct FailoverFacts<'a> {
     pub primary: &'a Node,
     pub outage: Outage,
     /// The last known position of the primary.
-    pub position: Option<LastKnown>,
+    pub position: Option<LastKnownPosition>,
     pub candidates: Vec<Candidate<'a>>,
     /// The most data that an automatic failover may lose.
     pub max_loss_bytes: u64,
@@ -109,12 +111,14 @@ pub enum FailoverDecision<'a> {
 }
 
 pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
-    let is_final = facts.outage.is_final(facts.now);
-    if !is_final && facts.outage.replicas_ahead.is_empty() {
+    let is_permanent = facts.outage.is_permanent(facts.now);
+    if !is_permanent && facts.outage.replicas_ahead.is_empty() {
         return FailoverDecision::Wait;
     }
-    let eligible =
-        facts.candidates.iter().map(|c| may_take_over(facts, c).map(|()| (c.node, &c.seen)));
+    let eligible = facts
+        .candidates
+        .iter()
+        .map(|c| require_takeover_ready(facts, c).map(|()| (c.node, &c.seen)));
     let (eligible, refusals): (Vec<_>, Vec<_>) = eligible.partition(Result::is_ok);
     let chosen = best(&eligible.into_iter().flatten().collect::<Vec<_>>()).map(|(node, _)| node);
     let failed_over_recently =
@@ -126,24 +130,25 @@ pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
         }
         Some(node) => return FailoverDecision::Promote(node),
         // The replica may be starting too.
-        None if !is_final => return FailoverDecision::Wait,
+        None if !is_permanent => return FailoverDecision::Wait,
         None if refusals.is_empty() => "no replica is connected to it".into(),
         None => refusals.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    FailoverDecision::NeedsUser(without_failover(facts, &why))
+    FailoverDecision::NeedsUser(describe_refused_failover(facts, &why))
 }
 
 /// The error says why the replica cannot take over automatically.
-fn may_take_over(facts: &FailoverFacts, candidate: &Candidate) -> Result<(), String> {
+fn require_takeover_ready(facts: &FailoverFacts, candidate: &Candidate) -> Result<(), String> {
     let name = &candidate.node.name;
     if let Some(error) = &candidate.seen.apply_error {
         return Err(format!("{name} cannot take over, as {}", apply_error_message(error)));
     }
-    if facts.outage.has_better_than(candidate.node) {
+    if facts.outage.has_replica_ahead_of(candidate.node) {
         return Err(format!("another replica has more than {name}"));
     }
-    let loss = may_force(candidate.node, &candidate.seen, facts.position.as_ref(), facts.now)
-        .map_err(|e| e.message)?;
+    let loss =
+        forced_promotion_loss(candidate.node, &candidate.seen, facts.position.as_ref(), facts.now)
+            .map_err(|e| e.message)?;
     match (loss.bytes, candidate.free_bytes) {
         (None, _) if facts.outage.replicas_ahead.is_empty() => {
             Err(format!("it is unknown how much data {name} is missing"))
@@ -157,7 +162,7 @@ fn may_take_over(facts: &FailoverFacts, candidate: &Candidate) -> Result<(), Str
     }
 }
 
-fn without_failover(facts: &FailoverFacts, why: &str) -> String {
+fn describe_refused_failover(facts: &FailoverFacts, why: &str) -> String {
     let cluster = facts.cluster;
     let primary = &facts.primary.name;
     let cause = facts.outage.cause();
@@ -168,7 +173,12 @@ fn without_failover(facts: &FailoverFacts, why: &str) -> String {
 }
 
 /// The sentence after a failover.
-pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
+pub fn describe_failover(
+    cluster: &str,
+    (old, cause): (&str, &str),
+    new: &str,
+    lost: &str,
+) -> String {
     format!(
         "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced, and its files are left as they are; {}",
         remedy::repair_hint(cluster)
@@ -213,7 +223,7 @@ mod tests {
 
     fn outage(looks: &[NodeObservation]) -> Outage {
         let mut outage = Outage::new(&looks[0]);
-        looks.iter().for_each(|look| outage.note(look, look.at));
+        looks.iter().for_each(|look| outage.record_probe(look, look.at));
         outage
     }
 
@@ -299,8 +309,8 @@ mod tests {
                 false,
             ),
         ];
-        for (what, looks, now, is_final) in cases {
-            assert_eq!(outage(&looks).is_final(at(now)), is_final, "{what}");
+        for (what, looks, now, is_permanent) in cases {
+            assert_eq!(outage(&looks).is_permanent(at(now)), is_permanent, "{what}");
         }
     }
 

@@ -1,5 +1,10 @@
 //! Failover between hosts: where etcd runs, which clusters the agents fail over by themselves, and
 //! the status shown to users.
+//!
+//! The *key* is the cluster's leader record in etcd. Its phase is `Open` while a primary serves. A
+//! takeover goes through `Electing`, `Elected` and `Held` (the new primary is being promoted).
+//! While the key is *paused*, the control plane decides the roles. *Candidates* are the replicas
+//! that may take over.
 
 use mainstay_model::{
     ActionKind, HostId, Message, NodeId, Time,
@@ -31,7 +36,7 @@ pub fn etcd_members(eligible: &[&Host], current_members: &[HostId]) -> Vec<HostI
     chosen.into_iter().map(|host| host.id.clone()).collect()
 }
 
-pub fn replication(cluster: &Cluster, can_wait: bool) -> ReplicationMode {
+pub fn effective_replication(cluster: &Cluster, can_wait: bool) -> ReplicationMode {
     cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait {
         ReplicationMode::Sync
     } else {
@@ -46,7 +51,7 @@ pub fn spans_hosts<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> bool {
 }
 
 /// Returns why the agents do not fail this cluster over by themselves, or `None` if they do.
-pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<Message> {
+pub fn failover_obstacle(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<Message> {
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
     let why = match primary {
         _ if !cluster.auto_failover => "automatic failover is turned off",
@@ -133,7 +138,7 @@ fn running_takeover(facts: &LeaderFacts) -> Option<Takeover> {
 }
 
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
-fn blockage(facts: &LeaderFacts) -> Option<Message> {
+fn write_block_reason(facts: &LeaderFacts) -> Option<Message> {
     let key = facts.key.filter(|key| !key.paused);
     let id = match key {
         Some(key) => (key.phase == LeaderPhase::Open).then_some(&key.last_primary)?,
@@ -197,7 +202,7 @@ fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
         facts.nodes.iter().filter(|(n, answers)| key.candidates.contains(&n.id) && !answers).count()
     };
     match (
-        why_not(facts.cluster, &complete_nodes, facts.etcd_answers.is_some()),
+        failover_obstacle(facts.cluster, &complete_nodes, facts.etcd_answers.is_some()),
         facts.key.filter(|key| !key.paused),
     ) {
         (Some(why), _) => Some(why),
@@ -227,7 +232,7 @@ fn takeover_obstacle(facts: &LeaderFacts) -> Option<Message> {
 }
 
 /// Forecasts what happens if the primary's host is lost now.
-pub fn outlook(facts: &LeaderFacts) -> FailoverForecast {
+pub fn forecast_failover(facts: &LeaderFacts) -> FailoverForecast {
     let obstacle = takeover_obstacle(facts);
     let primary_host = facts
         .nodes
@@ -280,7 +285,7 @@ pub fn outlook(facts: &LeaderFacts) -> FailoverForecast {
         .filter(|(node, _)| facts.cluster.primary.as_ref() != Some(&node.id))
         .map(node_forecast)
         .collect();
-    let blockage = blockage(facts);
+    let blockage = write_block_reason(facts);
     let takeover = running_takeover(facts).or_else(|| facts.last.cloned());
     let is_ready = obstacle.is_none() && blockage.is_none();
     let is_blocked = blockage.is_some();
@@ -300,7 +305,7 @@ pub fn outlook(facts: &LeaderFacts) -> FailoverForecast {
     }
 }
 
-pub fn lost(replaced: &ReplacedPrimary, unit: PositionUnit) -> String {
+pub fn describe_data_loss(replaced: &ReplacedPrimary, unit: PositionUnit) -> String {
     match replaced.lost_bytes {
         None => "No acknowledged write was lost".into(),
         Some(0) => "No data loss is known, but writes after the old primary's last sign of life may be missing".into(),
@@ -312,7 +317,7 @@ pub fn lost(replaced: &ReplacedPrimary, unit: PositionUnit) -> String {
 }
 
 /// The sentence after a takeover.
-pub fn outcome(cluster: &str, old: &str, new: &str, lost: &str) -> String {
+pub fn describe_takeover(cluster: &str, old: &str, new: &str, lost: &str) -> String {
     format!(
         "{old} or its host failed; {new} is now the primary of {cluster}. {lost}. {old} is fenced. It becomes a replica when its host \
          answers and has room for a second copy; writes that only it has are kept aside for at least 3 days"

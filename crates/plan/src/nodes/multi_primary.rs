@@ -10,7 +10,7 @@ use mainstay_model::{
 const PARTIAL_COPY_CODES: [ErrorCode; 2] = [ErrorCode::NotInitialised, ErrorCode::CopyIncomplete];
 
 /// Warns that an even number of nodes survives no more crashes than one node less.
-pub fn too_few(nodes: u32) -> Option<String> {
+pub fn node_count_warning(nodes: u32) -> Option<String> {
     let survives = |failed: u32| {
         format!(
             "{nodes} nodes survive the crash of {failed}, as many as {} nodes do; choose an odd number",
@@ -26,7 +26,7 @@ pub fn too_few(nodes: u32) -> Option<String> {
 
 /// An error if a node does not answer: it may serve clients all the same, and a cluster that serves
 /// is not started anew.
-pub fn refuse_silent(cluster: &str, probes: &[(&Node, NodeObservation)]) -> Result<()> {
+pub fn require_all_answer(cluster: &str, probes: &[(&Node, NodeObservation)]) -> Result<()> {
     let is_silent = |(node, observation): &&(&Node, NodeObservation)| {
         !node.is_fenced() && !observation.missing && observation.state == EngineState::Unknown
     };
@@ -42,7 +42,7 @@ pub fn refuse_silent(cluster: &str, probes: &[(&Node, NodeObservation)]) -> Resu
 /// The node with the newest data, the first of several. An error unless that is known of every
 /// node: one that is left out may have writes that no other node has. Only an unfinished copy has
 /// none.
-pub fn newest<'a>(
+pub fn node_with_newest_data<'a>(
     cluster: &str,
     positions: &[(&'a Node, Result<WalPosition>)],
 ) -> Result<&'a Node> {
@@ -87,7 +87,7 @@ pub fn newest<'a>(
 
 /// An error if the other nodes would not be a majority without this one. `nodes` have their names
 /// and whether they serve.
-pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
+pub fn require_majority_without(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
     let others: Vec<_> = nodes.iter().filter(|(name, _)| *name != node).collect();
     let serves = nodes.iter().any(|(name, serves)| *name == node && *serves);
     let refuse = |why: String| {
@@ -109,7 +109,7 @@ pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
 
 /// The nodes that clients should not be sent to while others serve. One that does not answer may
 /// serve as long as the others see it.
-pub fn absent(probes: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
+pub fn absent_nodes(probes: &[(&Node, NodeObservation)]) -> Vec<NodeId> {
     let serving: Vec<_> = probes
         .iter()
         .map(|(_, observation)| observation)
@@ -150,7 +150,7 @@ mod tests {
         let nodes = [node(1), node(2), node(3)];
         let with = |positions: [Result<WalPosition>; 3]| {
             let found: Vec<_> = nodes.iter().zip(positions).collect();
-            newest("shop", &found).map(|n| n.name.clone())
+            node_with_newest_data("shop", &found).map(|n| n.name.clone())
         };
         assert_eq!(with([at("h", 7), at("h", 9), at("h", 8)]).unwrap(), "shop-2");
         assert_eq!(
@@ -172,7 +172,7 @@ mod tests {
                 .message
                 .contains("shop-1 and shop-2")
         );
-        assert_eq!(newest("shop", &[]).unwrap_err().code, "newest_unknown");
+        assert_eq!(node_with_newest_data("shop", &[]).unwrap_err().code, "newest_unknown");
         let copy = |code: &str| Err(Error::conflict(code.into(), "it was being copied"));
         assert_eq!(
             with([copy("not_initialised"), at("h", 7), copy("copy_incomplete")]).unwrap(),
@@ -189,15 +189,15 @@ mod tests {
             NodeObservation::unknown(mainstay_model::Time(0), "clients use all connections");
         let stopped = NodeObservation { state: EngineState::Stopped, ..silent.clone() };
         let missing = NodeObservation { missing: true, ..silent.clone() };
-        assert!(refuse_silent("shop", &[(&one, stopped.clone()), (&two, missing)]).is_ok());
-        let refused = refuse_silent("shop", &[(&one, stopped), (&two, silent)]).unwrap_err();
+        assert!(require_all_answer("shop", &[(&one, stopped.clone()), (&two, missing)]).is_ok());
+        let refused = require_all_answer("shop", &[(&one, stopped), (&two, silent)]).unwrap_err();
         assert!(refused.message.contains("shop-2"), "{refused}");
         assert!(refused.message.contains("clients use all connections"), "{refused}");
     }
 
     #[test]
     fn an_even_number_of_nodes_is_told_of() {
-        let said = [1, 2, 3, 4, 5].map(too_few);
+        let said = [1, 2, 3, 4, 5].map(node_count_warning);
         assert_eq!(said.each_ref().map(Option::is_some), [false, true, false, true, false]);
         assert!(
             said[3]
@@ -217,7 +217,7 @@ mod tests {
             ("c", vec![("a", false), ("b", false), ("c", false)], true),
             ("a", vec![("a", true)], false),
         ] {
-            assert_eq!(may_leave(node, &nodes).is_ok(), may, "{node} of {nodes:?}");
+            assert_eq!(require_majority_without(node, &nodes).is_ok(), may, "{node} of {nodes:?}");
         }
     }
 }

@@ -61,7 +61,7 @@ pub struct Replica<'a> {
 
 /// A replica that is not connected is covered if its primary has had all of its own data ever
 /// since.
-pub fn of_replica(
+pub fn replica_coverage(
     Replica { node, seen, primary, connected_at, failed_over_at }: &Replica,
 ) -> Coverage {
     let unknown = |why: &str| Coverage::Unknown(why.into());
@@ -97,7 +97,7 @@ pub fn of_replica(
 /// The coverage of a node in a multi-primary cluster. `sole_copies` names the data that only this
 /// node has, according to a node that serves and stays; it is `None` if there is no such node.
 /// Missing data that the others still wait for is not given up yet: its disk may come back.
-pub fn of_member(
+pub fn member_coverage(
     node: &Node,
     seen: &NodeObservation,
     sole_copies: Option<Result<Option<String>>>,
@@ -201,7 +201,7 @@ mod tests {
             ),
         ] {
             let node = node(NodeRole::Replica, None, Ready).node;
-            let found = of_replica(&Replica {
+            let found = replica_coverage(&Replica {
                 node: &node,
                 seen: &seen,
                 primary: &primary,
@@ -224,7 +224,7 @@ mod tests {
                 connected_at: None,
                 failed_over_at: Some(Time(1)),
             };
-            assert_eq!(word(&of_replica(&replica)), expected, "{state:?}");
+            assert_eq!(word(&replica_coverage(&replica)), expected, "{state:?}");
         }
     }
 
@@ -237,7 +237,7 @@ mod tests {
             (Some(Err(Error::timed_out("it is slow"))), "unknown"),
             (None, "unknown"),
         ] {
-            assert_eq!(word(&of_member(&dead.node, &dead.seen, said)), expected);
+            assert_eq!(word(&member_coverage(&dead.node, &dead.seen, said)), expected);
         }
     }
 
@@ -251,7 +251,7 @@ mod tests {
             (Some(Err(Error::timed_out("it is slow"))), "unknown"),
             (None, "given up"),
         ] {
-            assert_eq!(word(&of_member(&dead.node, &emptied, said)), expected);
+            assert_eq!(word(&member_coverage(&dead.node, &emptied, said)), expected);
         }
     }
 }

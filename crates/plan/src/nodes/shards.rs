@@ -12,32 +12,32 @@ use mainstay_model::{
 };
 
 /// With fewer shards, the primaries that are left after a failure are no majority.
-pub const LEAST_FOR_FAILOVER: usize = 3;
+pub const MIN_SHARDS_FOR_FAILOVER: usize = 3;
 
 /// A plan lists at most this many large keys of one node.
 const MAX_LISTED_KEYS: usize = 10;
 
 /// The nodes of a cluster, each with the result of its latest probe.
-pub type Looks<'a> = [(&'a Node, NodeObservation)];
+pub type NodeProbes<'a> = [(&'a Node, NodeObservation)];
 
-fn state_as(seen: &NodeObservation, role: NodeRole) -> Option<&ShardState> {
+fn state_in_role(seen: &NodeObservation, role: NodeRole) -> Option<&ShardState> {
     seen.shard.as_deref().filter(|_| seen.state == EngineState::Ready && seen.role == Some(role))
 }
 
-fn observation_of<'a>(probes: &'a Looks, node: &NodeId) -> Option<&'a NodeObservation> {
+fn observation_of<'a>(probes: &'a NodeProbes, node: &NodeId) -> Option<&'a NodeObservation> {
     probes.iter().find(|(other, _)| other.id == *node).map(|(_, seen)| seen)
 }
 
 /// What the shard's primary reports, if it serves.
-pub fn state<'a>(shard: &Shard, probes: &'a Looks) -> Option<&'a ShardState> {
-    state_as(observation_of(probes, &shard.primary)?, NodeRole::Primary)
+pub fn primary_state<'a>(shard: &Shard, probes: &'a NodeProbes) -> Option<&'a ShardState> {
+    state_in_role(observation_of(probes, &shard.primary)?, NodeRole::Primary)
 }
 
 /// The shards with the primaries that the engine has elected. A node without slots counts for
 /// nothing: every node begins as such a primary.
 pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> NodeObservation) -> Vec<Shard> {
     let epoch = |node: &NodeId| {
-        state_as(&seen(node), NodeRole::Primary)
+        state_in_role(&seen(node), NodeRole::Primary)
             .filter(|state| !state.slots.is_empty())
             .map(|state| state.epoch)
     };
@@ -55,8 +55,8 @@ pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> NodeObservation)
 }
 
 /// Why not every shard serves its keys, if so.
-pub fn down(cluster: &Cluster, probes: &Looks) -> Option<String> {
-    cluster.setup.shards.iter().find_map(|shard| match state(shard, probes) {
+pub fn describe_outage(cluster: &Cluster, probes: &NodeProbes) -> Option<String> {
+    cluster.setup.shards.iter().find_map(|shard| match primary_state(shard, probes) {
         None => Some(format!("shard {} has no running primary", shard.number)),
         Some(state) => (!state.is_up).then(|| {
             format!("the primary of shard {} reaches no majority of the primaries", shard.number)
@@ -64,12 +64,12 @@ pub fn down(cluster: &Cluster, probes: &Looks) -> Option<String> {
     })
 }
 
-fn uncovered(cluster: &Cluster, probes: &Looks) -> Option<String> {
+fn describe_slot_gaps(cluster: &Cluster, probes: &NodeProbes) -> Option<String> {
     let slots = cluster
         .setup
         .shards
         .iter()
-        .filter_map(|shard| state(shard, probes))
+        .filter_map(|shard| primary_state(shard, probes))
         .map(|state| &state.slots);
     (!HashSlots::is_partition(slots))
         .then(|| "the primaries do not have every slot exactly once".into())
@@ -77,7 +77,7 @@ fn uncovered(cluster: &Cluster, probes: &Looks) -> Option<String> {
 
 /// Why the cluster is not settled, if so: a shard is down, or the running nodes do not agree on
 /// roles and slots.
-pub fn unsettled(cluster: &Cluster, probes: &Looks) -> Option<String> {
+pub fn describe_unsettled(cluster: &Cluster, probes: &NodeProbes) -> Option<String> {
     let mut views =
         probes.iter().filter_map(|(node, seen)| Some((&node.name, &seen.shard.as_ref()?.view)));
     let differing = views
@@ -85,13 +85,13 @@ pub fn unsettled(cluster: &Cluster, probes: &Looks) -> Option<String> {
         .and_then(|(one, view)| Some((one, views.find(|(_, other)| *other != view)?.0)));
     let differing = differing
         .map(|(one, other)| format!("{one} and {other} do not agree on the nodes and their slots"));
-    down(cluster, probes).or(differing).or_else(|| uncovered(cluster, probes))
+    describe_outage(cluster, probes).or(differing).or_else(|| describe_slot_gaps(cluster, probes))
 }
 
 /// Corrects a status that counts only the nodes that run. `is_resharding`: open slots are expected.
 pub fn status(
     cluster: &Cluster,
-    probes: &Looks,
+    probes: &NodeProbes,
     is_resharding: bool,
     (status, reason): (ClusterStatus, Option<Message>),
 ) -> (ClusterStatus, Option<Message>) {
@@ -106,9 +106,10 @@ pub fn status(
     };
     let mut serving = cluster.clone();
     serving.setup.shards.retain(|shard| !is_new(shard));
-    if let Some(why) = down(&serving, probes) {
-        let is_any_up =
-            shards.iter().any(|shard| state(shard, probes).is_some_and(|state| state.is_up));
+    if let Some(why) = describe_outage(&serving, probes) {
+        let is_any_up = shards
+            .iter()
+            .any(|shard| primary_state(shard, probes).is_some_and(|state| state.is_up));
         let hint = mainstay_model::remedy::repair_hint(name.as_str());
         let whose = if is_any_up { "its" } else { "all" };
         let sentence =
@@ -118,7 +119,7 @@ pub fn status(
             Some(sentence),
         );
     }
-    match (unfinished_move(cluster, probes), uncovered(cluster, probes)) {
+    match (unfinished_move(cluster, probes), describe_slot_gaps(cluster, probes)) {
         _ if is_resharding => (status, reason),
         (Some(why), _) => (ClusterStatus::Degraded, Some(why)),
         (None, Some(why)) => (
@@ -130,19 +131,19 @@ pub fn status(
 }
 
 /// Why no backup can be made now, if so.
-pub fn unreadable(cluster: &Cluster, probes: &Looks) -> Option<Message> {
-    down(cluster, probes)
+pub fn backup_obstacle(cluster: &Cluster, probes: &NodeProbes) -> Option<Message> {
+    describe_outage(cluster, probes)
         .map(Message::from)
         .or_else(|| unfinished_move(cluster, probes))
-        .or_else(|| uncovered(cluster, probes).map(Message::from))
+        .or_else(|| describe_slot_gaps(cluster, probes).map(Message::from))
 }
 
-pub fn unfinished_move(cluster: &Cluster, probes: &Looks) -> Option<Message> {
+pub fn unfinished_move(cluster: &Cluster, probes: &NodeProbes) -> Option<Message> {
     let name = &cluster.name;
     let shards = &cluster.setup.shards;
     shards
         .iter()
-        .any(|shard| state(shard, probes).is_some_and(|state| !state.open.is_empty()))
+        .any(|shard| primary_state(shard, probes).is_some_and(|state| !state.open.is_empty()))
         .then(|| {
             let finish =
                 ActionKind::ChangeShards.on(name).with_args(format!("--set {}", shards.len()));
@@ -154,18 +155,18 @@ pub fn unfinished_move(cluster: &Cluster, probes: &Looks) -> Option<Message> {
 
 /// An error unless the replica's slots are known to be no other shard's. One that has missed a move
 /// would take the slot back, and its present shard would delete the keys.
-pub fn may_force(cluster: &Cluster, node: &Node, probes: &Looks) -> Result<()> {
+pub fn require_forcible(cluster: &Cluster, node: &Node, probes: &NodeProbes) -> Result<()> {
     let refuse = |code, why: String| {
         Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)))
     };
     let Some(own) =
-        observation_of(probes, &node.id).and_then(|seen| state_as(seen, NodeRole::Replica))
+        observation_of(probes, &node.id).and_then(|seen| state_in_role(seen, NodeRole::Replica))
     else {
         return refuse(ErrorCode::CandidateUnhealthy, "it is not running as a replica".into());
     };
     let position = |id: &NodeId| {
         observation_of(probes, id)
-            .filter(|seen| state_as(seen, NodeRole::Replica).is_some())?
+            .filter(|seen| state_in_role(seen, NodeRole::Replica).is_some())?
             .position
             .as_ref()
     };
@@ -189,9 +190,9 @@ pub fn may_force(cluster: &Cluster, node: &Node, probes: &Looks) -> Result<()> {
             shard
                 .nodes
                 .iter()
-                .find_map(|node| state_as(observation_of(probes, node)?, NodeRole::Replica))
+                .find_map(|node| state_in_role(observation_of(probes, node)?, NodeRole::Replica))
         };
-        let Some(other) = state(shard, probes).or_else(replica_state) else {
+        let Some(other) = primary_state(shard, probes).or_else(replica_state) else {
             return refuse(
                 ErrorCode::ShardDown,
                 format!(
@@ -211,7 +212,7 @@ pub fn may_force(cluster: &Cluster, node: &Node, probes: &Looks) -> Result<()> {
     Ok(())
 }
 
-fn primaries_on(cluster: &Cluster, probes: &Looks, host: &Option<HostId>) -> usize {
+fn primaries_on(cluster: &Cluster, probes: &NodeProbes, host: &Option<HostId>) -> usize {
     probes
         .iter()
         .filter(|(node, _)| node.host == *host && cluster.role_of(&node.id) == NodeRole::Primary)
@@ -222,9 +223,9 @@ fn primaries_on(cluster: &Cluster, probes: &Looks, host: &Option<HostId>) -> usi
 /// there is no failover anyway.
 pub fn fullest_host<'a>(
     cluster: &Cluster,
-    probes: &'a Looks,
+    probes: &'a NodeProbes,
 ) -> Option<(&'a Option<HostId>, usize)> {
-    let is_relevant = cluster.setup.shards.len() >= LEAST_FOR_FAILOVER
+    let is_relevant = cluster.setup.shards.len() >= MIN_SHARDS_FOR_FAILOVER
         && super::leader::spans_hosts(probes.iter().map(|(node, _)| *node));
     probes
         .iter()
@@ -235,7 +236,10 @@ pub fn fullest_host<'a>(
 
 /// Returns a replica whose promotion takes a primary off the fullest host, if the loss of that host
 /// would leave no majority of the primaries.
-pub fn to_spread<'a>(cluster: &Cluster, probes: &Looks<'a>) -> Option<&'a Node> {
+pub fn replica_to_promote_for_spread<'a>(
+    cluster: &Cluster,
+    probes: &NodeProbes<'a>,
+) -> Option<&'a Node> {
     let (host, most) =
         fullest_host(cluster, probes).filter(|(_, most)| most * 2 >= cluster.setup.shards.len())?;
     let follows_primary_on_host = |node: &Node| {
@@ -247,14 +251,14 @@ pub fn to_spread<'a>(cluster: &Cluster, probes: &Looks<'a>) -> Option<&'a Node> 
         node.phase.is_none() && seen.link_up == Some(true) && follows_primary_on_host(node)
     });
     let load = eligible.map(|(node, _)| (primaries_on(cluster, probes, &node.host), *node));
-    load.filter(|(count, _)| count + 1 < most && unsettled(cluster, probes).is_none())
+    load.filter(|(count, _)| count + 1 < most && describe_unsettled(cluster, probes).is_none())
         .min_by_key(|(count, _)| *count)
         .map(|(_, node)| node)
 }
 
 /// The warnings for a cluster with this many shards and replicas.
 pub fn warnings(shards: usize, replicas: usize) -> Vec<Message> {
-    let failover = match (shards < LEAST_FOR_FAILOVER, replicas) {
+    let failover = match (shards < MIN_SHARDS_FOR_FAILOVER, replicas) {
         (_, 0) => {
             let add = ActionKind::AddNode.action();
             let warning = format!(
@@ -263,10 +267,10 @@ pub fn warnings(shards: usize, replicas: usize) -> Vec<Message> {
             );
             Message::new(warning, [add])
         }
-        (true, _) => {
-            format!("with fewer than {LEAST_FOR_FAILOVER} shards, no replica takes over by itself")
-                .into()
-        }
+        (true, _) => format!(
+            "with fewer than {MIN_SHARDS_FOR_FAILOVER} shards, no replica takes over by itself"
+        )
+        .into(),
         (false, _) => {
             "replication is asynchronous: a failover can lose the last acknowledged writes of a \
              shard"
@@ -283,7 +287,7 @@ pub fn warnings(shards: usize, replicas: usize) -> Vec<Message> {
 
 /// Keeps the recommended size settings that are lower than the cluster's current ones. They apply
 /// when the new nodes share the machine.
-pub fn lower_sizes(
+pub fn lowered_size_settings(
     cluster: &Cluster,
     mut recommended: Vec<RecommendedSetting>,
 ) -> Vec<RecommendedSetting> {
@@ -296,7 +300,7 @@ pub fn lower_sizes(
     recommended
 }
 
-/// What a conversion does with one of [`lower_sizes`].
+/// What a conversion does with one of [`lowered_size_settings`].
 pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> Message {
     let RecommendedSetting { name, value, .. } = setting;
     if !cluster.is_set_by_user(name) {
@@ -398,7 +402,7 @@ pub(crate) mod tests {
         (cluster, all)
     }
 
-    pub fn looks(all: &[(Node, NodeObservation)]) -> Vec<(&Node, NodeObservation)> {
+    pub fn probes_of(all: &[(Node, NodeObservation)]) -> Vec<(&Node, NodeObservation)> {
         all.iter().map(|(node, seen)| (node, seen.clone())).collect()
     }
 
@@ -415,7 +419,7 @@ pub(crate) mod tests {
                 Some(Box::new(ShardState { slots, epoch, ..ShardState::default() })),
             );
             let shards = with_elected(&cluster.setup.shards, |id| {
-                observation_of(&looks(&all), id).unwrap().clone()
+                observation_of(&probes_of(&all), id).unwrap().clone()
             });
             assert_eq!(shards[0].primary, all[elected].0.id, "{epoch} {has_slots} {old_runs}");
         }
@@ -434,7 +438,7 @@ pub(crate) mod tests {
             let (mut cluster, _) = sharded("a");
             cluster.settings.extend(now.map(|now| ("memory".to_string(), now.to_string())));
             assert_eq!(
-                lower_sizes(&cluster, vec![suitable.clone()]).len(),
+                lowered_size_settings(&cluster, vec![suitable.clone()]).len(),
                 usize::from(is_lowered),
                 "{now:?}"
             );
@@ -468,15 +472,15 @@ pub(crate) mod tests {
     fn a_replica_that_missed_a_move_is_not_forced() {
         let (cluster, mut all) = sharded("ab bc ca");
         all[0].1.state = EngineState::Unknown;
-        may_force(&cluster, &all[1].0, &looks(&all)).unwrap();
+        require_forcible(&cluster, &all[1].0, &probes_of(&all)).unwrap();
         all[1].1.shard.as_mut().unwrap().slots = "0-5461".parse().unwrap();
         assert_eq!(
-            may_force(&cluster, &all[1].0, &looks(&all)).unwrap_err().code,
+            require_forcible(&cluster, &all[1].0, &probes_of(&all)).unwrap_err().code,
             ErrorCode::SlotsOutdated
         );
         (all[2].1.state, all[3].1.state) = (EngineState::Unknown, EngineState::Stopped);
         assert_eq!(
-            may_force(&cluster, &all[1].0, &looks(&all)).unwrap_err().code,
+            require_forcible(&cluster, &all[1].0, &probes_of(&all)).unwrap_err().code,
             ErrorCode::ShardDown
         );
     }
@@ -493,7 +497,7 @@ pub(crate) mod tests {
             ));
         }
         assert_eq!(
-            [1, 2].map(|n| may_force(&cluster, &all[n].0, &looks(&all)).is_ok()),
+            [1, 2].map(|n| require_forcible(&cluster, &all[n].0, &probes_of(&all)).is_ok()),
             [false, true]
         );
     }
@@ -508,7 +512,8 @@ pub(crate) mod tests {
             ("ab ac bc bc", Some(3)),
         ] {
             let (cluster, all) = sharded(layout);
-            let chosen = to_spread(&cluster, &looks(&all)).map(|node| &node.host);
+            let chosen =
+                replica_to_promote_for_spread(&cluster, &probes_of(&all)).map(|node| &node.host);
             assert_eq!(chosen, promoted.map(|n: usize| &all[n].0.host), "{layout}");
         }
     }
@@ -517,7 +522,7 @@ pub(crate) mod tests {
     fn a_shard_without_a_primary_or_with_an_open_slot_is_not_well() {
         let (cluster, mut all) = sharded("a b c");
         let status = |all: &[_], is_resharding| {
-            status(&cluster, &looks(all), is_resharding, (ClusterStatus::Running, None)).0
+            status(&cluster, &probes_of(all), is_resharding, (ClusterStatus::Running, None)).0
         };
         assert_eq!(status(&all, false), ClusterStatus::Running);
         all[1].1.shard.as_mut().unwrap().open = "7".parse().unwrap();

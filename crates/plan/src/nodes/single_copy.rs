@@ -49,7 +49,7 @@ pub fn condition(
         false => Some(false),
     };
     let open_alert = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
-    let since = pending.lasts(
+    let since = pending.alerting_since(
         (kind, cluster.id.as_str()),
         is_alone,
         Delays { raise: 5.0, pause: 5.0, clear: 5.0 },

@@ -21,12 +21,12 @@ pub struct Move {
     pub slots: HashSlots,
 }
 
-pub fn of(states: &States) -> SlotMap {
+pub fn current_map(states: &States) -> SlotMap {
     states.iter().map(|(number, state)| (*number, state.slots.clone())).collect()
 }
 
 /// The numbers of `count` shards: the lowest of those that exist, then new ones.
-pub fn numbers(existing: impl Iterator<Item = u32> + Clone, count: u32) -> Vec<u32> {
+pub fn shard_numbers(existing: impl Iterator<Item = u32> + Clone, count: u32) -> Vec<u32> {
     let next = existing.clone().max().unwrap_or(0) + 1;
     existing.chain(next..).take(count as usize).collect()
 }
@@ -70,19 +70,23 @@ pub fn moves(current: &SlotMap, wanted: &SlotMap) -> Vec<Move> {
 }
 
 /// Estimates how much of the source shard's `amount` a move takes along, if keys are spread evenly.
-pub fn share(states: &States, slot_move: &Move, amount: fn(&ShardState) -> u64) -> u64 {
+pub fn estimate_moved_amount(
+    states: &States,
+    slot_move: &Move,
+    amount: fn(&ShardState) -> u64,
+) -> u64 {
     states.get(&slot_move.from).map_or(0, |from| {
         amount(from) * slot_move.slots.len() as u64 / from.slots.len().max(1) as u64
     })
 }
 
 /// An error if a shard would need more than its memory: it would refuse writes, or evict keys.
-pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
+pub fn require_enough_memory(states: &States, moves: &[Move]) -> Result<()> {
     for (number, state) in states {
         let gained: u64 = moves
             .iter()
             .filter(|slot_move| slot_move.to == *number)
-            .map(|slot_move| share(states, slot_move, |from| from.memory_bytes))
+            .map(|slot_move| estimate_moved_amount(states, slot_move, |from| from.memory_bytes))
             .sum();
         if let Some(limit) = state
             .memory_limit_bytes
@@ -127,7 +131,7 @@ mod tests {
     fn every_change_is_balanced_and_moves_no_slot_in_vain() {
         let mut now: SlotMap = [(1, HashSlots::all())].into();
         for count in [3, 5, 3, 3, 4, MAX_SHARDS, 7, 1] {
-            let wanted = balanced(&now, &numbers(now.keys().copied(), count));
+            let wanted = balanced(&now, &shard_numbers(now.keys().copied(), count));
             assert!(HashSlots::is_partition(wanted.values()));
             assert!(
                 wanted
@@ -161,9 +165,9 @@ mod tests {
             let states: States =
                 (1..).zip(HashSlots::split_evenly(2).into_iter().map(state)).collect();
             let to = |numbers: &[u32]| {
-                refuse_without_memory(
+                require_enough_memory(
                     &states,
-                    &moves(&of(&states), &balanced(&of(&states), numbers)),
+                    &moves(&current_map(&states), &balanced(&current_map(&states), numbers)),
                 )
             };
             assert_eq!((to(&[1]).is_ok(), to(&[1, 2, 3]).is_ok()), (fits, true), "{each}");

@@ -3,7 +3,7 @@
 
 use crate::nodes::{
     leader::{FailoverForecast, spans_hosts},
-    shards::{LEAST_FOR_FAILOVER, Looks},
+    shards::{MIN_SHARDS_FOR_FAILOVER, NodeProbes},
 };
 use mainstay_model::{
     HostId,
@@ -13,7 +13,11 @@ use mainstay_model::{
 };
 
 /// Forecasts the loss of one host. `partitions_data` means that not every node has all data.
-pub fn outlook(cluster: &Cluster, probes: &Looks, partitions_data: bool) -> FailoverForecast {
+pub fn forecast_host_loss(
+    cluster: &Cluster,
+    probes: &NodeProbes,
+    partitions_data: bool,
+) -> FailoverForecast {
     let hosts = || probes.iter().map(|(node, _)| &node.host);
     let obstacle = match () {
         () if cluster.desired_state != DesiredState::Running => {
@@ -49,7 +53,7 @@ fn survives((node, seen): &(&Node, NodeObservation), lost_host: &Option<HostId>)
 }
 
 fn majority_problem(
-    probes: &Looks,
+    probes: &NodeProbes,
     lost_host: &Option<HostId>,
     partitions_data: bool,
 ) -> Option<String> {
@@ -71,10 +75,14 @@ fn majority_problem(
     }
 }
 
-fn shard_problem(cluster: &Cluster, probes: &Looks, lost_host: &Option<HostId>) -> Option<String> {
+fn shard_problem(
+    cluster: &Cluster,
+    probes: &NodeProbes,
+    lost_host: &Option<HostId>,
+) -> Option<String> {
     let shards = &cluster.setup.shards;
-    if shards.len() < LEAST_FOR_FAILOVER {
-        return Some(format!("a failover needs {LEAST_FOR_FAILOVER} shards"));
+    if shards.len() < MIN_SHARDS_FOR_FAILOVER {
+        return Some(format!("a failover needs {MIN_SHARDS_FOR_FAILOVER} shards"));
     }
     let survivors: Vec<_> = probes
         .iter()
@@ -110,7 +118,11 @@ mod tests {
             ("ab bc ca ac", false),
         ] {
             let (cluster, all) = sharded(layout);
-            assert_eq!(outlook(&cluster, &looks(&all), false).is_ready, survives, "{layout}");
+            assert_eq!(
+                forecast_host_loss(&cluster, &probes_of(&all), false).is_ready,
+                survives,
+                "{layout}"
+            );
         }
     }
 
@@ -128,7 +140,7 @@ mod tests {
             all[..down].iter_mut().for_each(|(_, seen)| seen.state = EngineState::Unknown);
             let cluster = Cluster { mode: ClusterMode::MultiPrimary, ..cluster };
             assert_eq!(
-                outlook(&cluster, &looks(&all), partitions).is_ready,
+                forecast_host_loss(&cluster, &probes_of(&all), partitions).is_ready,
                 survives,
                 "{hosts} {down} {partitions}"
             );

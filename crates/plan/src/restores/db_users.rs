@@ -18,7 +18,7 @@ pub struct Origin {
 
 /// Returns the users that the data of the time `at` contains. `recorded` are the users of its
 /// backup. A user that the origin has deleted since is disabled.
-pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<DbUser> {
+pub fn users_at(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<DbUser> {
     let Some(origin) = origin else { return recorded.to_vec() };
     let was_recorded = |user: &DbUser| recorded.iter().any(|known| known.name == user.name);
     let mut users: Vec<DbUser> = origin
@@ -42,7 +42,7 @@ pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<Db
 }
 
 /// The warning about users that come with restored data, and that the cluster does not have.
-pub fn returning(cluster: &str, users: &[DbUser]) -> Option<String> {
+pub fn returning_users_warning(cluster: &str, users: &[DbUser]) -> Option<String> {
     let names = users.iter().map(|user| sanitize(&user.name)).collect::<Vec<_>>().join(", ");
     (!users.is_empty()).then(|| format!("database users that {cluster} does not have now come back with the data, disabled: {names}"))
 }
@@ -64,7 +64,7 @@ mod tests {
             deleted: vec![deleted("early", 1, 3), deleted("left", 4, 7)],
         };
         let found = |origin, recorded: &[DbUser], at| -> Vec<_> {
-            in_data(origin, recorded, Time(at))
+            users_at(origin, recorded, Time(at))
                 .into_iter()
                 .map(|user| format!("{}{}", user.name, if user.disabled { "-" } else { "" }))
                 .collect()

@@ -79,7 +79,7 @@ impl RestorePlan {
 }
 
 /// A warning if a build and a package of the machine take each other's place.
-pub fn other_build(made_by: &str, read_by: &str) -> Option<String> {
+pub fn other_build_warning(made_by: &str, read_by: &str) -> Option<String> {
     let kind = |version: &str| {
         if is_pinned(version) {
             format!("the build {version}")
@@ -98,7 +98,7 @@ pub fn other_build(made_by: &str, read_by: &str) -> Option<String> {
 }
 
 /// The warning for an engine whose log has only whole seconds.
-pub fn whole_second(until: Time) -> Option<String> {
+pub fn whole_second_warning(until: Time) -> Option<String> {
     let sentence = "this engine logs only whole seconds, so all writes of the chosen second are restored, even those after the point in \
                     time; to leave that second out, give the time without a fraction";
     (until.micros() % 1_000_000 != 0).then(|| sentence.into())
@@ -161,8 +161,8 @@ mod tests {
 
     #[test]
     fn only_a_fraction_of_a_second_is_warned_of() {
-        assert!(whole_second(Time(5_000_000)).is_none());
-        assert!(whole_second(Time(5_000_001)).is_some());
+        assert!(whole_second_warning(Time(5_000_000)).is_none());
+        assert!(whole_second_warning(Time(5_000_001)).is_some());
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub struct Entry {
 /// What the comparisons of one repository remember. All keys are IDs of snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Memory {
+pub struct ComparisonState {
     /// Recorded snapshots that the repository lacks, and since when that is known.
     pub missing: BTreeMap<String, Time>,
     /// Snapshots that are never read again.
@@ -83,24 +83,24 @@ pub fn compare(
     before: &Records,
     after: &Records,
     listed: &[Snapshot],
-    memory: &mut Memory,
+    state: &mut ComparisonState,
     now: Time,
 ) -> Differences {
     let listed_ids: HashSet<&str> = listed.iter().map(|snapshot| snapshot.id.as_str()).collect();
-    memory.declined.retain(|id| listed_ids.contains(id.as_str()));
-    memory.postponed.retain(|id, at| listed_ids.contains(id.as_str()) && now < at.plus_days(1));
+    state.declined.retain(|id| listed_ids.contains(id.as_str()));
+    state.postponed.retain(|id, at| listed_ids.contains(id.as_str()) && now < at.plus_days(1));
     let earlier: HashSet<Entry> = before.entries().into_iter().collect();
-    let was_missing = std::mem::take(&mut memory.missing);
+    let was_missing = std::mem::take(&mut state.missing);
     let mut differences = Differences::default();
     for entry in after.entries() {
         let since = was_missing.get(&entry.snapshot).copied().filter(|_| !entry.is_good);
         let is_listed = listed_ids.contains(entry.snapshot.as_str());
         if !is_listed && (since.is_some() || earlier.contains(&entry)) {
-            memory.missing.insert(entry.snapshot.clone(), since.unwrap_or(now));
+            state.missing.insert(entry.snapshot.clone(), since.unwrap_or(now));
             differences.missing.push(entry);
         } else if let Some(since) = since {
-            memory.missing.insert(entry.snapshot.clone(), since);
-            if !memory.postponed.contains_key(&entry.snapshot) {
+            state.missing.insert(entry.snapshot.clone(), since);
+            if !state.postponed.contains_key(&entry.snapshot) {
                 differences.returned.push(entry);
             }
         }
@@ -120,7 +120,7 @@ pub fn compare(
         let is_data =
             snapshot.label.kind == WAL_KIND || backup_kind(&snapshot.label.kind).is_some();
         let was_read =
-            memory.declined.contains(&snapshot.id) || memory.postponed.contains_key(&snapshot.id);
+            state.declined.contains(&snapshot.id) || state.postponed.contains_key(&snapshot.id);
         let lacks_record = match known.get(id) {
             Some(backup) => after.accepts_copy(backup, snapshot),
             None => !known_before.contains(id),
@@ -194,7 +194,7 @@ impl Records {
     pub fn covers(&self, chain: &str, from: u64, to: u64) -> bool {
         pitr::stretches(&self.parts).iter().any(|stretch| {
             *stretch.storage == self.storage
-                && stretch.line == chain
+                && stretch.chain == chain
                 && stretch.from <= from
                 && stretch.to >= to
         })
@@ -203,7 +203,7 @@ impl Records {
     /// Whether to record a part that was found. A part does not say who stored it, so its chain must
     /// be known. The end of a chain counts only if it is from before a recovery: a later one is an
     /// upload that was given up, and may have WAL that the new primary lacks.
-    pub fn takes_part(&self, found: &DiscoveredWalPart, memory: &Memory) -> bool {
+    pub fn should_record_part(&self, found: &DiscoveredWalPart, state: &ComparisonState) -> bool {
         let chain = found.chain.as_str();
         let of_chain = || self.parts.iter().filter(move |part| part.chain_id == chain);
         let is_known = of_chain().next().is_some()
@@ -213,21 +213,26 @@ impl Records {
         });
         is_known
             && (is_followed || self.recovered_at.is_some_and(|at| found.stored_at <= at))
-            && memory.foreign_since.is_none_or(|at| found.stored_at < at)
+            && state.foreign_since.is_none_or(|at| found.stored_at < at)
             && self.is_needed(found.until)
             && !self.covers(chain, found.from, found.to)
     }
 
     /// Whether a backup that was found is one that Mainstay has deleted: this control plane made it
     /// before the last complete comparison, so it had a record.
-    pub fn has_deleted(&self, found: &DiscoveredBackup, own: &Provenance, memory: &Memory) -> bool {
+    pub fn has_deleted(
+        &self,
+        found: &DiscoveredBackup,
+        own: &Provenance,
+        state: &ComparisonState,
+    ) -> bool {
         provenance(&found.facts).claim == own.claim
-            && memory.complete_at.is_some_and(|at| found.created_at <= at)
+            && state.complete_at.is_some_and(|at| found.created_at <= at)
             && self.backups.iter().all(|backup| backup.id != found.backup)
     }
 
     /// How to replace the copies that have been missing since `limit` or longer.
-    pub fn refill(&self, memory: &Memory, limit: Time, now: Time) -> Refill {
+    pub fn plan_refill(&self, state: &ComparisonState, limit: Time, now: Time) -> Refill {
         let mut refill = Refill::default();
         let stored =
             self.backups.iter().filter(|backup| is_finished(backup)).filter_map(|backup| {
@@ -236,7 +241,7 @@ impl Records {
                 Some((backup, copy))
             });
         for (index, (backup, copy)) in stored.enumerate() {
-            let since = copy.snapshot.as_ref().and_then(|id| memory.missing.get(id));
+            let since = copy.snapshot.as_ref().and_then(|id| state.missing.get(id));
             let is_wanted = !copy.is_good() && copy.expires_at.is_none_or(|end| end > now);
             let Some(since) = since.filter(|_| is_wanted) else { continue };
             if *since > limit {
@@ -271,7 +276,7 @@ pub fn is_foreign(own: &Provenance, claim: &LeadershipClaim) -> bool {
 }
 
 /// Whether a row that failed in the previous check passes now, or there was no previous check.
-pub fn has_returned(before: Option<&LastHealthCheck>, rows: &[Check]) -> bool {
+pub fn has_recovered(before: Option<&LastHealthCheck>, rows: &[Check]) -> bool {
     let still_fails = |old: &Check| rows.iter().any(|row| row.failed() && row.name == old.name);
     before.is_none_or(|before| before.rows.iter().any(|old| old.failed() && !still_fails(old)))
 }
@@ -314,7 +319,7 @@ mod tests {
 
     /// The numbers of missing and of unrecorded snapshots.
     fn count(before: &Records, after: &Records, listed: &[Snapshot]) -> (usize, usize) {
-        let found = compare(before, after, listed, &mut Memory::default(), Time(0));
+        let found = compare(before, after, listed, &mut ComparisonState::default(), Time(0));
         (found.missing.len(), found.unrecorded.len())
     }
 
@@ -349,9 +354,9 @@ mod tests {
         let (mut records, snapshot) = one_backup();
         let listed = [snapshot];
         records.backups[0].copies[0].status = BackupStatus::Failed;
-        let mut memory = Memory::default();
+        let mut state = ComparisonState::default();
         let mut returned = |listed: &[Snapshot]| {
-            compare(&records, &records, listed, &mut memory, Time(0)).returned.len()
+            compare(&records, &records, listed, &mut state, Time(0)).returned.len()
         };
         assert_eq!([returned(&listed), returned(&[]), returned(&listed)], [0, 0, 1]);
     }

@@ -5,7 +5,7 @@ use mainstay_drivers::object_versions::ForeignDeletion;
 use mainstay_model::{Time, backup::Check, text::pluralize};
 use std::collections::BTreeSet;
 
-pub const CHECK: &str = "deleted_backups";
+pub const CHECK_NAME: &str = "deleted_backups";
 /// After such a pause, a deletion is another incident.
 const PAUSE_SECONDS: f64 = 3600.0;
 
@@ -52,20 +52,26 @@ pub fn incidents(mut deletions: Vec<ForeignDeletion>) -> Vec<Incident> {
 
 /// Formats the `--as-of` option with an offset, because a time that ends with Z is rewritten for
 /// people and loses its fraction.
-pub fn flag(as_of: Time) -> String {
+pub fn format_as_of_flag(as_of: Time) -> String {
     format!("--as-of {}", as_of.format_for_flag())
 }
 
 /// The row for a storage's check. To undelete takes nothing away, so the earliest time is the best
 /// one.
-pub fn row(storage: &str, deletions: &[ForeignDeletion]) -> Check {
+pub fn deletion_check(storage: &str, deletions: &[ForeignDeletion]) -> Check {
     match incident(deletions) {
-        None => Check::new(CHECK, true, "no sign that somebody else deleted or overwrote backups"),
+        None => {
+            Check::new(CHECK_NAME, true, "no sign that somebody else deleted or overwrote backups")
+        }
         Some(Incident { as_of, detail }) => {
             let advice = format!(
                 "Replace the access key, and act before the old versions expire: mainstay storage undelete {storage}"
             );
-            Check::new(CHECK, false, format!("{detail}. {advice} {}", flag(as_of)))
+            Check::new(
+                CHECK_NAME,
+                false,
+                format!("{detail}. {advice} {}", format_as_of_flag(as_of)),
+            )
         }
     }
 }
@@ -88,7 +94,7 @@ mod tests {
             [89_999_999_000, 99_999_000]
         );
         assert!(found[0].detail.ends_with("(the config was deleted) and 1 other"), "{found:?}");
-        let typed = flag(found[1].as_of).replace("--as-of ", "");
+        let typed = format_as_of_flag(found[1].as_of).replace("--as-of ", "");
         assert_eq!(
             Time::from(time_input::parse(&typed, Time(0), None).unwrap().timestamp()),
             found[1].as_of

@@ -4,7 +4,7 @@ use mainstay_model::BackupId;
 use std::collections::BTreeSet;
 
 /// The ID of a snapshot and of its backup.
-pub type Held = (String, BackupId);
+pub type SnapshotOfBackup = (String, BackupId);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Drift {
@@ -22,7 +22,11 @@ impl Drift {
 
 /// `expected` is read before the storage is listed and `known` after it, so that backups made or
 /// deleted in between are neither missing nor unknown.
-pub fn drift(expected: &[Held], found: &[Held], known: &BTreeSet<BackupId>) -> Drift {
+pub fn drift(
+    expected: &[SnapshotOfBackup],
+    found: &[SnapshotOfBackup],
+    known: &BTreeSet<BackupId>,
+) -> Drift {
     let found_snapshots: BTreeSet<&str> =
         found.iter().map(|(snapshot, _)| snapshot.as_str()).collect();
     let unknown = found

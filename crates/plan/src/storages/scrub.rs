@@ -20,7 +20,7 @@ pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
     }
 }
 
-/// `known_since` is when the first reading was possible. Readings with a date in the future were
+/// `known_since` is when the first scrub was possible. Scrubs with a date in the future were
 /// recorded with a wrong clock.
 pub fn is_due(now: Time, known_since: Time, last: Option<&ScrubRecord>, days: i64) -> bool {
     let period_seconds = (days * 86_400) as f64;
@@ -34,16 +34,18 @@ pub fn is_due(now: Time, known_since: Time, last: Option<&ScrubRecord>, days: i6
     }
 }
 
-/// One condition for each cluster with data that could not be read. `readings` are sorted by
+/// One condition for each cluster with data that could not be read. `scrubs` are sorted by
 /// cluster.
-pub fn conditions(readings: &[ScrubRecord]) -> Vec<AlertCondition> {
-    readings.chunk_by(|a, b| a.cluster == b.cluster).filter_map(condition).collect()
+pub fn conditions(scrubs: &[ScrubRecord]) -> Vec<AlertCondition> {
+    scrubs.chunk_by(|a, b| a.cluster == b.cluster).filter_map(condition).collect()
 }
 
 fn condition(cluster_scrubs: &[ScrubRecord]) -> Option<AlertCondition> {
     let first = cluster_scrubs.first()?;
-    let failures: Vec<Message> =
-        cluster_scrubs.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
+    let failures: Vec<Message> = cluster_scrubs
+        .iter()
+        .filter_map(|r| Some(failure_message(r, r.error.as_deref()?)))
+        .collect();
     let why = Message::join(&failures, "; ");
     (!failures.is_empty()).then(|| AlertCondition {
         project: first.project.clone(),
@@ -62,14 +64,14 @@ fn condition(cluster_scrubs: &[ScrubRecord]) -> Option<AlertCondition> {
     })
 }
 
-fn sentence(reading: &ScrubRecord, why: &str) -> Message {
-    let last_success = reading
+fn failure_message(scrub: &ScrubRecord, why: &str) -> Message {
+    let last_success = scrub
         .good_at
         .map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
-    let repair = ActionKind::RepairStorage.target(&reading.storage_name);
+    let repair = ActionKind::RepairStorage.target(&scrub.storage_name);
     let sentence = format!(
         "backup {} in storage {}: {why}; {last_success}; to read it again now, run {repair}",
-        reading.backup, reading.storage_name
+        scrub.backup, scrub.storage_name
     );
     Message::new(sentence, [repair])
 }
@@ -82,7 +84,7 @@ mod tests {
         mainstay_model::StorageId,
     };
 
-    fn reading(cluster: &ClusterId, at: i64, error: Option<&str>) -> ScrubRecord {
+    fn scrub(cluster: &ClusterId, at: i64, error: Option<&str>) -> ScrubRecord {
         ScrubRecord {
             project: ProjectId::new(),
             cluster: cluster.clone(),
@@ -107,12 +109,12 @@ mod tests {
         let due = |now, last: Option<ScrubRecord>| is_due(days(now), days(1), last.as_ref(), 7);
         assert!(!due(7, None), "new ones have time");
         assert!(due(8, None), "new ones have time");
-        assert!(!due(16, Some(reading(&cluster, 10, None))));
-        assert!(due(17, Some(reading(&cluster, 10, None))));
-        assert!(!due(10, Some(reading(&cluster, 10, Some("x")))));
-        assert!(due(11, Some(reading(&cluster, 10, Some("x")))));
+        assert!(!due(16, Some(scrub(&cluster, 10, None))));
+        assert!(due(17, Some(scrub(&cluster, 10, None))));
+        assert!(!due(10, Some(scrub(&cluster, 10, Some("x")))));
+        assert!(due(11, Some(scrub(&cluster, 10, Some("x")))));
         assert!(
-            due(20, Some(reading(&cluster, 400, None))),
+            due(20, Some(scrub(&cluster, 400, None))),
             "what a wrong clock dated is not believed"
         );
         assert!(!is_due(days(900), days(0), None, 0), "switched off");
@@ -123,10 +125,10 @@ mod tests {
         let one = ClusterId::new();
         let other = ClusterId::new();
         let all = [
-            reading(&one, 1, Some("damaged")),
-            reading(&one, 1, None),
-            reading(&one, 1, Some("away")),
-            reading(&other, 1, None),
+            scrub(&one, 1, Some("damaged")),
+            scrub(&one, 1, None),
+            scrub(&one, 1, Some("away")),
+            scrub(&other, 1, None),
         ];
         let held = conditions(&all);
         assert_eq!(held.len(), 1, "{held:?}");

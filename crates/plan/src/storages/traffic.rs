@@ -1,5 +1,8 @@
 //! Computes a storage's traffic in the last 24 hours and the last month, from counters that restart
 //! at zero with each process.
+//!
+//! A *meter* is one process's set of counters. A *reading* is its total at one time, and a *slot*
+//! is a quarter of an hour.
 
 use super::read_budget::MONTH_DAYS;
 use mainstay_drivers::traffic::{MeterReading, TrafficCounters};

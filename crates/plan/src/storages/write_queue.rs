@@ -9,7 +9,7 @@ use mainstay_model::StorageId;
 use std::collections::{HashMap, HashSet};
 
 /// How many operations of a host may write at the same time.
-pub const HOST: usize = 3;
+pub const MAX_HOST_WRITERS: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueOrder {
@@ -22,12 +22,12 @@ pub struct QueueOrder {
 #[derive(Debug, Clone)]
 pub struct QueueTicket {
     pub storages: Vec<StorageId>,
-    pub taken: bool,
+    pub is_admitted: bool,
 }
 
 impl QueueTicket {
     fn weight(&self) -> usize {
-        self.storages.len().clamp(1, HOST)
+        self.storages.len().clamp(1, MAX_HOST_WRITERS)
     }
 }
 
@@ -41,16 +41,19 @@ pub struct QueuePosition {
 
 /// The positions of the tickets that may write now. `tickets` are in order; `limit` is how many may
 /// write to a storage at once.
-pub fn next(tickets: &[QueueTicket], limit: impl Fn(&StorageId) -> Option<u32>) -> Vec<usize> {
+pub fn admit_tickets(
+    tickets: &[QueueTicket],
+    limit: impl Fn(&StorageId) -> Option<u32>,
+) -> Vec<usize> {
     let mut used: HashMap<&StorageId, u32> = HashMap::new();
     let mut host_load = 0;
-    for ticket in tickets.iter().filter(|t| t.taken) {
+    for ticket in tickets.iter().filter(|t| t.is_admitted) {
         host_load += ticket.weight();
         ticket.storages.iter().for_each(|s| *used.entry(s).or_default() += 1);
     }
     let mut reserved = HashSet::new();
     let mut admitted = vec![];
-    for (index, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.taken) {
+    for (index, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.is_admitted) {
         let limited: Vec<_> = ticket.storages.iter().filter_map(|s| Some((s, limit(s)?))).collect();
         if limited.iter().any(|(s, max_writers)| {
             reserved.contains(s) || used.get(s).copied().unwrap_or(0) >= *max_writers
@@ -58,7 +61,7 @@ pub fn next(tickets: &[QueueTicket], limit: impl Fn(&StorageId) -> Option<u32>) 
             reserved.extend(limited.into_iter().map(|(s, _)| s));
             continue;
         }
-        if host_load + ticket.weight() > HOST {
+        if host_load + ticket.weight() > MAX_HOST_WRITERS {
             break;
         }
         host_load += ticket.weight();
@@ -69,14 +72,14 @@ pub fn next(tickets: &[QueueTicket], limit: impl Fn(&StorageId) -> Option<u32>) 
 }
 
 /// What the ticket at position `index` waits for.
-pub fn waits(
+pub fn queue_position(
     tickets: &[QueueTicket],
     index: usize,
     limit: impl Fn(&StorageId) -> Option<u32>,
 ) -> QueuePosition {
     let count_ahead = |is_relevant: &dyn Fn(&QueueTicket) -> bool| {
         let comes_first = |(n, t): &(usize, &QueueTicket)| {
-            *n != index && (t.taken || *n < index) && is_relevant(t)
+            *n != index && (t.is_admitted || *n < index) && is_relevant(t)
         };
         tickets.iter().enumerate().filter(comes_first).count()
     };
@@ -96,8 +99,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn ticket(storages: &[&StorageId], taken: bool) -> QueueTicket {
-        QueueTicket { storages: storages.iter().map(|s| (*s).clone()).collect(), taken }
+    fn ticket(storages: &[&StorageId], is_admitted: bool) -> QueueTicket {
+        QueueTicket { storages: storages.iter().map(|s| (*s).clone()).collect(), is_admitted }
     }
 
     #[test]
@@ -111,12 +114,15 @@ mod tests {
             ticket(&[&slow], false),
             ticket(&[&quick], false),
         ];
-        assert_eq!(next(&tickets, limit), [3]);
+        assert_eq!(admit_tickets(&tickets, limit), [3]);
         assert_eq!(
-            waits(&tickets, 1, limit),
+            queue_position(&tickets, 1, limit),
             QueuePosition { storage: Some(slow.clone()), before: 1 }
         );
-        assert_eq!(waits(&tickets, 2, limit), QueuePosition { storage: Some(slow), before: 2 });
+        assert_eq!(
+            queue_position(&tickets, 2, limit),
+            QueuePosition { storage: Some(slow), before: 2 }
+        );
     }
 
     #[test]
@@ -126,12 +132,12 @@ mod tests {
         let limit = |_: &StorageId| None;
         let tickets = [ticket(&[&a, &b], true), ticket(&[&a, &b], false), ticket(&[&a], false)];
         assert_eq!(
-            next(&tickets, limit),
+            admit_tickets(&tickets, limit),
             Vec::<usize>::new(),
             "the larger one is not passed by the smaller for ever"
         );
-        assert_eq!(waits(&tickets, 2, limit), QueuePosition { storage: None, before: 2 });
-        assert_eq!(next(&tickets[1..], limit), [0, 1]);
+        assert_eq!(queue_position(&tickets, 2, limit), QueuePosition { storage: None, before: 2 });
+        assert_eq!(admit_tickets(&tickets[1..], limit), [0, 1]);
     }
 
     proptest! {
@@ -149,22 +155,22 @@ mod tests {
                 let mut of: Vec<_> = of.iter().map(|n| storages[*n].clone()).collect();
                 of.sort();
                 of.dedup();
-                QueueTicket { storages: of, taken: false }
+                QueueTicket { storages: of, is_admitted: false }
             }).enumerate().collect();
             let (mut begun, mut round) = (vec![], 0);
             while !left.is_empty() {
                 let tickets: Vec<QueueTicket> = left.iter().map(|(_, t)| t.clone()).collect();
-                for at in next(&tickets, limit) {
-                    left[at].1.taken = true;
+                for at in admit_tickets(&tickets, limit) {
+                    left[at].1.is_admitted = true;
                     begun.push(left[at].0);
                 }
-                let running: Vec<usize> = (0..left.len()).filter(|n| left[*n].1.taken).collect();
+                let running: Vec<usize> = (0..left.len()).filter(|n| left[*n].1.is_admitted).collect();
                 prop_assert!(!running.is_empty(), "no ticket may write");
                 for s in &storages {
                     let writing = running.iter().filter(|n| left[**n].1.storages.contains(s)).count();
                     prop_assert!(limit(s).is_none_or(|most| writing <= most as usize));
                 }
-                prop_assert!(running.iter().map(|n| left[*n].1.weight()).sum::<usize>() <= HOST);
+                prop_assert!(running.iter().map(|n| left[*n].1.weight()).sum::<usize>() <= MAX_HOST_WRITERS);
                 left.remove(running[ends[round % ends.len()] % running.len()]);
                 round += 1;
             }

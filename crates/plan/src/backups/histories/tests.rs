@@ -80,7 +80,7 @@ fn a_recovery_competes_for_a_day_with_the_data_that_it_left_out() {
         let events = [(Recovery, 30, Some((0, origin)))];
         let backups = [backup(10, &[]), backup(20, &[]), backup(newest, &events)];
         let inventory = inventory(&backups, &events);
-        inventory.left_out(0).into_iter().map(|(_, point)| point.at).collect::<Vec<_>>()
+        inventory.rivals_of_recoveries(0).into_iter().map(|(_, point)| point.at).collect::<Vec<_>>()
     };
     assert_eq!(rivals(10, 40), [at(20)]);
     assert_eq!(rivals(20, 40), []);
@@ -150,7 +150,7 @@ fn the_user_chooses_unless_one_history_follows_or_overrules_all_others() {
         let expected: Vec<Time> = expected.iter().copied().map(at).collect();
         for _ in 0..all.len() {
             all.rotate_left(1);
-            let chosen = candidates(&all.iter().collect::<Vec<_>>());
+            let chosen = live_history_candidates(&all.iter().collect::<Vec<_>>());
             assert_eq!(chosen.iter().map(|tip| tip.created_at).collect::<Vec<_>>(), expected);
         }
     }

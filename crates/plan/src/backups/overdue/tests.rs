@@ -43,8 +43,8 @@ fn watched(created_at: Time, schedules: Vec<Schedule>, found: BackupSummary) -> 
     let cluster = serde_json::from_value(text).unwrap();
     // By default, every schedule has the cluster's last good backup.
     let mut found = found;
-    if let Some(last) = found.last_good.filter(|_| found.last_whole.is_empty()) {
-        found.last_whole = schedules.iter().map(|s| (s.id.clone(), last)).collect();
+    if let Some(last) = found.last_good.filter(|_| found.last_complete.is_empty()) {
+        found.last_complete = schedules.iter().map(|s| (s.id.clone(), last)).collect();
     }
     WatchedCluster {
         cluster,
@@ -143,7 +143,8 @@ fn a_backup_from_the_future_is_named_with_the_clock() {
 
 #[test]
 fn the_interval_is_the_longest_wait() {
-    let hours = |timings: &[&Timing]| interval(timings, now()).unwrap().map(|s| s / 3600.0);
+    let hours =
+        |timings: &[&Timing]| longest_interval_seconds(timings, now()).unwrap().map(|s| s / 3600.0);
     assert_eq!(hours(&[&daily()]), Some(24.0));
     assert_eq!(hours(&[&timing("mon,wed,fri", &[3])]), Some(72.0));
     assert_eq!(hours(&[&timing("sun", &[3])]), Some(168.0));
@@ -153,7 +154,10 @@ fn the_interval_is_the_longest_wait() {
         Some(1.0)
     );
     assert_eq!(hours(&[]), None);
-    assert!(interval(&[&Timing { time_zone: "Mars/Olympus".into(), ..daily() }], now()).is_err());
+    assert!(
+        longest_interval_seconds(&[&Timing { time_zone: "Mars/Olympus".into(), ..daily() }], now())
+            .is_err()
+    );
 }
 
 #[test]
@@ -181,8 +185,8 @@ fn an_hourly_one_hides_no_daily_one_that_fails() {
     let far = schedule(daily(), old);
     let with = |hours: Option<i64>, far: &Schedule| {
         let mut found = good(1);
-        found.last_whole.insert(hourly.id.clone(), hours_ago(1));
-        found.last_whole.extend(hours.map(|h| (far.id.clone(), hours_ago(h))));
+        found.last_complete.insert(hourly.id.clone(), hours_ago(1));
+        found.last_complete.extend(hours.map(|h| (far.id.clone(), hours_ago(h))));
         conditions(&[watched(old, vec![hourly.clone(), far.clone()], found)], &[], now())
     };
     assert!(with(Some(48), &far).is_empty());
@@ -249,7 +253,7 @@ fn a_group_is_watched_like_a_cluster() {
             group_backup: None,
             recorded_at: now(),
         });
-        of_groups(
+        conditions_of_groups(
             &[WatchedGroup { group, schedules: vec![(schedule, run)], backups: found }],
             now(),
         )

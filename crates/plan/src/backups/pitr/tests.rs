@@ -86,14 +86,14 @@ fn line(id: &str, started_at: i64) -> WalChain {
 }
 
 /// While the first line goes on.
-fn choose(
+fn choose_source(
     bases: &[Backup],
     parts: &[WalPart],
     named: Option<&Backup>,
     until: Time,
     now: Time,
-) -> Result<Chosen> {
-    super::choose(bases, parts, named, Some(&line("a", 0)), until, now)
+) -> Result<RecoverySource> {
+    super::choose_source(bases, parts, named, Some(&line("a", 0)), until, now)
 }
 
 fn code<T: std::fmt::Debug>(result: Result<T>) -> String {
@@ -103,19 +103,19 @@ fn code<T: std::fmt::Debug>(result: Result<T>) -> String {
 #[test]
 fn a_good_backup_opens_a_window_to_where_the_log_reaches() {
     let parts = [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 100, 200), part(&NEAR, "a", 180, 300)];
-    assert_eq!(spans(&[base(50)], &parts), [Span { from: at(50), to: at(300) }]);
-    assert_eq!(spans(&[], &parts), []);
+    assert_eq!(recovery_windows(&[base(50)], &parts), [Span { from: at(50), to: at(300) }]);
+    assert_eq!(recovery_windows(&[], &parts), []);
     let mut suspicious = base(50);
     suspicious.verification = Verification::Suspicious;
-    assert_eq!(spans(std::slice::from_ref(&suspicious), &parts), []);
-    assert_eq!(doubtful_base(std::slice::from_ref(&suspicious), &parts), Some(&suspicious));
+    assert_eq!(recovery_windows(std::slice::from_ref(&suspicious), &parts), []);
+    assert_eq!(suspicious_base(std::slice::from_ref(&suspicious), &parts), Some(&suspicious));
     assert_eq!(
         lacks_base(std::slice::from_ref(&suspicious), &parts, &NEAR),
         Some(false),
         "a drill may prove it"
     );
     suspicious.verification = Verification::Drilled;
-    assert_eq!(spans(&[suspicious], &parts).len(), 1);
+    assert_eq!(recovery_windows(&[suspicious], &parts).len(), 1);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn each_window_has_a_first_base() {
     let parts =
         [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 200, 300), part(&NEAR, "b", 1000, 1300)];
     let bases = [50, 70, 150, 220, 250, 1100, 1200].map(base);
-    assert_eq!(first_bases(&bases, &parts), [0, 3, 5].map(|at| bases[at].id.clone()).into());
+    assert_eq!(first_base_backups(&bases, &parts), [0, 3, 5].map(|at| bases[at].id.clone()).into());
 }
 
 /// After a recovery: what is remembered of a part, and what it has become since, found in the
@@ -134,7 +134,7 @@ fn a_part_that_has_grown_is_taken_and_not_what_it_was() {
     for (parts, moment) in
         [([was.clone(), part(&NEAR, "a", 0, 200)], 150), ([part(&NEAR, "a", 0, 200), was], 150)]
     {
-        let chosen = choose(&[base(50)], &parts, None, at(moment), at(2000)).unwrap();
+        let chosen = choose_source(&[base(50)], &parts, None, at(moment), at(2000)).unwrap();
         assert!(chosen.parts.iter().any(|p| p.to == 200), "{chosen:?}");
     }
 }
@@ -146,7 +146,7 @@ fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
     let second = base(200);
     assert_eq!(lacks_base(std::slice::from_ref(&first), &parts, &NEAR), Some(true));
     let bases = [first, second];
-    let found = spans(&bases, &parts);
+    let found = recovery_windows(&bases, &parts);
     assert_eq!(found, [Span { from: at(10), to: at(100) }, Span { from: at(200), to: at(300) }]);
     assert_eq!(gaps(&found), [Span { from: at(100), to: at(200) }]);
     for (moment, wanted) in [
@@ -155,17 +155,21 @@ fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
         (301, "until_after_window"),
         (999, "until_in_future"),
     ] {
-        assert_eq!(code(choose(&bases, &parts, None, at(moment), at(900))), wanted, "{moment}");
+        assert_eq!(
+            code(choose_source(&bases, &parts, None, at(moment), at(900))),
+            wanted,
+            "{moment}"
+        );
     }
     assert_eq!(
-        code(choose(&bases, &parts, Some(&bases[0]), at(250), at(900))),
+        code(choose_source(&bases, &parts, Some(&bases[0]), at(250), at(900))),
         "log_does_not_follow"
     );
     assert_eq!(
-        code(choose(&bases, &parts, Some(&bases[1]), at(50), at(900))),
+        code(choose_source(&bases, &parts, Some(&bases[1]), at(50), at(900))),
         "until_before_backup"
     );
-    assert_eq!(code(choose(&[], &parts, None, at(50), at(900))), "no_window");
+    assert_eq!(code(choose_source(&[], &parts, None, at(50), at(900))), "no_window");
 }
 
 /// Since a deletion or a restore the archive has another line, or none yet.
@@ -174,7 +178,7 @@ fn a_moment_that_never_comes_is_in_a_gap_at_once() {
     let parts = [part(&NEAR, "a", 0, 100)];
     let bases = [base(10)];
     let code = |bases: &[Backup], line: Option<&WalChain>, until| {
-        code(super::choose(bases, &parts, None, line, at(until), at(900)))
+        code(super::choose_source(bases, &parts, None, line, at(until), at(900)))
     };
     assert_eq!(code(&bases, Some(&line("a", 0)), 101), "until_after_window");
     for ended in [None, Some(&line("b", 200))] {
@@ -194,7 +198,7 @@ fn what_the_window_waits_for() {
     let first = line("a", 0);
     let mut running = base(20);
     let waits = |bases: &[Backup], parts: &[WalPart], line: &WalChain| {
-        awaited(bases, parts, Some(line)).unwrap_or_default()
+        describe_pending_window(bases, parts, Some(line)).unwrap_or_default()
     };
     assert!(waits(&[], &[], &first).contains("next good backup"));
     assert!(
@@ -207,7 +211,7 @@ fn what_the_window_waits_for() {
     let suspicious = Backup { verification: Verification::Suspicious, ..base(10) };
     assert!(waits(std::slice::from_ref(&suspicious), &[], &first).contains("restore test"));
     let parts = [part(&NEAR, "a", 0, 100)];
-    assert_eq!(awaited(&[base(10)], &parts, Some(&first)), None);
+    assert_eq!(describe_pending_window(&[base(10)], &parts, Some(&first)), None);
     assert!(
         waits(&[base(10)], &parts, &line("b", 200)).contains("next good backup"),
         "the old window does not go on"
@@ -218,19 +222,22 @@ fn what_the_window_waits_for() {
 fn the_newest_backup_before_the_moment_and_no_more_log_than_needed() {
     let parts: Vec<WalPart> = (0..10).map(|n| part(&NEAR, "a", n * 100, n * 100 + 100)).collect();
     let bases = [base(50), base(250), base(650)];
-    let chosen = choose(&bases, &parts, None, at(450), at(2000)).unwrap();
+    let chosen = choose_source(&bases, &parts, None, at(450), at(2000)).unwrap();
     assert_eq!(chosen.base.id, bases[1].id);
-    let of = |chosen: &Chosen| chosen.parts.iter().map(|p| p.from).collect::<Vec<_>>();
+    let of = |chosen: &RecoverySource| chosen.parts.iter().map(|p| p.from).collect::<Vec<_>>();
     assert_eq!(of(&chosen), [200, 300, 400]);
-    let named = choose(&bases, &parts, Some(&bases[0]), at(450), at(2000)).unwrap();
+    let named = choose_source(&bases, &parts, Some(&bases[0]), at(450), at(2000)).unwrap();
     assert_eq!(
         (named.base.id.clone(), of(&named)),
         (bases[0].id.clone(), vec![0, 100, 200, 300, 400])
     );
     // What ended at the end of a part may have been written into the next.
-    assert_eq!(of(&choose(&bases, &parts, None, at(500), at(2000)).unwrap()), [200, 300, 400, 500]);
     assert_eq!(
-        of(&choose(&bases, &parts, None, at(1000), at(2000)).unwrap()),
+        of(&choose_source(&bases, &parts, None, at(500), at(2000)).unwrap()),
+        [200, 300, 400, 500]
+    );
+    assert_eq!(
+        of(&choose_source(&bases, &parts, None, at(1000), at(2000)).unwrap()),
         [600, 700, 800, 900]
     );
 }
@@ -241,16 +248,25 @@ fn another_history_is_another_line_whatever_its_numbers() {
     let parts =
         [part(&NEAR, "a", 0, 300), WalPart { until: at(1200), ..part(&NEAR, "b", 100, 200) }];
     let old = base(150);
-    assert_eq!(spans(std::slice::from_ref(&old), &parts), [Span { from: at(150), to: at(300) }]);
+    assert_eq!(
+        recovery_windows(std::slice::from_ref(&old), &parts),
+        [Span { from: at(150), to: at(300) }]
+    );
     let new = Backup { created_at: at(1050), ..base(150) };
     let new = Backup {
         metadata: new.metadata.clone().map(|f| BackupMetadata { stopped_at: Some(at(1060)), ..f }),
         ..new
     };
     let bases = [old, new];
-    assert_eq!(gaps(&spans(&bases, &parts)), [Span { from: at(300), to: at(1060) }]);
-    assert_eq!(choose(&bases, &parts, None, at(1100), at(2000)).unwrap().parts[0].chain_id, "b");
-    assert_eq!(choose(&bases, &parts, None, at(200), at(2000)).unwrap().parts[0].chain_id, "a");
+    assert_eq!(gaps(&recovery_windows(&bases, &parts)), [Span { from: at(300), to: at(1060) }]);
+    assert_eq!(
+        choose_source(&bases, &parts, None, at(1100), at(2000)).unwrap().parts[0].chain_id,
+        "b"
+    );
+    assert_eq!(
+        choose_source(&bases, &parts, None, at(200), at(2000)).unwrap().parts[0].chain_id,
+        "a"
+    );
     let other = Backup {
         metadata: Some(BackupMetadata {
             stop: Some(WalPosition { history: "else/1".into(), ..position(150) }),
@@ -258,15 +274,15 @@ fn another_history_is_another_line_whatever_its_numbers() {
         }),
         ..base(150)
     };
-    assert_eq!(spans(&[other], &parts), []);
+    assert_eq!(recovery_windows(&[other], &parts), []);
 }
 
 #[test]
 fn each_storage_has_its_own_log() {
     let parts = [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 200, 300), part(&FAR, "a", 0, 250)];
     let bases = [base(10)];
-    assert_eq!(spans(&bases, &parts), [Span { from: at(10), to: at(250) }]);
-    assert_eq!(choose(&bases, &parts, None, at(220), at(900)).unwrap().storage, *FAR);
+    assert_eq!(recovery_windows(&bases, &parts), [Span { from: at(10), to: at(250) }]);
+    assert_eq!(choose_source(&bases, &parts, None, at(220), at(900)).unwrap().storage, *FAR);
     assert_eq!(
         (lacks_base(&bases, &parts, &NEAR), lacks_base(&bases, &parts, &FAR)),
         (Some(true), Some(false))
@@ -290,9 +306,9 @@ fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
         [(16, 100), (192, 300)]
     );
     parts.extend([part(&there, "a", 0, 150), part(&there, "b", 0, 400)]);
-    assert_eq!(replacements(&parts, &damaged), None);
+    assert_eq!(replacement_parts(&parts, &damaged), None);
     parts.extend([part(&there, "a", 144, 250), part(&there, "a", 240, 300)]);
-    let copies: Vec<WalPart> = replacements(&parts, &damaged)
+    let copies: Vec<WalPart> = replacement_parts(&parts, &damaged)
         .unwrap()
         .into_iter()
         .map(|p| part(&here, "a", p.from, p.to))
@@ -303,7 +319,7 @@ fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
         filled.parts.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>(),
         [(0, 150), (144, 250), (192, 300)]
     );
-    assert_eq!(replacements(&parts, &damaged), Some(vec![]));
+    assert_eq!(replacement_parts(&parts, &damaged), Some(vec![]));
 }
 
 #[test]

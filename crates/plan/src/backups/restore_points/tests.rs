@@ -35,7 +35,9 @@ fn only_what_has_arrived_off_site_counts() {
 fn a_gap_ends_the_restore_point_and_is_named() {
     let inventory = offsite(&[far(50)], &[part(&FAR, "a", 0, 100), part(&FAR, "a", 200, 300)]);
     assert_eq!(newest(&inventory, None), Some((at(100), true)));
-    assert!(matches!(inventory.unusable().as_slice(), [sentence] if sentence.contains("gap")));
+    assert!(
+        matches!(inventory.describe_unusable_data().as_slice(), [sentence] if sentence.contains("gap"))
+    );
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn suspicious_and_safety_backups_are_not_chosen_over_good_ones() {
     let safety = Backup { kind: BackupKind::PreRestore, ..far(200) };
     let inventory = offsite(&[far(50), safety.clone(), suspicious], &[]);
     assert_eq!(newest(&inventory, None), Some((far(50).data_as_of(), false)));
-    assert_eq!(inventory.unusable().len(), 1);
+    assert_eq!(inventory.describe_unusable_data().len(), 1);
     assert_eq!(
         offsite(std::slice::from_ref(&safety), &[]).newest().map(|point| point.backup),
         Some(safety.id)
@@ -65,10 +67,10 @@ fn a_restore_of_older_data_is_told_what_is_newer() {
     let inventory = offsite(&[far(50)], &[part(&FAR, "a", 0, 300)]);
     assert!(
         inventory
-            .newer_than(at(50), &name)
+            .newer_data_warning(at(50), &name)
             .is_some_and(|warning| warning.contains(&at(300).format_for_flag()))
     );
-    assert_eq!(inventory.newer_than(at(300), &name), None);
+    assert_eq!(inventory.newer_data_warning(at(300), &name), None);
 }
 
 #[test]
@@ -85,17 +87,18 @@ fn a_restore_without_messages_names_the_last_backup_that_has_them() {
         with(DEFINITIONS_ONLY, 300),
     ];
     let inventory = offsite(&all, &[]);
-    let warning = inventory.older_with_messages(&all[3]).unwrap();
+    let warning = inventory.missing_messages_warning(&all[3]).unwrap();
     assert!(warning.contains(all[2].id.as_str()), "{warning}");
-    assert_eq!(inventory.older_with_messages(&all[2]), None);
-    assert_eq!(inventory.older_with_messages(&all[0]), None);
+    assert_eq!(inventory.missing_messages_warning(&all[2]), None);
+    assert_eq!(inventory.missing_messages_warning(&all[0]), None);
 }
 
 #[test]
 fn members_of_a_group_come_back_at_the_last_moment_that_all_have() {
     let member = |stop, end| (ClusterId::new(), offsite(&[far(stop)], &[part(&FAR, "a", 0, end)]));
     let times = |members: BTreeMap<_, _>| {
-        consistent(&members, &[], None).map(|all| all.values().map(|points| points[0].at).collect())
+        consistent_group_points(&members, &[], None)
+            .map(|all| all.values().map(|points| points[0].at).collect())
     };
     assert_eq!(times([member(50, 300), member(60, 280)].into()), Some(vec![at(280), at(280)]));
     assert_eq!(

@@ -4,10 +4,14 @@
 //! host and a quarter elsewhere. A copy is deleted only if its backup has another good copy that is
 //! not a snapshot on this host. And each storage keeps enough to be useful alone: its latest good
 //! copies, the last one of a disabled schedule, and the base backup of its WAL archive.
+//!
+//! A deletion has two steps: it is *announced* (the copy is `leaving`), and becomes *due* when the
+//! time to cancel it is over. A *drilled* backup has passed a restore test, and an *idle* schedule
+//! is disabled or deleted.
 
 use crate::backups::retention::{
-    Clock, DeletionLimit, Hold, Pins, Policy, RetentionItem, RetentionPlan, RetentionStatus,
-    rules::CopyItem,
+    Clock, DeletionBlockers, DeletionLimit, Hold, Policy, RetentionItem, RetentionPlan,
+    RetentionStatus, rules::CopyItem,
 };
 use mainstay_model::{BackupId, ScheduleId, StorageId, Time};
 use std::{
@@ -100,24 +104,29 @@ impl fmt::Display for CopyKeepReason {
 
 /// Decides about the copies of a cluster whose retention has ended. `plan` has the decisions about
 /// the backups.
-pub fn copies(
+pub fn plan_copies(
     policy: &Policy,
     catalogue: &[RetentionItem],
-    pins: &Pins,
+    pins: &DeletionBlockers,
     plan: &RetentionPlan,
     clock: Clock,
 ) -> CopyPlan {
     let mut items: Vec<&RetentionItem> = catalogue.iter().collect();
     items.sort_unstable_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
     let mut copy_plan = CopyPlan::default();
-    if !items.iter().any(|i| i.places.iter().any(|p| p.is_over(clock.now))) {
+    if !items.iter().any(|i| i.copies.iter().any(|stored| stored.is_expired(clock.now))) {
         return copy_plan;
     }
-    let rules =
-        KeepRules { pins, clock, policy, minimums: minimums(policy, &items), going: plan.going() };
+    let rules = KeepRules {
+        pins,
+        clock,
+        policy,
+        minimums: minimum_copies(policy, &items),
+        deleted_backups: plan.deleted_ids(),
+    };
     let mut to_delete: BTreeSet<CopyId> = BTreeSet::new();
     for item in &items {
-        for copy in item.places.iter().filter(|p| p.is_over(clock.now)) {
+        for copy in item.copies.iter().filter(|stored| stored.is_expired(clock.now)) {
             let id = (item.id.clone(), copy.storage.clone());
             match rules.keep_reason(item, copy) {
                 Some(why) => copy_plan.keep.push((id, why)),
@@ -125,9 +134,9 @@ pub fn copies(
             }
         }
     }
-    keep_parents(&items, &rules.going, &mut to_delete, &mut copy_plan.keep);
+    keep_parents(&items, &rules.deleted_backups, &mut to_delete, &mut copy_plan.keep);
     for item in &items {
-        for copy in &item.places {
+        for copy in &item.copies {
             let id = (item.id.clone(), copy.storage.clone());
             match copy.leaving {
                 _ if !to_delete.contains(&id) => {}
@@ -137,79 +146,88 @@ pub fn copies(
             }
         }
     }
-    copy_plan.to_confirm = to_confirm(&items, &copy_plan.delete);
+    copy_plan.to_confirm = deletions_to_confirm(&items, &copy_plan.delete);
     copy_plan
 }
 
 struct KeepRules<'a> {
     policy: &'a Policy,
-    pins: &'a Pins,
+    pins: &'a DeletionBlockers,
     clock: Clock,
     minimums: HashMap<(&'a BackupId, &'a StorageId), CopyKeepReason>,
     /// Backups that are deleted completely.
-    going: HashSet<&'a BackupId>,
+    deleted_backups: HashSet<&'a BackupId>,
 }
 
 impl KeepRules<'_> {
     fn keep_reason(&self, item: &RetentionItem, copy: &CopyItem) -> Option<CopyKeepReason> {
-        let hold = match self.pins.held.get(&item.id) {
-            Some(Hold::Pinned) => Some(CopyKeepReason::Pinned),
-            Some(Hold::InUse) => Some(CopyKeepReason::InUse),
-            // A lock applies to a single copy and is checked there.
-            Some(Hold::Locked(_)) | None => None,
-        };
-        let now = self.clock.now;
-        hold.or_else(|| {
-            (self.going.contains(&item.id) || item.lane == RetentionStatus::Leaving)
-                .then_some(CopyKeepReason::WithBackup)
-        })
-        .or_else(|| {
-            (item.lane != RetentionStatus::Good || !copy.good).then_some(CopyKeepReason::Doubtful)
-        })
-        .or_else(|| item.is_final().then_some(CopyKeepReason::Final))
-        .or_else(|| self.policy.bin.map(|_| CopyKeepReason::Bin))
-        .or_else(|| copy.locked.filter(|t| *t > now).map(CopyKeepReason::Locked))
-        .or_else(|| self.minimums.get(&(&item.id, &copy.storage)).cloned())
-        .or_else(|| self.clock.doubt().map(CopyKeepReason::Clock))
-        .or_else(|| self.pins.frozen.then_some(CopyKeepReason::Frozen))
-        .or_else(|| {
-            self.pins.suspended.contains_key(&copy.storage).then_some(CopyKeepReason::Suspended)
-        })
-        .or_else(|| (!self.has_other_reliable_copy(item, copy)).then_some(CopyKeepReason::OnlyOne))
+        match self.pins.held.get(&item.id) {
+            Some(Hold::Pinned) => return Some(CopyKeepReason::Pinned),
+            Some(Hold::InUse) => return Some(CopyKeepReason::InUse),
+            // A lock applies to a single copy and is checked below.
+            Some(Hold::Locked(_)) | None => {}
+        }
+        if self.deleted_backups.contains(&item.id) || item.status == RetentionStatus::Leaving {
+            Some(CopyKeepReason::WithBackup)
+        } else if item.status != RetentionStatus::Good || !copy.good {
+            Some(CopyKeepReason::Doubtful)
+        } else if item.is_final() {
+            Some(CopyKeepReason::Final)
+        } else if self.policy.bin.is_some() {
+            Some(CopyKeepReason::Bin)
+        } else if let Some(until) = copy.locked.filter(|until| *until > self.clock.now) {
+            Some(CopyKeepReason::Locked(until))
+        } else if let Some(minimum) = self.minimums.get(&(&item.id, &copy.storage)) {
+            Some(minimum.clone())
+        } else if let Some(why) = self.clock.distrust_reason() {
+            Some(CopyKeepReason::Clock(why))
+        } else if self.pins.frozen {
+            Some(CopyKeepReason::Frozen)
+        } else if self.pins.suspended.contains_key(&copy.storage) {
+            Some(CopyKeepReason::Suspended)
+        } else if !self.has_other_reliable_copy(item, copy) {
+            Some(CopyKeepReason::OnlyOne)
+        } else {
+            None
+        }
     }
 
     /// Whether the backup has another good copy, in a storage that can be relied on.
     fn has_other_reliable_copy(&self, item: &RetentionItem, copy: &CopyItem) -> bool {
-        let is_unreliable =
-            |s: &StorageId| self.pins.suspended.contains_key(s) || self.pins.silent.contains(s);
-        let stays = |p: &&CopyItem| {
-            p.good && !p.beside && p.leaving.is_none() && p.until.is_none_or(|t| t > self.clock.now)
+        let is_unreliable = |s: &StorageId| {
+            self.pins.suspended.contains_key(s) || self.pins.unreachable.contains(s)
         };
-        item.places
+        let stays = |stored: &&CopyItem| {
+            stored.good
+                && !stored.is_on_data_disk
+                && stored.leaving.is_none()
+                && stored.until.is_none_or(|t| t > self.clock.now)
+        };
+        item.copies
             .iter()
             .filter(stays)
-            .any(|p| p.storage != copy.storage && !is_unreliable(&p.storage))
+            .any(|stored| stored.storage != copy.storage && !is_unreliable(&stored.storage))
     }
 }
 
 /// What each storage keeps to be useful alone. `items` are newest first.
-fn minimums<'a>(
+fn minimum_copies<'a>(
     policy: &Policy,
     items: &[&'a RetentionItem],
 ) -> HashMap<(&'a BackupId, &'a StorageId), CopyKeepReason> {
     let mut minimums = HashMap::new();
     let mut by_storage: BTreeMap<&StorageId, Vec<&RetentionItem>> = BTreeMap::new();
     for item in items.iter().copied().filter(|i| i.is_full()) {
-        for copy in item.places.iter().filter(|p| p.good) {
+        for copy in item.copies.iter().filter(|stored| stored.good) {
             by_storage.entry(&copy.storage).or_default().push(item);
         }
     }
     let drilled =
-        items.iter().find(|i| i.lane == RetentionStatus::Good && i.drilled).map(|i| &i.id);
+        items.iter().find(|i| i.status == RetentionStatus::Good && i.drilled).map(|i| &i.id);
     for (storage, newest_first) in by_storage {
         let min_keep = policy.min_keep.max(1);
         let mut idle: BTreeMap<&ScheduleId, u32> = BTreeMap::new();
-        let window = window(policy, storage, &newest_first);
+        let window = pitr_window(policy, storage, &newest_first);
         for (index, item) in newest_first.iter().enumerate() {
             let last_of_idle = idle_schedule(policy, item).is_some_and(|schedule| {
                 let taken = idle.entry(schedule).or_default();
@@ -240,8 +258,8 @@ fn idle_schedule<'a>(policy: &Policy, item: &'a RetentionItem) -> Option<&'a Sch
 
 /// For a storage with a WAL archive: since when every point in time should be restorable, and the
 /// age of the oldest copy that this needs. All newer copies stay, as a promotion may have ended the
-/// line that one of them starts.
-fn window(
+/// WAL chain that one of them starts.
+fn pitr_window(
     policy: &Policy,
     storage: &StorageId,
     newest_first: &[&RetentionItem],
@@ -263,7 +281,7 @@ fn keep_parents(
     let mut changed = !children.is_empty();
     while std::mem::take(&mut changed) {
         for (child, parent) in children.iter().filter(|(c, _)| !deleted_backups.contains(&c.id)) {
-            for copy in &child.places {
+            for copy in &child.copies {
                 let id = ((*parent).clone(), copy.storage.clone());
                 if !to_delete.contains(&(child.id.clone(), copy.storage.clone()))
                     && to_delete.remove(&id)
@@ -277,17 +295,20 @@ fn keep_parents(
 }
 
 /// The storage with the most deletions, if a user has to confirm them.
-fn to_confirm(items: &[&RetentionItem], going: &[CopyId]) -> Option<(StorageId, DeletionLimit)> {
+fn deletions_to_confirm(
+    items: &[&RetentionItem],
+    deletions: &[CopyId],
+) -> Option<(StorageId, DeletionLimit)> {
     let mut counts: BTreeMap<&StorageId, (usize, usize)> = BTreeMap::new();
-    for copy in items.iter().filter(|i| i.lane == RetentionStatus::Good).flat_map(|i| &i.places) {
+    for copy in items.iter().filter(|i| i.status == RetentionStatus::Good).flat_map(|i| &i.copies) {
         counts.entry(&copy.storage).or_default().1 +=
             usize::from(copy.good && copy.leaving.is_none());
     }
-    for (_, storage) in going {
+    for (_, storage) in deletions {
         counts.entry(storage).or_default().0 += 1;
     }
-    let over_limit = counts.into_iter().filter_map(|(storage, (going, of))| {
-        Some((storage.clone(), DeletionLimit::of(going, of)?))
+    let over_limit = counts.into_iter().filter_map(|(storage, (deleted, total))| {
+        Some((storage.clone(), DeletionLimit::if_exceeded(deleted, total)?))
     });
-    over_limit.max_by_key(|(_, limit)| limit.going)
+    over_limit.max_by_key(|(_, limit)| limit.to_delete)
 }

@@ -5,7 +5,7 @@
 //! changes. It only ever keeps more, so it ends.
 
 use crate::backups::retention::{
-    Clock, KeepReason, Pins, Policy, RetentionItem, RetentionPlan, plan,
+    Clock, DeletionBlockers, KeepReason, Policy, RetentionItem, RetentionPlan, plan,
 };
 use mainstay_model::GroupBackupId;
 use std::collections::{BTreeSet, HashMap};
@@ -15,14 +15,14 @@ use std::collections::{BTreeSet, HashMap};
 pub struct RetentionInput<'a> {
     pub policy: &'a Policy,
     pub catalogue: &'a [RetentionItem],
-    pub pins: &'a Pins,
+    pub pins: &'a DeletionBlockers,
     /// Whether a user has confirmed the deletions. Without it, a plan that needs a confirmation
     /// deletes nothing, and so keeps the other members' backups too.
     pub confirmed: bool,
 }
 
 /// One plan for each cluster, in the same order.
-pub fn together(inputs: &[RetentionInput], clock: Clock) -> Vec<RetentionPlan> {
+pub fn plan_clusters(inputs: &[RetentionInput], clock: Clock) -> Vec<RetentionPlan> {
     let mut kept_groups: BTreeSet<GroupBackupId> = BTreeSet::new();
     loop {
         let plans: Vec<RetentionPlan> =

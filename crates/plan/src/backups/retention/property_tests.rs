@@ -27,7 +27,7 @@ fn storages() -> &'static [StorageId; 2] {
 
 /// The second schedule is disabled.
 fn policy(min_keep: u32) -> Policy {
-    let facts = |on| ScheduleFacts {
+    let facts = |on| ScheduleInfo {
         name: "nightly".into(),
         time_zone: "Europe/Berlin".into(),
         enabled: on,
@@ -47,7 +47,7 @@ fn class() -> impl Strategy<Value = Class> {
     ]
 }
 
-fn lane() -> impl Strategy<Value = RetentionStatus> {
+fn status() -> impl Strategy<Value = RetentionStatus> {
     prop_oneof![6 => Just(RetentionStatus::Good), 1 => Just(RetentionStatus::Doubtful), 2 => Just(RetentionStatus::Failed), 1 => Just(RetentionStatus::Running), 1 => Just(RetentionStatus::Leaving)]
 }
 
@@ -65,16 +65,16 @@ fn rules() -> impl Strategy<Value = Rules> {
 
 /// A backup of any age and kind; some depend on an earlier one.
 fn item() -> impl Strategy<Value = (RetentionItem, Option<prop::sample::Index>)> {
-    let places = subsequence(storages().to_vec(), 1..=2);
-    let made = (class(), lane(), any::<bool>(), 0i64..1000, 0u64..100, rules(), places);
+    let copies = subsequence(storages().to_vec(), 1..=2);
+    let made = (class(), status(), any::<bool>(), 0i64..1000, 0u64..100, rules(), copies);
     let parent = option::weighted(0.25, any::<prop::sample::Index>());
-    (made, parent).prop_map(|((class, lane, drilled, hour, bytes, rules, storages), parent)| {
+    (made, parent).prop_map(|((class, status, drilled, hour, bytes, rules, storages), parent)| {
         let created_at = Time::from_micros(START + hour * HOUR);
         (
             RetentionItem {
                 id: BackupId::new(),
                 class,
-                lane,
+                status,
                 drilled,
                 created_at,
                 bytes,
@@ -82,7 +82,7 @@ fn item() -> impl Strategy<Value = (RetentionItem, Option<prop::sample::Index>)>
                 rules,
                 group: None,
                 storages,
-                places: vec![],
+                copies: vec![],
             },
             parent,
         )
@@ -102,11 +102,11 @@ fn catalogue(most: usize) -> impl Strategy<Value = Vec<RetentionItem>> {
 }
 
 fn planned(policy: &Policy, all: &[RetentionItem]) -> RetentionPlan {
-    plan(policy, all, &Pins::default(), clock())
+    plan(policy, all, &DeletionBlockers::default(), clock())
 }
 
 fn good(all: &[RetentionItem]) -> impl Iterator<Item = &RetentionItem> {
-    all.iter().filter(|i| i.lane == RetentionStatus::Good)
+    all.iter().filter(|i| i.status == RetentionStatus::Good)
 }
 
 fn without(all: &[RetentionItem], gone: &HashSet<&BackupId>) -> Vec<RetentionItem> {
@@ -134,7 +134,7 @@ proptest! {
     #[test]
     fn p1_min_keep_good_full_backups_always_remain(all in catalogue(40), min in 0u32..5) {
         let plan = planned(&policy(min), &all);
-        let going = plan.going();
+        let going = plan.deleted_ids();
         let full: Vec<_> = all.iter().filter(|i| i.is_full()).collect();
         let left = full.iter().filter(|i| !going.contains(&i.id)).count();
         prop_assert!(left >= full.len().min(min.max(1) as usize), "{left} of {}", full.len());
@@ -153,7 +153,7 @@ proptest! {
     fn p3_what_is_not_good_never_counts_and_never_causes_a_deletion(all in catalogue(40)) {
         let counted: Vec<RetentionItem> = good(&all).cloned().collect();
         let (with, alone) = (planned(&policy(2), &all), planned(&policy(2), &counted));
-        let (with, alone) = (with.going(), alone.going());
+        let (with, alone) = (with.deleted_ids(), alone.deleted_ids());
         prop_assert!(with.iter().all(|id| alone.contains(id) || counted.iter().all(|i| &i.id != *id)), "something goes for them");
         // Apart from backups that one of them depends on, they change nothing.
         for id in alone.difference(&with) {
@@ -164,7 +164,7 @@ proptest! {
     #[test]
     fn p4_a_parent_lives_while_any_child_does(all in catalogue(40)) {
         let plan = planned(&policy(1), &all);
-        let going = plan.going();
+        let going = plan.deleted_ids();
         for child in all.iter().filter(|i| !going.contains(&i.id)) {
             prop_assert!(child.parent.as_ref().is_none_or(|p| !going.contains(p)));
         }
@@ -190,7 +190,7 @@ proptest! {
         let first_bases = all.iter().filter(|i| i.is_full()).step_by(3).map(|i| i.id.clone()).collect();
         let policy = Policy { window_from: Some(from), first_bases, ..policy(1) };
         let plan = planned(&policy, &all);
-        let going = plan.going();
+        let going = plan.deleted_ids();
         prop_assert!(all.iter().filter(|i| i.created_at > from && policy.first_bases.contains(&i.id)).all(|i| !going.contains(&i.id)));
     }
 
@@ -199,8 +199,8 @@ proptest! {
         prop_assume!(!all.is_empty());
         let hold = |n: usize| [Hold::Pinned, Hold::InUse, Hold::Locked(Time(i64::MAX))][n % 3];
         let held: BTreeMap<_, _> = held.iter().enumerate().map(|(n, at)| (at.get(&all).id.clone(), hold(n))).collect();
-        let plan = plan(&policy(1), &all, &Pins { held: held.clone(), ..Pins::default() }, clock());
-        let going = plan.going();
+        let plan = plan(&policy(1), &all, &DeletionBlockers { held: held.clone(), ..DeletionBlockers::default() }, clock());
+        let going = plan.deleted_ids();
         prop_assert!(held.keys().all(|id| !going.contains(id)));
         let finals = all.iter().filter(|i| i.is_final() && i.rules.until.is_none_or(|t| t > now()));
         prop_assert!(finals.into_iter().all(|i| !going.contains(&i.id)));
@@ -209,8 +209,8 @@ proptest! {
     #[test]
     fn p6_what_needs_another_is_no_full_backup(all in catalogue(40)) {
         let plan = planned(&policy(3), &all);
-        let going = plan.going();
-        let mut full: Vec<_> = all.iter().filter(|i| i.lane == RetentionStatus::Good && i.parent.is_none()).collect();
+        let going = plan.deleted_ids();
+        let mut full: Vec<_> = all.iter().filter(|i| i.status == RetentionStatus::Good && i.parent.is_none()).collect();
         full.sort_by_key(|i| std::cmp::Reverse((i.created_at, i.id.clone())));
         prop_assert!(full.iter().take(3).all(|i| !going.contains(&i.id)));
     }
@@ -222,7 +222,7 @@ proptest! {
         let before = without(&all, &HashSet::from([&extra.id]));
         let alone = planned(&policy(2), &before);
         let with = planned(&policy(2), &all);
-        for id in with.going().difference(&alone.going()) {
+        for id in with.deleted_ids().difference(&alone.deleted_ids()) {
             let item = all.iter().find(|i| &&i.id == id).unwrap();
             // A chain is deleted with its newest backup, which may be newer than the one it ends
             // in.
@@ -234,7 +234,7 @@ proptest! {
     #[test]
     fn p8_a_clock_that_went_back_or_leapt_deletes_nothing(all in catalogue(40), hours in prop_oneof![-900i64..0, 49i64..900]) {
         for last in [Some(now().plus_seconds(-hours * 3600)), None] {
-            let plan = plan(&policy(1), &all, &Pins::default(), Clock { now: now(), last });
+            let plan = plan(&policy(1), &all, &DeletionBlockers::default(), Clock { now: now(), last });
             prop_assert!(plan.delete.is_empty());
         }
     }
@@ -242,21 +242,21 @@ proptest! {
     #[test]
     fn p9_much_at_once_needs_a_yes(all in catalogue(120), min in 0u32..3) {
         let plan = planned(&policy(min), &all);
-        let going = plan.going();
+        let going = plan.deleted_ids();
         let (gone, of) = (good(&all).filter(|i| going.contains(&i.id)).count(), good(&all).count());
-        let much = gone > DeletionLimit::FEW && gone * 4 > of || gone > DeletionLimit::MANY;
-        prop_assert_eq!(plan.to_confirm, much.then_some(DeletionLimit { going: gone, of }));
+        let much = gone > DeletionLimit::ALWAYS_ALLOWED && gone * 4 > of || gone > DeletionLimit::MAX_UNCONFIRMED;
+        prop_assert_eq!(plan.to_confirm, much.then_some(DeletionLimit { to_delete: gone, total: of }));
     }
 
     #[test]
     fn p10_what_the_catalogue_does_not_know_suspends_its_repository(all in catalogue(40), which in 0usize..2) {
         let storage = storages()[which].clone();
         let suspended = BTreeMap::from([(storage.clone(), "2 unknown snapshots".to_string())]);
-        let plan = plan(&policy(1), &all, &Pins { suspended, ..Pins::default() }, clock());
-        let going = plan.going();
+        let plan = plan(&policy(1), &all, &DeletionBlockers { suspended, ..DeletionBlockers::default() }, clock());
+        let going = plan.deleted_ids();
         prop_assert!(all.iter().filter(|i| i.storages.contains(&storage)).all(|i| !going.contains(&i.id)));
         let free = planned(&policy(1), &all);
-        prop_assert!(going.is_subset(&free.going()));
+        prop_assert!(going.is_subset(&free.deleted_ids()));
     }
 
     #[test]
@@ -264,9 +264,9 @@ proptest! {
         let whole = planned(&policy(2), &all);
         let half: HashSet<_> = whole.delete.iter().zip(&done).filter(|(_, done)| **done).map(|((id, _), _)| id).collect();
         let rest = planned(&policy(2), &without(&all, &half));
-        let wanted: HashSet<_> = whole.going().difference(&half).copied().collect();
-        prop_assert_eq!(rest.going(), wanted);
-        let again = planned(&policy(2), &without(&all, &whole.going()));
+        let wanted: HashSet<_> = whole.deleted_ids().difference(&half).copied().collect();
+        prop_assert_eq!(rest.deleted_ids(), wanted);
+        let again = planned(&policy(2), &without(&all, &whole.deleted_ids()));
         prop_assert!(again.delete.is_empty());
     }
 
@@ -277,8 +277,8 @@ proptest! {
         if forgotten {
             policy.schedules.clear();
         }
-        let plan = plan(&policy, &all, &Pins::default(), Clock { now: far, last: Some(far) });
-        let going = plan.going();
+        let plan = plan(&policy, &all, &DeletionBlockers::default(), Clock { now: far, last: Some(far) });
+        let going = plan.deleted_ids();
         let mut last: Vec<_> = all.iter().filter(|i| i.is_full() && i.class.schedule() == Some(&schedules()[1])).collect();
         last.sort_by_key(|i| std::cmp::Reverse((i.created_at, i.id.clone())));
         prop_assert!(last.iter().take(min.max(1) as usize).all(|i| !going.contains(&i.id)));
@@ -299,7 +299,7 @@ proptest! {
     ) {
         let (all, groups) = grouped(all, &parts);
         let policies: Vec<Policy> = (0..all.len()).map(|n| policy(n as u32)).collect();
-        let mut pins = vec![Pins::default(); all.len()];
+        let mut pins = vec![DeletionBlockers::default(); all.len()];
         for (cluster, at) in held {
             let cluster = cluster % all.len();
             if let Some(item) = (!all[cluster].is_empty()).then(|| at.get(&all[cluster])) {
@@ -308,11 +308,11 @@ proptest! {
         }
         let asked: Vec<RetentionInput> =
             (0..all.len()).map(|n| RetentionInput { policy: &policies[n], catalogue: &all[n], pins: &pins[n], confirmed }).collect();
-        let plans = together(&asked, clock());
+        let plans = plan_clusters(&asked, clock());
         let alone: Vec<RetentionPlan> = asked.iter().map(|a| plan(a.policy, a.catalogue, a.pins, clock())).collect();
         for (plan, alone) in plans.iter().zip(&alone) {
             // Everything that a cluster alone would keep is kept.
-            prop_assert!(plan.going().is_subset(&alone.going()));
+            prop_assert!(plan.deleted_ids().is_subset(&alone.deleted_ids()));
         }
         for group in &groups {
             let (mut of, mut needed) = (vec![], false);
@@ -320,22 +320,22 @@ proptest! {
                 let waits = plan.to_confirm.is_some() && !confirmed;
                 for item in items.iter().filter(|i| i.group.as_ref() == Some(group)) {
                     let why = plan.keep.iter().find(|(id, _)| id == &item.id).map(|(_, why)| why);
-                    of.push((item.lane, why, waits));
+                    of.push((item.status, why, waits));
                     let kept = |id: &BackupId| plan.keep.iter().any(|(kept, _)| kept == id);
                     needed |= items.iter().any(|i| i.parent.as_ref() == Some(&item.id) && kept(&i.id));
                 }
             }
             // No member's backup is deleted while another one stays, even if only until a user has
             // confirmed.
-            let stays = of.iter().any(|(lane, why, waits)| *lane != RetentionStatus::Leaving && (why.is_some() || *waits));
+            let stays = of.iter().any(|(status, why, waits)| *status != RetentionStatus::Leaving && (why.is_some() || *waits));
             prop_assert!(!stays || of.iter().all(|(_, why, _)| why.is_some()), "{of:?}");
             // At least one of them has its own reason to stay, or a kept backup depends on it.
-            let own = of.iter().any(|(lane, why, _)| *lane != RetentionStatus::Leaving && !matches!(why, None | Some(KeepReason::PartOf(_))));
+            let own = of.iter().any(|(status, why, _)| *status != RetentionStatus::Leaving && !matches!(why, None | Some(KeepReason::PartOf(_))));
             prop_assert!(!stays || own || needed || !confirmed, "{of:?}");
         }
         if confirmed {
             // If the plan was carried out in one cluster only, planning again does the rest.
-            let gone = plans[0].going();
+            let gone = plans[0].deleted_ids();
             let lost: HashSet<_> = all[0].iter().filter(|i| gone.contains(&i.id)).filter_map(|i| i.group.clone()).collect();
             let mut rest = all.clone();
             rest[0] = without(&all[0], &gone);
@@ -343,9 +343,9 @@ proptest! {
                 item.group = item.group.take().filter(|g| !lost.contains(g));
             }
             let again: Vec<RetentionInput> = asked.iter().zip(&rest).map(|(a, rest)| RetentionInput { catalogue: rest, ..a.clone() }).collect();
-            for (n, (plan, before)) in together(&again, clock()).iter().zip(&plans).enumerate() {
-                let wanted: HashSet<_> = before.going().into_iter().filter(|id| rest[n].iter().any(|i| &i.id == *id)).collect();
-                prop_assert_eq!(plan.going(), wanted);
+            for (n, (plan, before)) in plan_clusters(&again, clock()).iter().zip(&plans).enumerate() {
+                let wanted: HashSet<_> = before.deleted_ids().into_iter().filter(|id| rest[n].iter().any(|i| &i.id == *id)).collect();
+                prop_assert_eq!(plan.deleted_ids(), wanted);
             }
         }
     }
@@ -365,7 +365,7 @@ fn grouped(
             let item = &mut items[at];
             if item.group.is_none()
                 && matches!(
-                    item.lane,
+                    item.status,
                     RetentionStatus::Good | RetentionStatus::Doubtful | RetentionStatus::Leaving
                 )
             {

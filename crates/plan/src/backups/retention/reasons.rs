@@ -40,7 +40,7 @@ pub enum KeepReason {
 
 impl fmt::Display for KeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.words(None))
+        f.write_str(&self.describe(None))
     }
 }
 
@@ -65,7 +65,7 @@ impl KeepReason {
     }
 
     /// The text for users. `schedule` is the name of the schedule whose rule it is.
-    pub fn words(&self, schedule: Option<&str>) -> String {
+    pub fn describe(&self, schedule: Option<&str>) -> String {
         if let Some((rule, until)) = self.rule(schedule).zip(self.until()) {
             return format!("{rule}, until {until}");
         }

@@ -1,5 +1,8 @@
 //! Applies the retention rules to backups that are counted together (a `Class`) and have the same
 //! state (a `RetentionStatus`).
+//!
+//! `gfs` (grandfather-father-son) keeps the newest backup of each of the last hours, days, weeks,
+//! months and years. A *bucket* is one such period, for example one calendar day.
 
 use crate::backups::retention::reasons::{DeleteReason, KeepReason, Period};
 use jiff::{Timestamp, civil, tz::TimeZone};
@@ -22,11 +25,11 @@ pub struct CopyItem {
     /// The storage does not allow its deletion before this time.
     pub locked: Option<Time>,
     /// Whether it is on the same disk as the data, and so does not count as the only copy.
-    pub beside: bool,
+    pub is_on_data_disk: bool,
 }
 
 impl CopyItem {
-    pub(crate) fn is_over(&self, now: Time) -> bool {
+    pub(crate) fn is_expired(&self, now: Time) -> bool {
         self.leaving.is_some() || self.until.is_some_and(|t| t <= now)
     }
 }
@@ -111,7 +114,7 @@ impl Rules {
 pub struct RetentionItem {
     pub id: BackupId,
     pub class: Class,
-    pub lane: RetentionStatus,
+    pub status: RetentionStatus,
     /// Whether it passed a restore test.
     pub drilled: bool,
     pub created_at: Time,
@@ -124,35 +127,35 @@ pub struct RetentionItem {
     /// The storages with a snapshot of it.
     pub storages: Vec<StorageId>,
     /// Its good copies, including those whose deletion is announced.
-    pub places: Vec<CopyItem>,
+    pub copies: Vec<CopyItem>,
 }
 
 impl RetentionItem {
     pub fn is_full(&self) -> bool {
-        self.lane == RetentionStatus::Good && self.parent.is_none()
+        self.status == RetentionStatus::Good && self.parent.is_none()
     }
 
     pub fn is_final(&self) -> bool {
         self.class == Class::Final
     }
 
-    pub(super) fn gone(&self) -> DeleteReason {
+    pub(super) fn delete_reason(&self) -> DeleteReason {
         let Rules { until, keep_last, gfs, max_bytes } = self.rules;
         DeleteReason {
             until,
             keep_last,
             gfs: gfs.is_some(),
             max_bytes,
-            failed: self.lane == RetentionStatus::Failed,
+            failed: self.status == RetentionStatus::Failed,
         }
     }
 }
 
-/// The reason to keep each of `items`, which are of one class and lane, newest first. Backups that
+/// The reason to keep each of `items`, which are of one class and status, newest first. Backups that
 /// are not kept do not count, so it makes no difference whether they are already deleted.
 pub(crate) fn apply(
     items: &[&RetentionItem],
-    lane: RetentionStatus,
+    status: RetentionStatus,
     time_zone: Option<&str>,
     now: Time,
 ) -> Vec<Option<KeepReason>> {
@@ -165,15 +168,16 @@ pub(crate) fn apply(
     for item in items {
         let rank = kept_count.saturating_add(1);
         let total_bytes = kept_bytes.saturating_add(item.bytes);
-        let place = uses_generations.then(|| buckets.place(zone.local_time(item.created_at)));
-        let why = match lane {
+        let item_buckets =
+            uses_generations.then(|| buckets.buckets_of(zone.local_time(item.created_at)));
+        let why = match status {
             RetentionStatus::Failed => reason_for_failed(item, rank, now),
-            _ => reason_for_good(item, rank, total_bytes, place.as_ref(), now),
+            _ => reason_for_good(item, rank, total_bytes, item_buckets.as_ref(), now),
         };
         if why.is_some() {
             kept_count = rank;
             kept_bytes = total_bytes;
-            place.into_iter().for_each(|p| buckets.take(&p));
+            item_buckets.into_iter().for_each(|p| buckets.mark_used(&p));
         }
         reasons.push(why);
     }
@@ -202,7 +206,7 @@ fn reason_for_good(
     item: &RetentionItem,
     rank: u32,
     bytes: u64,
-    place: Option<&PeriodBuckets>,
+    item_buckets: Option<&PeriodBuckets>,
     now: Time,
 ) -> Option<KeepReason> {
     if item.rules.is_empty() {
@@ -211,16 +215,19 @@ fn reason_for_good(
     keep_until_expiry(item, now)
         .or_else(|| within_keep_last(item, rank).map(KeepReason::KeepLast))
         .or_else(|| {
-            item.rules.gfs.zip(place).and_then(|(gfs, place)| keep_by_generation(gfs, place))
+            item.rules
+                .gfs
+                .zip(item_buckets)
+                .and_then(|(gfs, item_buckets)| keep_by_generation(gfs, item_buckets))
         })
         .or_else(|| item.rules.max_bytes.filter(|most| bytes <= *most).map(KeepReason::MaxBytes))
 }
 
 /// Returns the reason if an hourly, daily or longer rule keeps the backup. The longest period wins.
-fn keep_by_generation(gfs: Gfs, place: &PeriodBuckets) -> Option<KeepReason> {
+fn keep_by_generation(gfs: Gfs, item_buckets: &PeriodBuckets) -> Option<KeepReason> {
     let fits =
         |(period, bucket): (Period, &Bucket)| bucket.is_new && bucket.ordinal < period.count(gfs);
-    let found = Period::ALL.into_iter().zip(&place.0).rev().find(|pair| fits(*pair));
+    let found = Period::ALL.into_iter().zip(&item_buckets.0).rev().find(|pair| fits(*pair));
     found.map(|(period, _)| KeepReason::Generation(period, period.count(gfs)))
 }
 
@@ -278,7 +285,7 @@ struct Bucket {
 struct PeriodBuckets([Bucket; 5]);
 
 impl Buckets {
-    fn place(&self, local_time: civil::DateTime) -> PeriodBuckets {
+    fn buckets_of(&self, local_time: civil::DateTime) -> PeriodBuckets {
         PeriodBuckets(std::array::from_fn(|at| {
             let key = Period::ALL[at].key(local_time);
             match self.0[at] {
@@ -288,7 +295,7 @@ impl Buckets {
         }))
     }
 
-    fn take(&mut self, place: &PeriodBuckets) {
-        self.0 = place.0.map(Some);
+    fn mark_used(&mut self, item_buckets: &PeriodBuckets) {
+        self.0 = item_buckets.0.map(Some);
     }
 }

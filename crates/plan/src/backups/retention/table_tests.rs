@@ -12,7 +12,7 @@ fn made(text: &str, class: Class, retention: &Retention) -> RetentionItem {
     RetentionItem {
         id: BackupId::new(),
         class,
-        lane: RetentionStatus::Good,
+        status: RetentionStatus::Good,
         drilled: false,
         created_at,
         bytes: 10,
@@ -20,13 +20,13 @@ fn made(text: &str, class: Class, retention: &Retention) -> RetentionItem {
         group: None,
         rules: Rules::of(retention, created_at),
         storages: vec![],
-        places: vec![],
+        copies: vec![],
     }
 }
 
 fn run(policy: &Policy, items: &[RetentionItem], now: &str) -> RetentionPlan {
     let now = at(now);
-    plan(policy, items, &Pins::default(), Clock { now, last: Some(now) })
+    plan(policy, items, &DeletionBlockers::default(), Clock { now, last: Some(now) })
 }
 
 /// The reasons in the order of `items`. Deleted backups are in brackets.
@@ -46,7 +46,7 @@ fn one() -> Policy {
 
 fn zoned(zone: &str) -> (ScheduleId, Policy) {
     let id = ScheduleId::new();
-    let facts = ScheduleFacts { name: "nightly".into(), time_zone: zone.into(), enabled: true };
+    let facts = ScheduleInfo { name: "nightly".into(), time_zone: zone.into(), enabled: true };
     (id.clone(), Policy { schedules: [(id, facts)].into(), ..one() })
 }
 
@@ -78,8 +78,8 @@ fn the_newest_n_are_completed_ones_and_as_many_failed() {
     let rule = Retention { keep_last: Some(1), ..Retention::default() };
     let mut items: Vec<RetentionItem> =
         (1..=4).map(|d| made(&format!("2026-01-0{d}T03:00:00Z"), Class::Manual, &rule)).collect();
-    items[1].lane = RetentionStatus::Failed;
-    items[3].lane = RetentionStatus::Failed;
+    items[1].status = RetentionStatus::Failed;
+    items[3].status = RetentionStatus::Failed;
     assert_eq!(
         reasons(&one(), &items, "2026-01-05T00:00:00Z"),
         [
@@ -149,14 +149,14 @@ fn the_newest_that_fit_into_a_size_stay() {
     let items: Vec<RetentionItem> =
         (1..=4).map(|d| made(&format!("2026-01-0{d}T03:00:00Z"), Class::Manual, &rule)).collect();
     let plan = run(&one(), &items, "2026-01-05T00:00:00Z");
-    assert_eq!(plan.going(), [&items[0].id, &items[1].id].into());
+    assert_eq!(plan.deleted_ids(), [&items[0].id, &items[1].id].into());
 }
 
 #[test]
 fn failures_without_a_rule_are_kept_a_week() {
     let rule = Retention { gfs: Some(Gfs { daily: 1, ..Gfs::default() }), ..Retention::default() };
     let mut item = made("2026-01-01T00:00:00Z", Class::Manual, &rule);
-    item.lane = RetentionStatus::Failed;
+    item.status = RetentionStatus::Failed;
     for (now, going) in [("2026-01-07T23:00:00Z", 0), ("2026-01-08T00:00:00Z", 1)] {
         assert_eq!(run(&one(), std::slice::from_ref(&item), now).delete.len(), going, "{now}");
     }
@@ -167,7 +167,7 @@ fn a_newer_one_in_doubt_stays_beside_the_last_good() {
     let days = |d| made(d, Class::Manual, &Retention::from_days(1));
     let mut items =
         [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-03T03:00:00Z")];
-    (items[1].lane, items[2].lane) = (RetentionStatus::Doubtful, RetentionStatus::Doubtful);
+    (items[1].status, items[2].status) = (RetentionStatus::Doubtful, RetentionStatus::Doubtful);
     let said = reasons(&one(), &items, "2026-02-01T00:00:00Z");
     assert!(said[0].contains("newest good backup"), "{said:?}");
     assert!(said[1].starts_with('('), "{said:?}");

@@ -1,9 +1,9 @@
 //! The facts from which remedies are derived, and the constructors of remedies.
 
-use crate::nodes::{candidate::LastKnown, safe_to_destroy::Coverage};
+use crate::nodes::{candidate::LastKnownPosition, safe_to_destroy::Coverage};
 use mainstay_model::{
-    Action, ActionKind, BackupId,  OperationId, RestoreId, Time,
-    cluster::{Cluster, ClusterStatus, },
+    Action, ActionKind, BackupId, OperationId, RestoreId, Time,
+    cluster::{Cluster, ClusterStatus},
     node::{Node, NodeObservation},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
@@ -15,8 +15,9 @@ pub struct RemedyFacts<'a> {
     pub status: ClusterStatus,
     pub status_reason: Option<&'a str>,
     pub nodes: Vec<NodeFacts<'a>>,
+    /// Whether the nodes need a majority to serve, as in etcd.
     pub votes: bool,
-    pub holder: Option<Holder>,
+    pub holder: Option<LockingOperation>,
     /// The restore points, newest first. They are only needed if [`RemedyFacts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
     /// The restore that has closed the cluster.
@@ -29,20 +30,23 @@ pub struct RemedyFacts<'a> {
 
 pub struct NodeFacts<'a> {
     pub node: &'a Node,
+    /// The result of the node's latest probe.
     pub seen: NodeObservation,
+    /// Whether the node's data exists elsewhere too.
     pub coverage: Coverage,
-    pub silent_host: Option<SilentHost>,
+    /// The node's host, if it does not answer.
+    pub silent_host: Option<UnreachableHost>,
     pub unhealthy_since: Option<Time>,
-    pub last_position: Option<LastKnown>,
+    pub last_position: Option<LastKnownPosition>,
 }
 
-pub struct SilentHost {
+pub struct UnreachableHost {
     pub name: String,
     pub has_other_clusters: bool,
 }
 
 /// The operation that has the cluster's lock.
-pub struct Holder {
+pub struct LockingOperation {
     pub id: OperationId,
     /// The name within a sentence, such as "backup".
     pub name: String,

@@ -1,12 +1,12 @@
 //! Remedies that are decisions about the operation that has the cluster's lock.
 
-use super::facts::{Holder, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
+use super::facts::{LockingOperation, NodeFacts, RemedyFacts, remedy, with_unknown_loss};
 use mainstay_model::{
     Action, ActionKind,
     remedy::{Remedy, RemedyAction},
 };
 
-pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
+pub(super) fn retry(holder: &LockingOperation) -> Option<Remedy> {
     let command = ActionKind::RetryOperation.target(&holder.id);
     let retry = holder
         .choices
@@ -15,7 +15,7 @@ pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
     Some(if holder.replaces_data { with_unknown_loss(retry) } else { retry })
 }
 
-pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
+pub(super) fn abandon(holder: &LockingOperation) -> Option<Remedy> {
     if !holder.choices.may_abandon {
         return None;
     }
@@ -31,7 +31,7 @@ pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
 
 /// An operation stops nodes on purpose, so its end is only suggested if a node has been unhealthy
 /// for long.
-pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
+pub(super) fn running(facts: &RemedyFacts, holder: &LockingOperation) -> Vec<Remedy> {
     let id = &holder.id;
     let wait = Remedy {
         until: Some(holder.deadline),
@@ -58,11 +58,16 @@ pub(super) fn running(facts: &RemedyFacts, holder: &Holder) -> Vec<Remedy> {
     vec![wait, end]
 }
 
-fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: Action) -> Remedy {
+fn decision(
+    holder: &LockingOperation,
+    action: RemedyAction,
+    verb: &str,
+    command: Action,
+) -> Remedy {
     let title = &holder.name;
     let state = match holder {
-        Holder { is_stuck: true, .. } => "stuck",
-        Holder { is_rolling_back: true, .. } => "being rolled back",
+        LockingOperation { is_stuck: true, .. } => "stuck",
+        LockingOperation { is_rolling_back: true, .. } => "being rolled back",
         _ => "running",
     };
     let reason = format!("the operation \"{title}\" is {state}");

@@ -1,6 +1,11 @@
 //! Remedies for a cluster, or a shard, that accepts no writes.
+//!
+//! A node's `seen` is the result of its latest probe, and its `silent_host` is set if its host does
+//! not answer. A primary is *held back* (not started) if a replica has more data.
 
-use super::facts::{NodeFacts, RemedyFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss};
+use super::facts::{
+    NodeFacts, RemedyFacts, RestorePoint, remedy, with_loss_after, with_unknown_loss,
+};
 use crate::nodes::candidate;
 use mainstay_model::{
     Action, ActionKind,
@@ -54,12 +59,12 @@ fn remedies_for_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy>
         facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.needs_data()),
     );
     if primary.silent_host.is_none() && !seen.needs_data() && !seen.is_held_back() {
-        result.extend(revive(facts, primary, &reason));
+        result.extend(start_or_restart(facts, primary, &reason));
     }
     if primary.silent_host.is_some() && feeds_a_replica(facts, primary) {
         return result;
     }
-    let others: Vec<_> = followers(facts, primary)
+    let others: Vec<_> = replicas_of(facts, primary)
         .filter(|node| node.silent_host.is_none() && !node.seen.needs_data())
         .collect();
     let observations: Vec<_> = others.iter().map(|node| (node.node, &node.seen)).collect();
@@ -86,7 +91,7 @@ fn remedies_for_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy>
 }
 
 /// A start waits for as long as the node makes progress. A restart ends a process that hangs.
-fn revive(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
+fn start_or_restart(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
     match node.seen.state {
         EngineState::Stopped | EngineState::Crashed => vec![facts.start(reason)],
         EngineState::Starting => vec![facts.start(reason), facts.restart(node, reason)],
@@ -106,7 +111,7 @@ fn followers<'a>(
 
 fn feeds_a_replica(facts: &RemedyFacts, primary: &NodeFacts) -> bool {
     primary.silent_host.is_some()
-        && followers(facts, primary)
+        && replicas_of(facts, primary)
             .any(|node| node.seen.is_serving() && node.seen.link_up == Some(true))
 }
 

@@ -1,19 +1,18 @@
 use super::*;
-use crate::nodes::{ safe_to_destroy::Coverage};
-use mainstay_model::{
-      BackupId,  OperationId,  
-    cluster::{Cluster, ClusterStatus, },
-    node::{Node, },
-    
-};
-use mainstay_operations::AllowedActions;
 use crate::monitoring::health::tests::{at, cluster, node};
+use crate::nodes::safe_to_destroy::Coverage;
 use EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
+use mainstay_model::{
+    BackupId, OperationId,
+    cluster::{Cluster, ClusterStatus},
+    node::Node,
+};
 use mainstay_model::{
     cluster::ClusterMode,
     node::{EngineState, NodeRole, NodeStatus, WalPosition},
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
+use mainstay_operations::AllowedActions;
 
 /// A cluster whose first node is the primary, with one backup.
 struct Case {
@@ -81,11 +80,11 @@ impl Case {
                 Coverage::Covered
             },
             silent_host: (self.silent == Some(n))
-                .then(|| SilentHost { name: "h".into(), has_other_clusters: false }),
+                .then(|| UnreachableHost { name: "h".into(), has_other_clusters: false }),
             unhealthy_since: Some(at(100 - self.unhealthy_for)),
             last_position: Some((WalPosition::from_bytes("h", "", 9), at(0))),
         };
-        let holder = |(is_stuck, choices)| Holder {
+        let holder = |(is_stuck, choices)| LockingOperation {
             id: OperationId::new(),
             name: "resize".into(),
             is_stuck,

@@ -1,4 +1,7 @@
 //! Remedies for one node of a cluster that serves clients.
+//!
+//! A *fenced* node is a former primary that was replaced. A node is *covered* if deleting its data
+//! loses nothing.
 
 use super::facts::{NodeFacts, RemedyFacts, remedy};
 use crate::nodes::better_copy;

@@ -1,4 +1,7 @@
 //! The checks of one cluster.
+//!
+//! Each check is named after the problem that it finds. It returns a [`Gap`] (the problem, and the
+//! command that fixes it), or `None` if the check passes or does not apply.
 
 use crate::{
     backups::offsite::Obstacle,
@@ -169,7 +172,7 @@ pub fn no_host_failover(facts: &ClusterFacts) -> Option<Gap> {
 }
 
 pub fn updates_pending(facts: &ClusterFacts) -> Option<Gap> {
-    let updates = facts.updates.sentences(facts.cluster, facts.now);
+    let updates = facts.updates.describe(facts.cluster, facts.now);
     let waiting: Vec<Message> = updates
         .into_iter()
         .filter(|update| update.kind != PendingUpdateKind::EndOfLife)
@@ -192,7 +195,7 @@ pub fn updates_pending(facts: &ClusterFacts) -> Option<Gap> {
 }
 
 pub fn end_of_life(facts: &ClusterFacts) -> Option<Gap> {
-    let updates = facts.updates.sentences(facts.cluster, facts.now);
+    let updates = facts.updates.describe(facts.cluster, facts.now);
     let update = updates.into_iter().find(|update| update.kind == PendingUpdateKind::EndOfLife)?;
     let upgrade = ActionKind::UpgradeCluster.on(&facts.cluster.name).with_args("--to VERSION");
     Some(Gap::new(Message::new(update.sentence, update.actions)).advise_in(facts.project, upgrade))

@@ -1,4 +1,7 @@
 //! The checks of a project, of a host, and of the installation as a whole.
+//!
+//! Each check is named after the problem that it finds. It returns a [`Gap`] (the problem, and the
+//! command that fixes it), or `None` if the check passes or does not apply.
 
 use crate::monitoring::doctor::facts::{Gap, HostFacts, InstallationFacts, KitFacts, ProjectFacts};
 use mainstay_model::{ActionKind, text::pluralize};
@@ -6,7 +9,7 @@ use mainstay_model::{ActionKind, text::pluralize};
 /// How many names a detail lists.
 const NAMES_SHOWN: usize = 5;
 
-pub(super) fn some_of(names: &[&str]) -> String {
+pub(super) fn format_names(names: &[&str]) -> String {
     if names.len() <= NAMES_SHOWN {
         return names.join(", ");
     }
@@ -28,7 +31,7 @@ fn kit_gap(kit: &KitFacts) -> Option<Gap> {
     }
     Some(Gap::new(format!(
         "the kit from {saved_at} does not have the address and the login of the storage {}",
-        some_of(&missing)
+        format_names(&missing)
     )))
 }
 
@@ -112,7 +115,7 @@ pub fn no_second_factor(facts: &InstallationFacts) -> Option<Gap> {
     }
     let names: Vec<&str> = facts.password_only.iter().map(String::as_str).collect();
     Some(
-        Gap::new(format!("a password is enough to sign in as {}", some_of(&names)))
+        Gap::new(format!("a password is enough to sign in as {}", format_names(&names)))
             .run("mainstay second-factor require on"),
     )
 }

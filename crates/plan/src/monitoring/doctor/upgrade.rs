@@ -1,9 +1,12 @@
 //! The checks for what is left to do after an upgrade of Mainstay.
+//!
+//! Each check is named after the problem that it finds. It returns a [`Gap`] (the problem, and the
+//! command that fixes it), or `None` if the check passes or does not apply.
 
 use crate::monitoring::doctor::{
     clusters::{is_running, is_temporary, shell_word},
     facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, InvalidNotifier, ProjectFacts},
-    installation::some_of,
+    installation::format_names,
 };
 use mainstay_model::{ActionKind, cluster::CopyConfig};
 use std::cmp::Ordering;
@@ -35,7 +38,8 @@ pub fn restart_after_upgrade(facts: &ClusterFacts) -> Option<Gap> {
     if nodes.is_empty() || !is_running(facts) {
         return None;
     }
-    let detail = format!("an earlier version of Mainstay set up or started {}", some_of(&nodes));
+    let detail =
+        format!("an earlier version of Mainstay set up or started {}", format_names(&nodes));
     Some(
         Gap::new(detail)
             .advise_in(facts.project, ActionKind::RestartCluster.on(&facts.cluster.name)),
