@@ -5,7 +5,7 @@ use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use sqlx::{AnyConnection, Row};
 
 /// The highest host number: there are 256 blocks of 254 addresses.
-pub const LAST: i64 = 256 * 254;
+pub const MAX_HOST_NUMBER: i64 = 256 * 254;
 
 /// Allocates the smallest free host number from `first_host_number` (at least 1) on to `owner`. An
 /// owner that already has a number gets the same one again.
@@ -17,9 +17,9 @@ pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64)
         return Ok(number);
     }
     let free: i64 = Query::new(FREE).bind(first_host_number.max(1)).fetch_number(conn).await?;
-    if free > LAST {
+    if free > MAX_HOST_NUMBER {
         let message = format!(
-            "all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need"
+            "all {MAX_HOST_NUMBER} addresses of this installation are in use; delete clusters or nodes that you no longer need"
         );
         return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoAddress, message));
     }
@@ -36,7 +36,7 @@ pub async fn take_if_free(conn: &mut AnyConnection, owner: &str, host_number: i6
     if let Some((_, allocated)) = all.iter().find(|(o, _)| o == owner) {
         return Ok(*allocated == host_number);
     }
-    if !(1..=LAST).contains(&host_number) || all.iter().any(|(_, n)| *n == host_number) {
+    if !(1..=MAX_HOST_NUMBER).contains(&host_number) || all.iter().any(|(_, n)| *n == host_number) {
         return Ok(false);
     }
     let insert = Query::new("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")

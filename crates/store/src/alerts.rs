@@ -10,7 +10,7 @@ use sqlx::AnyConnection;
 
 const LIST: &str = "alerts";
 /// With `ORDER BY id`, SQLite would scan the cleared alerts too.
-pub(crate) const OPEN: &str = "SELECT doc FROM alerts WHERE cleared_at IS NULL";
+pub(crate) const SELECT_OPEN: &str = "SELECT doc FROM alerts WHERE cleared_at IS NULL";
 
 /// The conditions of a list. A field that is `None` matches every row.
 #[derive(Debug, Clone, Default)]
@@ -70,7 +70,7 @@ pub async fn open(
 
 /// Returns the active alerts of all projects, oldest first.
 pub async fn all_open(conn: &mut AnyConnection) -> Result<Vec<Alert>> {
-    let mut open: Vec<Alert> = doc::read_all(&Query::new(OPEN).fetch_all(conn).await?)?;
+    let mut open: Vec<Alert> = doc::read_all(&Query::new(SELECT_OPEN).fetch_all(conn).await?)?;
     open.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(open)
 }

@@ -18,7 +18,8 @@ const LIST: &str = "backups";
 const NEWEST_FIRST: &str = " ORDER BY created_at DESC, id DESC";
 /// With `DISTINCT` or `ORDER BY cluster`, SQLite would scan all backups in the order of their
 /// clusters.
-pub(crate) const LAPSED: &str = "SELECT cluster FROM backups WHERE lapses_at <= $1";
+pub(crate) const SELECT_CLUSTERS_WITH_EXPIRED: &str =
+    "SELECT cluster FROM backups WHERE lapses_at <= $1";
 /// This is true of every backup. It lets a search use the indexes that begin with the project.
 pub(crate) const IN_ANY_PROJECT: &str = "project IN (SELECT id FROM projects)";
 
@@ -266,7 +267,7 @@ pub async fn last_good_in(
 
 /// Returns the clusters with a backup that can be restored but is not good, because it is
 /// suspicious or not yet verified.
-pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
+pub async fn clusters_with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM backups \
         WHERE good = 0 AND status IN ('completed', 'partial') ORDER BY cluster";
     let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;
@@ -275,8 +276,12 @@ pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
 
 /// Returns the clusters with a backup or copy whose expiry ([`Backup::next_expiry`]) has been
 /// reached.
-pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<BTreeSet<ClusterId>> {
-    let rows: Vec<String> = Query::new(LAPSED).bind(now.micros()).fetch_texts(conn).await?;
+pub async fn clusters_with_expired(
+    conn: &mut AnyConnection,
+    now: Time,
+) -> Result<BTreeSet<ClusterId>> {
+    let rows: Vec<String> =
+        Query::new(SELECT_CLUSTERS_WITH_EXPIRED).bind(now.micros()).fetch_texts(conn).await?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
@@ -309,7 +314,9 @@ pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, B
 
 /// Returns for each schedule the time of its last good backup that reached all its storages.
 /// Schedules without such a backup are left out.
-pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(ScheduleId, Time)>> {
+pub async fn last_complete_of_schedules(
+    conn: &mut AnyConnection,
+) -> Result<Vec<(ScheduleId, Time)>> {
     let sql = "SELECT s.id, (SELECT MAX(b.created_at) FROM backups b \
         WHERE b.schedule = s.id AND b.good = 1 AND b.status = 'completed') FROM schedules s";
     let rows = Query::new(sql).fetch_all(conn).await?;

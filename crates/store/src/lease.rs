@@ -21,7 +21,7 @@ impl LeaseHeartbeat {
     }
 }
 
-pub(crate) async fn beat(conn: &mut AnyConnection) -> Result<LeaseHeartbeat> {
+pub(crate) async fn read_heartbeat(conn: &mut AnyConnection) -> Result<LeaseHeartbeat> {
     kv::get(conn, NAME).await.map(LeaseHeartbeat)
 }
 
@@ -33,12 +33,12 @@ pub struct Lease(AnyPool);
 impl Lease {
     /// Creates the handle. It connects at its first use.
     pub fn at(url: &str) -> Result<Lease> {
-        open::single(url).map(Lease)
+        open::lease_pool(url).map(Lease)
     }
 
     /// Reads the lease's current value.
-    pub async fn look(&self) -> Result<LeaseHeartbeat> {
-        beat(&mut *self.0.acquire().await.map_err(error)?).await
+    pub async fn read(&self) -> Result<LeaseHeartbeat> {
+        read_heartbeat(&mut *self.0.acquire().await.map_err(error)?).await
     }
 
     /// Takes the lease and returns the new term, unless the row has changed since it was `seen`. No
@@ -49,7 +49,7 @@ impl Lease {
         // In a task, as `Store::begin` explains.
         let take = async move {
             let mut tx = pool.begin().await.map_err(error)?;
-            sqlx::raw_sql(open::WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
+            sqlx::raw_sql(open::LOCK_FOR_WRITE).execute(&mut *tx).await.map_err(error)?;
             let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) \
                 ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE kv.value = $3";
             let query = sqlx::query(sql)
@@ -86,7 +86,7 @@ impl Lease {
     }
 
     /// Records that this standby reaches the database, with the time of the database's clock.
-    pub async fn watch(&self, host: &HostId) -> Result<()> {
+    pub async fn report_standby(&self, host: &HostId) -> Result<()> {
         let sql =
             "INSERT INTO kv (name, value) VALUES ($1, extract(epoch FROM now())::bigint::text)
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
@@ -120,7 +120,7 @@ pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
             ORDER BY tablename <> 'store_schema' LIMIT 1";
         match sqlx::query_scalar::<_, String>(sql).fetch_optional(&mut conn).await? {
             Some(table) if table != "store_schema" => Ok(DatabaseStatus::Foreign(table)),
-            Some(_) => Ok(if beat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) {
+            Some(_) => Ok(if read_heartbeat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) {
                 DatabaseStatus::Free
             } else {
                 DatabaseStatus::InUse
@@ -138,8 +138,8 @@ pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
     answer.map_err(|e| e.as_database_error().map_or_else(|| e.to_string(), |e| e.message().into()))
 }
 
-/// Returns whether this standby has recently called [`Lease::watch`]. It works only in PostgreSQL.
-pub async fn is_watched_by(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
+/// Returns whether this standby has recently called [`Lease::report_standby`]. It works only in PostgreSQL.
+pub async fn is_standby_connected(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
     let sql = "SELECT extract(epoch FROM now())::bigint - value::bigint FROM kv WHERE name = $1";
     let age: Option<i64> = sqlx::query_scalar(sql)
         .bind(format!("standby/{host}"))

@@ -8,7 +8,7 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use sqlx::AnyConnection;
 
-const SPEC: &str = "notifier";
+const DESTINATION_SECRET: &str = "notifier";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NotifierRow {
@@ -47,12 +47,12 @@ fn name_taken(e: sqlx::Error, row: &NotifierRow) -> Error {
     })
 }
 
-/// Inserts the channel. `spec`, its address and credentials, is stored encrypted.
+/// Inserts the channel. `destination`, its address and credentials, is stored encrypted.
 pub async fn insert(
     conn: &mut AnyConnection,
     sealer: &Sealer,
     row: &NotifierRow,
-    spec: &Secret,
+    destination: &Secret,
 ) -> Result<()> {
     Query::new("INSERT INTO notifiers (id, project, name, doc) VALUES ($1, $2, $3, $4)")
         .bind(row.id.as_str())
@@ -62,20 +62,24 @@ pub async fn insert(
         .execute_raw(conn)
         .await
         .map_err(|e| name_taken(e, row))?;
-    set_spec(conn, sealer, &row.id, spec).await
+    set_destination(conn, sealer, &row.id, destination).await
 }
 
-pub async fn set_spec(
+pub async fn set_destination(
     conn: &mut AnyConnection,
     sealer: &Sealer,
     id: &NotifierId,
-    spec: &Secret,
+    destination: &Secret,
 ) -> Result<()> {
-    secrets::put(conn, sealer, id.as_str(), SPEC, spec).await
+    secrets::put(conn, sealer, id.as_str(), DESTINATION_SECRET, destination).await
 }
 
-pub async fn spec(conn: &mut AnyConnection, sealer: &Sealer, id: &NotifierId) -> Result<Secret> {
-    let secret = secrets::get(conn, sealer, id.as_str(), SPEC).await?;
+pub async fn get_destination(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    id: &NotifierId,
+) -> Result<Secret> {
+    let secret = secrets::get(conn, sealer, id.as_str(), DESTINATION_SECRET).await?;
     secret.ok_or_else(|| {
         Error::integrity(format!("the address of notification channel {id} is missing; remove the channel and add it again"))
     })

@@ -39,7 +39,7 @@ impl StoreKind {
 
 /// How long a write waits for other writes before it fails as busy.
 const WRITE_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
-pub(crate) const WRITE_TURN: &str = "LOCK TABLE write_turn IN EXCLUSIVE MODE";
+pub(crate) const LOCK_FOR_WRITE: &str = "LOCK TABLE write_turn IN EXCLUSIVE MODE";
 const READERS: u32 = 8;
 const MAX_WRITE_ATTEMPTS: u32 = 5;
 
@@ -128,9 +128,9 @@ impl Store {
             .map_err(error)?;
         // Taken before the first query, hence before the snapshot: what this write reads includes
         // all that the writes before it committed, and it cannot fail to serialise.
-        sqlx::raw_sql(WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
+        sqlx::raw_sql(LOCK_FOR_WRITE).execute(&mut *tx).await.map_err(error)?;
         if let Some(term) = self.0.term.get()
-            && crate::lease::beat(&mut tx).await?.term() != *term
+            && crate::lease::read_heartbeat(&mut tx).await?.term() != *term
         {
             return Err(Error::unavailable(
                 ErrorCode::NotLeading,
@@ -239,7 +239,7 @@ pub(crate) async fn writer(url: &str, kind: StoreKind) -> Result<AnyPool> {
 }
 
 /// One connection to PostgreSQL, made at the first use.
-pub(crate) fn single(url: &str) -> Result<AnyPool> {
+pub(crate) fn lease_pool(url: &str) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
     match StoreKind::from_url(url)? {
         StoreKind::Postgres => Ok(pool(StoreKind::Postgres, false)

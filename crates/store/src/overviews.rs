@@ -1,5 +1,7 @@
 //! The details shown with clusters, read with one query for a whole page of clusters: a round trip
 //! costs more than an index lookup.
+//!
+//! In stored names, a *drill* is a restore test, and the *log* is the WAL archive.
 
 use crate::{doc, error::error, query::Query, retention::Notes};
 use mainstay_model::{

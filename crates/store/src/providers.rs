@@ -4,7 +4,7 @@ use crate::{Sealer, doc, error::map_unique_violation, query::Query, secrets};
 use mainstay_model::{Error, ErrorCode, ProviderId, Result, Secret, provider::ProviderAccount};
 use sqlx::AnyConnection;
 
-const SECRET: &str = "provider";
+const SECRET_KIND: &str = "provider";
 
 /// Inserts the row, or replaces the row with the same ID.
 pub async fn put(
@@ -23,7 +23,7 @@ pub async fn put(
         })
     };
     insert.execute_raw(conn).await.map_err(name_taken)?;
-    secrets::put(conn, sealer, account.id.as_str(), SECRET, secret).await
+    secrets::put(conn, sealer, account.id.as_str(), SECRET_KIND, secret).await
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ProviderId) -> Result<ProviderAccount> {
@@ -35,7 +35,7 @@ pub async fn get(conn: &mut AnyConnection, id: &ProviderId) -> Result<ProviderAc
 }
 
 pub async fn secret(conn: &mut AnyConnection, sealer: &Sealer, id: &ProviderId) -> Result<Secret> {
-    secrets::get(conn, sealer, id.as_str(), SECRET)
+    secrets::get(conn, sealer, id.as_str(), SECRET_KIND)
         .await?
         .ok_or_else(|| Error::not_found("provider", id.as_str()))
 }

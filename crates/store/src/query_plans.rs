@@ -21,7 +21,7 @@ async fn plan(sql: &str) -> Vec<String> {
 #[tokio::test]
 async fn retention_reads_only_lapsed_backups() {
     assert_eq!(
-        plan(backups::LAPSED).await,
+        plan(backups::SELECT_CLUSTERS_WITH_EXPIRED).await,
         ["SEARCH backups USING COVERING INDEX backups_lapses (lapses_at<?)"]
     );
 }
@@ -40,7 +40,7 @@ async fn backups_of_all_projects_are_found_by_status() {
 
 #[tokio::test]
 async fn open_alerts_come_from_a_partial_index() {
-    let steps = plan(alerts::OPEN).await;
+    let steps = plan(alerts::SELECT_OPEN).await;
     assert!(
         ["alerts_open", "alerts_cluster"].iter().any(|index| steps[0].ends_with(index)),
         "{steps:?}"

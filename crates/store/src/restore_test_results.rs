@@ -1,4 +1,6 @@
 //! The results of restore tests, which are also a history of how long restores take.
+//!
+//! The table is called `drills`, after the former name of restore tests.
 
 use crate::{Page, Paging, doc, error::error, query::Query, select::Select};
 use mainstay_model::{

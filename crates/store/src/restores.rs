@@ -1,4 +1,7 @@
 //! Restores. They outlive the backup they came from and the cluster they went to.
+//!
+//! The `previous_*` fields describe the data that a restore has replaced, which is kept for an
+//! undo.
 
 use crate::{Page, Paging, doc, error::map_unique_violation, query::Query, select::Select};
 use mainstay_model::{
@@ -75,14 +78,17 @@ pub async fn update(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
 }
 
 /// Returns the restores whose replaced data has expired, the longest overdue first.
-pub async fn previous_due(conn: &mut AnyConnection, now: Time) -> Result<Vec<Restore>> {
+pub async fn with_expired_replaced_data(
+    conn: &mut AnyConnection,
+    now: Time,
+) -> Result<Vec<Restore>> {
     let sql = "SELECT doc FROM restores WHERE previous_until <= $1 ORDER BY previous_until, id";
     doc::read_all(&Query::new(sql).bind(now.micros()).fetch_all(conn).await?)
 }
 
 /// Records that the replaced data on this node is gone. Call it when the node is deleted.
 pub async fn forget_replaced_data(conn: &mut AnyConnection, node: &NodeId) -> Result<()> {
-    for mut restore in previous_due(conn, Time(i64::MAX))
+    for mut restore in with_expired_replaced_data(conn, Time(i64::MAX))
         .await?
         .into_iter()
         .filter(|r| r.previous_node.as_ref() == Some(node))
@@ -95,7 +101,7 @@ pub async fn forget_replaced_data(conn: &mut AnyConnection, node: &NodeId) -> Re
 }
 
 /// Backups that are being restored from.
-pub async fn in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
+pub async fn backups_in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
     let sql = "SELECT DISTINCT backup FROM restores WHERE status = 'running'";
     let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;
     rows.into_iter().map(BackupId::try_from).collect()

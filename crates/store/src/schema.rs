@@ -56,7 +56,7 @@ async fn migrate_to(pool: &AnyPool, kind: StoreKind, known: &[Migration]) -> Res
     let mut conn = pool.acquire().await.map_err(error)?;
     let newest = known.last().map_or(0, |m| m.version);
     let present = version(&mut conn, kind).await?;
-    refuse_newer(present, newest)?;
+    require_supported_version(present, newest)?;
     if present == newest {
         return Ok(());
     }
@@ -83,7 +83,7 @@ async fn apply(conn: &mut AnyConnection, kind: StoreKind, known: &[Migration]) -
     sqlx::raw_sql(VERSIONS).execute(&mut *tx).await.map_err(error)?;
     // Read again under the lock: another control plane may just have done it.
     let present = version(&mut tx, kind).await?;
-    refuse_newer(present, known.last().map_or(0, |m| m.version))?;
+    require_supported_version(present, known.last().map_or(0, |m| m.version))?;
     for m in known.iter().filter(|m| m.version > present) {
         sqlx::raw_sql(m.sql)
             .execute(&mut *tx)
@@ -133,7 +133,7 @@ async fn version(conn: &mut AnyConnection, kind: StoreKind) -> Result<i64> {
         .map_err(error)
 }
 
-fn refuse_newer(present: i64, newest: i64) -> Result<()> {
+fn require_supported_version(present: i64, newest: i64) -> Result<()> {
     if present <= newest {
         return Ok(());
     }

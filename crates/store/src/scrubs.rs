@@ -1,5 +1,7 @@
 //! When stored backup data was last read and verified, such as by a scrub: one row per cluster and
 //! storage.
+//!
+//! The table is called `readings`, after the former name of scrubs.
 
 use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, StorageId, scrub::ScrubRecord};

@@ -56,20 +56,20 @@ impl Sealer {
 
     /// Decrypts a secret that was sealed with the same key, owner and kind.
     pub fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
-        let closed = || {
+        let undecryptable = || {
             Error::integrity(format!(
                 "the {kind} of {owner} cannot be decrypted: it was changed, or encrypted with another key file"
             ))
         };
-        let body = sealed.strip_prefix(VERSION).ok_or_else(closed)?;
-        let mut whole = STANDARD_NO_PAD.decode(body).map_err(|_| closed())?;
-        let (nonce, text) = whole.split_at_mut_checked(NONCE_LEN).ok_or_else(closed)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| closed())?;
+        let body = sealed.strip_prefix(VERSION).ok_or_else(undecryptable)?;
+        let mut whole = STANDARD_NO_PAD.decode(body).map_err(|_| undecryptable())?;
+        let (nonce, text) = whole.split_at_mut_checked(NONCE_LEN).ok_or_else(undecryptable)?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| undecryptable())?;
         let plain = self
             .0
             .key
             .open_in_place(nonce, associated_data(owner, kind), text)
-            .map_err(|_| closed())?;
+            .map_err(|_| undecryptable())?;
         Ok(plain.to_vec())
     }
 }

@@ -24,13 +24,13 @@ impl Select {
     }
 
     /// Adds a condition. The caller binds one value for each `?` in it.
-    fn condition(&mut self, text: &'static str) {
+    fn push_condition(&mut self, text: &'static str) {
         self.sql.push_str(if self.conditions == 0 { " WHERE " } else { " AND " });
         self.conditions += 1;
-        self.text(text);
+        self.push_sql(text);
     }
 
-    fn text(&mut self, text: &'static str) {
+    fn push_sql(&mut self, text: &'static str) {
         for c in text.chars() {
             if c == '?' {
                 self.bound += 1;
@@ -48,7 +48,7 @@ impl Select {
 
     /// A condition without values.
     pub(crate) fn and(mut self, condition: &'static str) -> Self {
-        self.condition(condition);
+        self.push_condition(condition);
         self
     }
 
@@ -59,7 +59,7 @@ impl Select {
         value: Option<V>,
     ) -> Result<Self> {
         if let Some(value) = value {
-            self.condition(condition);
+            self.push_condition(condition);
             self.bind(value)?;
         }
         Ok(self)
@@ -72,7 +72,7 @@ impl Select {
         values: Option<(String, String)>,
     ) -> Result<Self> {
         if let Some((first, second)) = values {
-            self.condition(condition);
+            self.push_condition(condition);
             self.bind(first)?;
             self.bind(second)?;
         }
@@ -86,7 +86,7 @@ impl Select {
         key: Option<(i64, String)>,
     ) -> Result<Self> {
         if let Some((number, id)) = key {
-            self.condition(condition);
+            self.push_condition(condition);
             self.bind(number)?;
             self.bind(id)?;
         }
@@ -99,8 +99,8 @@ impl Select {
         order: &'static str,
         limit: i64,
     ) -> Result<Vec<AnyRow>> {
-        self.text(order);
-        self.text(" LIMIT ?");
+        self.push_sql(order);
+        self.push_sql(" LIMIT ?");
         self.bind(limit)?;
         Query::with_arguments(AssertSqlSafe(self.sql), self.args).fetch_all(conn).await
     }

@@ -58,7 +58,7 @@ pub(crate) fn prepare(url: &str) -> Result<()> {
 /// Copies the whole store to a file beside it, complete or not at all. Not to be called inside a
 /// transaction.
 pub(crate) async fn copy(conn: &mut AnyConnection, name: &str) -> Result<PathBuf> {
-    let source = file(conn).await?;
+    let source = database_file(conn).await?;
     let beside = |suffix: &str| PathBuf::from(format!("{}.{suffix}", source.display()));
     let partial = beside(&format!("{name}.partial"));
     let target = beside(name);
@@ -69,7 +69,7 @@ pub(crate) async fn copy(conn: &mut AnyConnection, name: &str) -> Result<PathBuf
         std::fs::remove_file(&partial).map_err(failed)?;
     }
     copy_to(conn, &partial).await?;
-    settle(&partial, &target).map_err(failed)?;
+    sync_and_rename(&partial, &target).map_err(failed)?;
     Ok(target)
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn copy_to(conn: &mut AnyConnection, target: &Path) -> Result<(
     Ok(())
 }
 
-fn settle(partial: &Path, target: &Path) -> std::io::Result<()> {
+fn sync_and_rename(partial: &Path, target: &Path) -> std::io::Result<()> {
     let file = File::open(partial)?;
     file.set_permissions(std::fs::Permissions::from_mode(0o600))?;
     file.sync_all()?;
@@ -97,7 +97,7 @@ fn settle(partial: &Path, target: &Path) -> std::io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-async fn file(conn: &mut AnyConnection) -> Result<PathBuf> {
+async fn database_file(conn: &mut AnyConnection) -> Result<PathBuf> {
     let sql = "SELECT file FROM pragma_database_list WHERE name = 'main'";
     let file: String = sqlx::query_scalar(sql).fetch_one(conn).await.map_err(crate::error)?;
     Ok(PathBuf::from(file))

@@ -22,6 +22,7 @@ pub struct StorageRow {
     pub kind: String,
     /// A label by which storages in different regions are chosen.
     pub region: Option<String>,
+    /// The storage's location, as a serialized `StorageLocation`.
     pub place: serde_json::Value,
     pub created_at: Time,
     #[serde(default)]

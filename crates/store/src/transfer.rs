@@ -8,25 +8,31 @@ use sqlx::{AnyConnection, AssertSqlSafe, Row, ValueRef};
 /// Lists the columns of all tables in PostgreSQL. Tables come in the order of their creation, so
 /// that a row is copied after the rows that it refers to. Bookkeeping tables are left out, as each
 /// store has its own.
-const COLUMNS: &str = "
+const SELECT_COLUMNS: &str = "
 SELECT c.relname::text, a.attname::text, a.atttypid::regtype::text FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
  WHERE c.relkind = 'r' AND c.relnamespace = current_schema()::regnamespace AND a.attnum > 0 AND NOT a.attisdropped
    AND c.relname NOT IN ('store_schema', 'write_turn', 'changes', 'change_head') ORDER BY c.oid, a.attnum";
 
-/// A column's table, name and type.
-type Column = (String, String, String);
+struct Column {
+    table: String,
+    name: String,
+    sql_type: String,
+}
 
 /// Replaces all rows of `to` by those that `from` has at one moment. Both must have the same
 /// tables.
 pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
-    let (postgres, file) = if from.kind() == StoreKind::Postgres { (from, to) } else { (to, from) };
+    let (postgres, sqlite) =
+        if from.kind() == StoreKind::Postgres { (from, to) } else { (to, from) };
+    let rows: Vec<(String, String, String)> =
+        sqlx::query_as(SELECT_COLUMNS).fetch_all(postgres.pool()).await.map_err(error)?;
     let mut columns: Vec<Column> =
-        sqlx::query_as(COLUMNS).fetch_all(postgres.pool()).await.map_err(error)?;
-    let own_tables: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master")
-        .fetch_all(file.pool())
+        rows.into_iter().map(|(table, name, sql_type)| Column { table, name, sql_type }).collect();
+    let sqlite_tables: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master")
+        .fetch_all(sqlite.pool())
         .await
         .map_err(error)?;
-    columns.retain(|(table, ..)| own_tables.contains(table));
+    columns.retain(|column| sqlite_tables.contains(&column.table));
     let begin = if from.kind() == StoreKind::Postgres {
         "BEGIN ISOLATION LEVEL REPEATABLE READ"
     } else {
@@ -34,9 +40,9 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     };
     let mut source = from.pool().begin_with(begin).await.map_err(error)?;
     let mut target = to.begin_write().await?;
-    let tables: Vec<_> = columns.chunk_by(|a, b| a.0 == b.0).collect();
+    let tables: Vec<_> = columns.chunk_by(|a, b| a.table == b.table).collect();
     for table in tables.iter().rev() {
-        sqlx::query(AssertSqlSafe(format!("DELETE FROM {}", table[0].0)))
+        sqlx::query(AssertSqlSafe(format!("DELETE FROM {}", table[0].table)))
             .execute(&mut *target)
             .await
             .map_err(error)?;
@@ -53,18 +59,18 @@ async fn copy_rows(
     source: &mut AnyConnection,
     target: &mut AnyConnection,
 ) -> Result<()> {
-    let table = &columns[0].0;
+    let table = &columns[0].table;
     let names =
-        columns.iter().map(|(_, name, _)| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
+        columns.iter().map(|column| format!("\"{}\"", column.name)).collect::<Vec<_>>().join(", ");
     let mut rows = sqlx::query(AssertSqlSafe(format!("SELECT {names} FROM {table}"))).fetch(source);
     while let Some(row) = rows.try_next().await.map_err(error)? {
-        let filled: Vec<usize> = (0..columns.len())
+        let non_null: Vec<usize> = (0..columns.len())
             .filter(|index| !row.try_get_raw(*index).is_ok_and(|value| value.is_null()))
             .collect();
         let placeholder = |index| {
-            filled
+            non_null
                 .iter()
-                .position(|filled| *filled == index)
+                .position(|non_null| *non_null == index)
                 .map_or("NULL".into(), |n| format!("${}", n + 1))
         };
         let placeholders: Vec<String> = (0..columns.len()).map(placeholder).collect();
@@ -72,8 +78,8 @@ async fn copy_rows(
             "INSERT INTO {table} ({names}) VALUES ({})",
             placeholders.join(", ")
         )));
-        for index in filled {
-            insert = match columns[index].2.as_str() {
+        for index in non_null {
+            insert = match columns[index].sql_type.as_str() {
                 "bigint" => insert.bind(row.try_get::<i64, _>(index).map_err(error)?),
                 "double precision" => insert.bind(row.try_get::<f64, _>(index).map_err(error)?),
                 _ => insert.bind(row.try_get::<String, _>(index).map_err(error)?),
