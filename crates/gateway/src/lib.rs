@@ -54,12 +54,12 @@ pub use certificates::{
     authority::{Authority, SignedCertificate},
     external_tls::ExternalTls,
     identity::{Identity, Peer, Role, connect_to_join},
-    server::{TlsNotes, TlsOptions, read_certificate, server_config},
+    server::{TlsOptions, TlsSettings, read_certificate, server_config},
 };
 pub use control::{client::Client, protocol::Description, socket::serving_pid};
 pub use routing::state_file::saved_routes;
 pub use system::{
-    port_holder::{holder_of, stranger_at},
+    port_holder::{holder_of, unexpected_listener_at},
     process::ProgramId,
 };
 pub use transport::{gates::boot_time, tunnels::TunnelOptions};
@@ -175,7 +175,7 @@ async fn serve(
         tokio::join!(
             certificates.keep_reloading(),
             network.keep_listening(),
-            network.gates.keep_frozen(),
+            network.gates.freeze_expired_nodes(),
             hub.keep_saving_logs()
         )
     };

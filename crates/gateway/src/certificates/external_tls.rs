@@ -1,7 +1,7 @@
 //! TLS to a server outside the installation, with the certificates that its operator provided.
 
 use super::identity::provider;
-use crate::system::sockets::tune;
+use crate::system::sockets::set_tcp_options;
 use mainstay_model::leader::EtcdLogin;
 use rustls::{
     ClientConfig, RootCertStore,
@@ -48,7 +48,7 @@ impl ExternalTls {
             address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
         let stream = TcpStream::connect(address).await?;
-        tune(&stream);
+        set_tcp_options(&stream);
         self.0.connect(name, stream).await
     }
 }

@@ -7,7 +7,7 @@
 
 use crate::system::{
     files::{create_private_parent, write_atomically},
-    sockets::tune,
+    sockets::set_tcp_options,
 };
 use mainstay_model::{Error, HostId, Result};
 use rcgen::{KeyPair, PublicKeyData};
@@ -214,7 +214,7 @@ impl Identity {
             .with_single_cert(chain, key);
         let mut config = config.map_err(io::Error::other)?;
         config.send_tls13_tickets = 0;
-        tune(&stream);
+        set_tcp_options(&stream);
         let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::new(config)).accept(stream))
             .await??;
         let peer = Peer(stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned());
@@ -259,7 +259,7 @@ async fn handshake(
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
     let stream =
         timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
-    tune(&stream);
+    set_tcp_options(&stream);
     timeout(
         HANDSHAKE_TIMEOUT,
         TlsConnector::from(Arc::new(config)).connect(role.server_name()?, stream),

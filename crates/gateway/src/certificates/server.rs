@@ -32,14 +32,14 @@ const MAX_CACHED_ADDRESSES: usize = 1_000;
 
 #[derive(Debug, Clone)]
 pub struct TlsOptions {
-    /// The directory of the CA and of [`TlsNotes`].
+    /// The directory of the CA and of [`TlsSettings`].
     pub dir: PathBuf,
     pub clock: fn() -> Time,
 }
 
 /// The TLS settings that `mainstay up` writes for the gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TlsNotes {
+pub struct TlsSettings {
     /// This machine's host names and addresses, in addition to the address that a client connected
     /// to.
     #[serde(default)]
@@ -53,13 +53,13 @@ pub struct TlsNotes {
     pub clients: ClientTls,
 }
 
-impl TlsNotes {
+impl TlsSettings {
     fn file(dir: &Path) -> PathBuf {
         dir.join("gateway.json")
     }
 
     pub fn write(&self, dir: &Path) -> Result<()> {
-        let file = TlsNotes::file(dir);
+        let file = TlsSettings::file(dir);
         create_private_parent(&file)?;
         let text = serde_json::to_vec(self).map_err(Error::internal)?;
         write_atomically(&file, &text).map_err(|e| Error::from(e).context(file.display()))
@@ -76,7 +76,7 @@ pub(crate) struct Certificates {
 #[derive(Default)]
 struct Material {
     files: Vec<Option<Vec<u8>>>,
-    notes: Arc<TlsNotes>,
+    settings: Arc<TlsSettings>,
     authority: Option<Arc<Authority>>,
     given: Option<UserCertificate>,
 }
@@ -116,8 +116,8 @@ impl Certificates {
     }
 
     /// Returns `None` if the gateway runs without TLS.
-    pub(crate) fn notes(&self) -> Option<Arc<TlsNotes>> {
-        self.options.as_ref().map(|_| self.material.lock().notes.clone())
+    pub(crate) fn settings(&self) -> Option<Arc<TlsSettings>> {
+        self.options.as_ref().map(|_| self.material.lock().settings.clone())
     }
 
     /// Returns the configuration for a client that connected to `address` and sent `name` by SNI.
@@ -130,7 +130,9 @@ impl Certificates {
             (Some(given), authority) if authority.is_none() || given.matches_name(&wanted) => {
                 Ok(given.config.clone())
             }
-            (_, Some(authority)) => self.signed_config(address, authority, &material.notes.names),
+            (_, Some(authority)) => {
+                self.signed_config(address, authority, &material.settings.names)
+            }
             _ => Err(Error::unavailable(
                 ErrorCode::NoCertificate,
                 "there is no certificate; see what this log says of the CA",
@@ -172,12 +174,13 @@ impl Certificates {
     fn reload(&self) {
         let Some(options) = &self.options else { return };
         let previous = self.material.lock().clone();
-        let file = TlsNotes::file(&options.dir);
-        let notes = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        let notes: TlsNotes = notes.unwrap_or_else(|| (*previous.notes).clone());
+        let file = TlsSettings::file(&options.dir);
+        let settings =
+            std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let settings: TlsSettings = settings.unwrap_or_else(|| (*previous.settings).clone());
         let ca = Authority::certificate_file(&options.dir);
         let key = Authority::key_file(&options.dir);
-        let given = notes.given.iter().flat_map(|(cert, key)| [cert, key]);
+        let given = settings.given.iter().flat_map(|(cert, key)| [cert, key]);
         let files = [&file, &ca, &key]
             .into_iter()
             .chain(given)
@@ -188,11 +191,11 @@ impl Certificates {
         }
         let authority = Authority::read(&options.dir, (options.clock)()).map(Arc::new);
         // A host that joined has a certificate of its own, and no CA.
-        let needs_ca = notes.given.is_none() || ca.exists() || previous.authority.is_some();
+        let needs_ca = settings.given.is_none() || ca.exists() || previous.authority.is_some();
         if needs_ca && let Err(e) = &authority {
             tracing::error!("no new certificates for clients: {e}");
         }
-        let given = notes.given.as_ref().and_then(|(cert, key)| {
+        let given = settings.given.as_ref().and_then(|(cert, key)| {
             let given = UserCertificate::read(cert, key);
             given
                 .inspect_err(|e| {
@@ -203,8 +206,8 @@ impl Certificates {
         let next = Material {
             files,
             authority: authority.ok().or_else(|| previous.authority.clone()),
-            given: given.or_else(|| previous.given.clone().filter(|_| notes.given.is_some())),
-            notes: Arc::new(notes),
+            given: given.or_else(|| previous.given.clone().filter(|_| settings.given.is_some())),
+            settings: Arc::new(settings),
         };
         *self.material.lock() = Arc::new(next);
         self.signed.lock().clear();
@@ -313,7 +316,9 @@ mod tests {
         let key = dir.path().join("key.pem");
         fs::write(&cert, own.cert.pem()).unwrap();
         fs::write(&key, own.signing_key.serialize_pem()).unwrap();
-        TlsNotes { given: Some((cert, key)), ..TlsNotes::default() }.write(dir.path()).unwrap();
+        TlsSettings { given: Some((cert, key)), ..TlsSettings::default() }
+            .write(dir.path())
+            .unwrap();
         let certificates = Certificates::open(Some(TlsOptions { dir: dir.path().into(), clock }));
         let given = certificates.material.lock().given.clone().expect("it is read").config;
         for (address, name, fits) in [

@@ -35,6 +35,15 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(12);
 const KILL_TIMEOUT: Duration = Duration::from_millis(500);
 const SOCKET_PREFIX: &str = "old-";
 
+/// Changes of one kind reach all gateways in the same order.
+#[derive(Clone, Copy)]
+pub(super) enum ChangeKind {
+    Gates,
+    /// Routes and tunnels.
+    Routes,
+}
+
+/// A replaced gateway that still runs.
 pub(super) struct Predecessor {
     pub(super) process: Process,
     pub(super) socket: PathBuf,
@@ -87,11 +96,14 @@ impl Draining {
 
     /// Locks the order of changes. Hold the guard until a change is both applied and mirrored, so
     /// that all gateways apply changes in the same order.
-    pub(super) async fn lock_order(&self, is_gate: bool) -> Option<MutexGuard<'_, ()>> {
+    pub(super) async fn lock_order(&self, kind: ChangeKind) -> Option<MutexGuard<'_, ()>> {
         if self.all().is_empty() {
             return None;
         }
-        let order = if is_gate { &self.gate_order } else { &self.route_order };
+        let order = match kind {
+            ChangeKind::Gates => &self.gate_order,
+            ChangeKind::Routes => &self.route_order,
+        };
         Some(order.lock().await)
     }
 

@@ -1,8 +1,12 @@
 //! The calls that the gateway answers, first as the serving one and then while it drains.
+//!
+//! One gateway *serves*: it owns the control socket and accepts clients. After a *hand-over* to a
+//! successor it *drains*: it keeps its open connections, and the successor *mirrors* each routing
+//! change to it.
 
 use super::{
     client::Client,
-    draining::Draining,
+    draining::{ChangeKind, Draining},
     hand_over::{self, DrainHandles},
     protocol::{self, Call, ControlResult, Description, MAX_REQUEST_BYTES, RoutingChange},
     socket::{Control, Socket},
@@ -239,8 +243,11 @@ impl Server {
     }
 
     async fn change(&self, change: RoutingChange) -> Result<Value> {
-        let _in_order =
-            self.draining.lock_order(matches!(change, RoutingChange::SetGates(..))).await;
+        let kind = match change {
+            RoutingChange::SetGates(..) => ChangeKind::Gates,
+            _ => ChangeKind::Routes,
+        };
+        let _in_order = self.draining.lock_order(kind).await;
         let applied = self.apply(change.clone()).await;
         // A route is active even if its old sessions did not end in time.
         let is_active = applied.as_ref().err().is_none_or(|e| e.kind == ErrorKind::TimedOut);
@@ -264,7 +271,7 @@ impl Server {
     /// Removes the cluster's route and tunnels from the draining gateways. They get no new
     /// connections, so they need neither.
     async fn end_draining_of(&self, cluster: ClusterId, nodes: &[SocketAddr]) -> Result<()> {
-        let _in_order = self.draining.lock_order(false).await;
+        let _in_order = self.draining.lock_order(ChangeKind::Routes).await;
         let mut table = self.hub.network.table();
         table.outbound.retain(|tunnel| tunnel.cluster != cluster);
         table.inbound.retain(|tunnel| !nodes.contains(&tunnel.address));

@@ -2,7 +2,7 @@
 //! the endpoint is closed.
 
 use crate::{
-    routing::{cluster::Cluster, policy::Side},
+    routing::{cluster::Cluster, policy::EndpointRole},
     sessions::admission::admit,
     system::{listening::Listener, port_holder::holder_of},
 };
@@ -33,11 +33,15 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     /// Opens the address. If that fails, the cluster's status says why, and a task keeps retrying.
-    pub(crate) async fn open(cluster: &Arc<Cluster>, side: Side, listen: SocketAddress) -> Self {
+    pub(crate) async fn open(
+        cluster: &Arc<Cluster>,
+        role: EndpointRole,
+        listen: SocketAddress,
+    ) -> Self {
         let stop = CancellationToken::new();
         let first = bind(cluster, &listen);
         if let Err(error) = &first {
-            report_bind_error(cluster, side, &listen, error).await;
+            report_bind_error(cluster, role, &listen, error).await;
         }
         let cluster = cluster.clone();
         let address = listen.clone();
@@ -46,9 +50,9 @@ impl Endpoint {
             let serve = async {
                 let listener = match first {
                     Ok(listener) => listener,
-                    Err(_) => retry_bind(&cluster, side, &address).await,
+                    Err(_) => retry_bind(&cluster, role, &address).await,
                 };
-                accept(&listener, &cluster, side).await;
+                accept(&listener, &cluster, role).await;
             };
             stopped.run_until_cancelled(serve).await;
         });
@@ -86,17 +90,21 @@ fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
     Ok(listening.register(socket.listen(BACKLOG)?))
 }
 
-async fn retry_bind(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Listener {
+async fn retry_bind(
+    cluster: &Arc<Cluster>,
+    role: EndpointRole,
+    listen: &SocketAddress,
+) -> Listener {
     for tries in 1.. {
         sleep(RETRY_INTERVAL).await;
         match bind(cluster, listen) {
             Ok(listener) => {
-                cluster.set_problem(side, None);
+                cluster.set_problem(role, None);
                 tracing::info!("the endpoint {listen} is open now");
                 return listener;
             }
             Err(error) if tries % TRIES_PER_SEARCH == 0 => {
-                report_bind_error(cluster, side, listen, &error).await
+                report_bind_error(cluster, role, listen, &error).await
             }
             Err(_) => {}
         }
@@ -106,7 +114,7 @@ async fn retry_bind(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) 
 
 async fn report_bind_error(
     cluster: &Cluster,
-    side: Side,
+    role: EndpointRole,
     listen: &SocketAddress,
     error: &io::Error,
 ) {
@@ -119,7 +127,7 @@ async fn report_bind_error(
     };
     let problem = describe_bind_error(listen, error, holder);
     tracing::warn!("{problem}");
-    cluster.set_problem(side, Some(problem));
+    cluster.set_problem(role, Some(problem));
 }
 
 fn describe_bind_error(
@@ -153,10 +161,10 @@ fn gateway_data_dir(pid: u32) -> Option<String> {
     Some(dir.to_string_lossy().trim_end_matches(" (deleted)").into())
 }
 
-async fn accept(listener: &Listener, cluster: &Arc<Cluster>, side: Side) {
+async fn accept(listener: &Listener, cluster: &Arc<Cluster>, role: EndpointRole) {
     loop {
         match listener.accept().await {
-            Ok((client, peer)) => admit(cluster, client, peer.ip().to_canonical(), side),
+            Ok((client, peer)) => admit(cluster, client, peer.ip().to_canonical(), role),
             // The client left while it was queued.
             Err(e)
                 if matches!(

@@ -102,7 +102,7 @@ impl Hub {
     pub(crate) async fn set(&self, route: ClusterRoute) -> Result<RouteStatus> {
         validate(&route)?;
         let cluster = self.change(route).await?;
-        cluster.settle().await?;
+        cluster.wait_for_old_sessions().await?;
         Ok(cluster.status())
     }
 
@@ -156,7 +156,7 @@ impl Hub {
         }
         drop(saved);
         tracing::info!("{id} is no longer served");
-        listeners.cluster.settle().await
+        listeners.cluster.wait_for_old_sessions().await
     }
 
     pub(crate) async fn pause_sessions(
@@ -178,7 +178,7 @@ impl Hub {
     }
 
     pub(crate) async fn moved_sessions(&self, id: &ClusterId) -> Option<MovedSessions> {
-        Some(self.find(id)?.cluster.tally()?.result().await)
+        Some(self.find(id)?.cluster.move_counts()?.result().await)
     }
 
     pub(crate) fn status(&self) -> BTreeMap<ClusterId, RouteStatus> {
@@ -233,7 +233,7 @@ impl Hub {
             listeners.close().await;
         }
         for listeners in clusters.values() {
-            if let Err(error) = listeners.cluster.settle().await {
+            if let Err(error) = listeners.cluster.wait_for_old_sessions().await {
                 tracing::warn!("{error}");
             }
         }

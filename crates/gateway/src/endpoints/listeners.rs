@@ -1,7 +1,7 @@
 //! Keeps the listeners of one cluster in line with its route.
 
 use super::endpoint::Endpoint;
-use crate::routing::{cluster::Cluster, policy::Side};
+use crate::routing::{cluster::Cluster, policy::EndpointRole};
 use mainstay_model::{cluster::SocketAddress, route::RouteTarget};
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -12,7 +12,7 @@ use std::{
 pub(super) struct Listeners {
     pub(super) cluster: Arc<Cluster>,
     /// The key is the side, and whether the endpoint is on the floating address.
-    open: tokio::sync::Mutex<BTreeMap<(Side, bool), Endpoint>>,
+    open: tokio::sync::Mutex<BTreeMap<(EndpointRole, bool), Endpoint>>,
 }
 
 impl Listeners {
@@ -33,14 +33,14 @@ impl Listeners {
                 .filter(|_| needs_second_listener)
                 .map(|ip| SocketAddress { host: ip.to_string(), port: address.port })
         };
-        let addresses_of = |side: Side| {
+        let addresses_of = |role: EndpointRole| {
             [
-                ((side, false), side.listen(&route).cloned()),
-                ((side, true), side.listen(&route).and_then(floating_address)),
+                ((role, false), role.listen(&route).cloned()),
+                ((role, true), role.listen(&route).and_then(floating_address)),
             ]
         };
         let is_serving = !self.cluster.network.listening.is_draining();
-        let wanted: BTreeMap<_, _> = Side::all(&route)
+        let wanted: BTreeMap<_, _> = EndpointRole::all(&route)
             .filter(|_| is_serving)
             .flat_map(addresses_of)
             .filter_map(|(key, listen)| Some((key, listen?)))
@@ -48,9 +48,9 @@ impl Listeners {
         let mut endpoints = self.open.lock().await;
         let moved: Vec<_> =
             endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
-        for ((side, _), endpoint) in moved {
+        for ((role, _), endpoint) in moved {
             endpoint.close().await;
-            self.cluster.set_problem(side, None);
+            self.cluster.set_problem(role, None);
         }
         for (key, listen) in wanted {
             if let Entry::Vacant(slot) = endpoints.entry(key) {

@@ -1,10 +1,13 @@
 //! The gateway's state for one cluster: its current policy and its connection counters.
+//!
+//! A *policy* is the active route. A *pause* moves sessions to a new primary. The *epoch* grows
+//! whenever the primary may have become another process, so that older cursors can be recognized.
 
 use super::{
     connection_log::ConnectionLog,
     gauge::{Counted, Gauge},
-    pause::{self, Pause, Tally},
-    policy::{Policy, Side},
+    pause::{self, MoveCounts, Pause},
+    policy::{EndpointRole, Policy},
 };
 use crate::{
     certificates::server::Certificates, system::registry::Registry, transport::tunnels::Network,
@@ -42,10 +45,10 @@ pub(crate) struct Cluster {
     pub(crate) policy: watch::Sender<Arc<Policy>>,
     /// The release signals of replaced policies that sessions may still hold.
     replaced: Mutex<Vec<CancellationToken>>,
-    problems: Mutex<BTreeMap<Side, String>>,
+    problems: Mutex<BTreeMap<EndpointRole, String>>,
     pub(crate) permits: Arc<Semaphore>,
-    round_robin: [AtomicUsize; Side::KINDS],
-    open: [Gauge; Side::KINDS],
+    round_robin: [AtomicUsize; EndpointRole::KINDS],
+    open: [Gauge; EndpointRole::KINDS],
     pub(crate) waiting: Gauge,
     pub(crate) refused: AtomicU64,
     /// The number of open sessions by client address.
@@ -64,7 +67,7 @@ pub(crate) struct Cluster {
     /// The last target of read-write sessions, except a hold that they outlive.
     primary: Mutex<RouteTarget>,
     /// The counts of the last pause.
-    tally: Mutex<Option<Arc<Tally>>>,
+    move_counts: Mutex<Option<Arc<MoveCounts>>>,
 }
 
 /// This keeps a client that retries from filling the log.
@@ -100,7 +103,7 @@ impl Cluster {
             last_handshake_warning: Mutex::default(),
             engines,
             tracker_factory: Default::default(),
-            tally: Mutex::default(),
+            move_counts: Mutex::default(),
         })
     }
 
@@ -119,11 +122,16 @@ impl Cluster {
             generation: policy.route.generation,
             held: policy.route.read_write.target.is_held(),
             listens: policy.route.listen_addresses(),
-            read_write_sessions: [Side::ReadWrite, Side::Pooled, Side::Node(0), Side::Extra]
-                .iter()
-                .map(|side| self.open[side.slot()].value())
-                .sum(),
-            read_only_sessions: self.open[Side::ReadOnly.slot()].value(),
+            read_write_sessions: [
+                EndpointRole::ReadWrite,
+                EndpointRole::Pooled,
+                EndpointRole::Node(0),
+                EndpointRole::Extra,
+            ]
+            .iter()
+            .map(|role| self.open[role.counter_index()].value())
+            .sum(),
+            read_only_sessions: self.open[EndpointRole::ReadOnly.counter_index()].value(),
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
@@ -161,8 +169,8 @@ impl Cluster {
         self.epoch.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn tally(&self) -> Option<Arc<Tally>> {
-        self.tally.lock().clone()
+    pub(crate) fn move_counts(&self) -> Option<Arc<MoveCounts>> {
+        self.move_counts.lock().clone()
     }
 
     /// Starts a pause. A repeated pause keeps the counts of sessions that are still moving.
@@ -177,16 +185,20 @@ impl Cluster {
                 ),
             ));
         }
-        let tally = self.tally().filter(|tally| tally.under_way.value() > 0).unwrap_or_default();
-        *self.tally.lock() = Some(tally.clone());
-        let pause = Arc::new(Pause { verifiers, tally, pinned: Gauge::default() });
+        let move_counts = self
+            .move_counts()
+            .filter(|move_counts| move_counts.under_way.value() > 0)
+            .unwrap_or_default();
+        *self.move_counts.lock() = Some(move_counts.clone());
+        let pause = Arc::new(Pause { verifiers, move_counts, pinned: Gauge::default() });
         self.publish(route, Some(pause.clone()));
         Ok(pause)
     }
 
     pub(crate) async fn wait_until_paused(&self, pause: &Pause, limit: Duration) {
         let open = || {
-            self.open[Side::ReadWrite.slot()].value() + self.open[Side::FromPooler.slot()].value()
+            self.open[EndpointRole::ReadWrite.counter_index()].value()
+                + self.open[EndpointRole::FromPooler.counter_index()].value()
         };
         pause::wait_until(limit, || open() <= pause.pinned.value()).await;
     }
@@ -200,7 +212,7 @@ impl Cluster {
         }
     }
 
-    /// Activates the route. Sessions that it does not admit start to close; [`Cluster::settle`]
+    /// Activates the route. Sessions that it does not admit start to close; [`Cluster::wait_for_old_sessions`]
     /// waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
@@ -216,7 +228,7 @@ impl Cluster {
     }
 
     /// Waits until no connection uses a replaced policy any more.
-    pub(crate) async fn settle(&self) -> Result<()> {
+    pub(crate) async fn wait_for_old_sessions(&self) -> Result<()> {
         let replaced = self.replaced.lock().clone();
         let all_released = async {
             for release in &replaced {
@@ -232,17 +244,17 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn set_problem(&self, side: Side, problem: Option<String>) {
+    pub(crate) fn set_problem(&self, role: EndpointRole, problem: Option<String>) {
         let mut problems = self.problems.lock();
-        problems.remove(&side);
-        problems.extend(problem.map(|problem| (side, problem)));
+        problems.remove(&role);
+        problems.extend(problem.map(|problem| (role, problem)));
     }
 
     /// Counts and logs the outcome of a new connection. The pooler is not a client, so it is not
     /// logged.
     pub(crate) fn record(
         &self,
-        side: Side,
+        role: EndpointRole,
         address: IpAddr,
         tls: Option<bool>,
         outcome: ConnectionOutcome,
@@ -250,14 +262,14 @@ impl Cluster {
         if outcome != ConnectionOutcome::Accepted {
             self.refused.fetch_add(1, Relaxed);
         }
-        if side != Side::FromPooler {
-            self.log.record(ConnectionAttempt { address, endpoint: side.kind(), tls, outcome });
+        if role != EndpointRole::FromPooler {
+            self.log.record(ConnectionAttempt { address, endpoint: role.kind(), tls, outcome });
         }
     }
 
     /// Records that an allowed client failed its TLS handshake.
-    pub(crate) fn count_failed_handshake(&self, side: Side, peer: IpAddr, reason: &str) {
-        self.record(side, peer, Some(true), ConnectionOutcome::HandshakeFailed);
+    pub(crate) fn count_failed_handshake(&self, role: EndpointRole, peer: IpAddr, reason: &str) {
+        self.record(role, peer, Some(true), ConnectionOutcome::HandshakeFailed);
         let mut last = self.last_handshake_warning.lock();
         if last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *last = Some(Instant::now());
@@ -271,16 +283,18 @@ impl Cluster {
         ClientCountGuard(self.peers.clone(), peer)
     }
 
-    pub(crate) fn opened(&self, side: Side) -> Counted {
-        self.open[side.slot()].enter()
+    pub(crate) fn count_open_session(&self, role: EndpointRole) -> Counted {
+        self.open[role.counter_index()].enter()
     }
 
     /// Returns the index of the target that the next connection tries first (round robin).
-    pub(crate) fn next_target_index(&self, side: Side) -> usize {
-        if matches!(side, Side::ReadWrite | Side::Extra) && self.policy.borrow().route.in_order {
+    pub(crate) fn next_target_index(&self, role: EndpointRole) -> usize {
+        if matches!(role, EndpointRole::ReadWrite | EndpointRole::Extra)
+            && self.policy.borrow().route.in_order
+        {
             return 0;
         }
-        self.round_robin[side.slot()].fetch_add(1, Relaxed)
+        self.round_robin[role.counter_index()].fetch_add(1, Relaxed)
     }
 }
 

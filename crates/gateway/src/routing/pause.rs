@@ -13,19 +13,19 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Pause {
     pub(crate) verifiers: PasswordVerifiers,
-    pub(crate) tally: Arc<Tally>,
+    pub(crate) move_counts: Arc<MoveCounts>,
     /// The open sessions that cannot move, so the pause does not wait for them.
     pub(crate) pinned: Gauge,
 }
 
 #[derive(Default)]
-pub(crate) struct Tally {
+pub(crate) struct MoveCounts {
     /// The sessions that have left the old primary, and have neither reconnected nor ended.
     pub(crate) under_way: Gauge,
     counts: Mutex<MovedSessions>,
 }
 
-impl Tally {
+impl MoveCounts {
     pub(crate) fn count(&self, outcome: Result<(), PinReason>) {
         let mut counts = self.counts.lock();
         match outcome {

@@ -20,8 +20,9 @@ use tokio_util::sync::CancellationToken;
 /// on instants from overflowing.
 const MAX_HOLD_MS: u64 = 3_600_000;
 
+/// Which of a cluster's endpoints a connection came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Side {
+pub(crate) enum EndpointRole {
     ReadWrite,
     ReadOnly,
     /// Clients of the pooler.
@@ -35,51 +36,57 @@ pub(crate) enum Side {
     Extra,
 }
 
-impl Side {
+impl EndpointRole {
     pub(crate) const KINDS: usize = 6;
 
-    pub(crate) fn all(route: &ClusterRoute) -> impl Iterator<Item = Side> {
-        let nodes = route.nodes.iter().map(|node| Side::Node(node.listen.port));
-        [Side::ReadWrite, Side::ReadOnly, Side::Pooled, Side::FromPooler, Side::Extra]
-            .into_iter()
-            .chain(nodes)
+    pub(crate) fn all(route: &ClusterRoute) -> impl Iterator<Item = EndpointRole> {
+        let nodes = route.nodes.iter().map(|node| EndpointRole::Node(node.listen.port));
+        [
+            EndpointRole::ReadWrite,
+            EndpointRole::ReadOnly,
+            EndpointRole::Pooled,
+            EndpointRole::FromPooler,
+            EndpointRole::Extra,
+        ]
+        .into_iter()
+        .chain(nodes)
     }
 
     /// Returns the index of its counters. The endpoints of all nodes share one.
-    pub(crate) fn slot(self) -> usize {
+    pub(crate) fn counter_index(self) -> usize {
         match self {
-            Side::ReadWrite => 0,
-            Side::ReadOnly => 1,
-            Side::Pooled => 2,
-            Side::FromPooler => 3,
-            Side::Node(_) => 4,
-            Side::Extra => 5,
+            EndpointRole::ReadWrite => 0,
+            EndpointRole::ReadOnly => 1,
+            EndpointRole::Pooled => 2,
+            EndpointRole::FromPooler => 3,
+            EndpointRole::Node(_) => 4,
+            EndpointRole::Extra => 5,
         }
     }
 
     pub(crate) fn listen(self, route: &ClusterRoute) -> Option<&SocketAddress> {
         match self {
-            Side::ReadWrite => Some(&route.read_write.listen),
-            Side::ReadOnly => route.read_only.as_ref().map(|side| &side.listen),
-            Side::Pooled => route.pooled.as_ref().map(|pooled| &pooled.listen),
-            Side::FromPooler => route.pooled.as_ref().map(|pooled| &pooled.pooler_upstream),
-            Side::Node(port) => node_at(route, port).map(|node| &node.listen),
-            Side::Extra => route.extra.as_ref().map(|extra| &extra.listen),
+            EndpointRole::ReadWrite => Some(&route.read_write.listen),
+            EndpointRole::ReadOnly => route.read_only.as_ref().map(|role| &role.listen),
+            EndpointRole::Pooled => route.pooled.as_ref().map(|pooled| &pooled.listen),
+            EndpointRole::FromPooler => route.pooled.as_ref().map(|pooled| &pooled.pooler_upstream),
+            EndpointRole::Node(port) => node_at(route, port).map(|node| &node.listen),
+            EndpointRole::Extra => route.extra.as_ref().map(|extra| &extra.listen),
         }
     }
 
     pub(crate) fn kind(self) -> EndpointKind {
         match self {
-            Side::ReadWrite => EndpointKind::ReadWrite,
-            Side::ReadOnly => EndpointKind::ReadOnly,
-            Side::Pooled | Side::FromPooler => EndpointKind::Pooled,
-            Side::Node(_) => EndpointKind::Node,
-            Side::Extra => EndpointKind::Extra,
+            EndpointRole::ReadWrite => EndpointKind::ReadWrite,
+            EndpointRole::ReadOnly => EndpointKind::ReadOnly,
+            EndpointRole::Pooled | EndpointRole::FromPooler => EndpointKind::Pooled,
+            EndpointRole::Node(_) => EndpointKind::Node,
+            EndpointRole::Extra => EndpointKind::Extra,
         }
     }
 
     pub(crate) fn leads_to_primary(self) -> bool {
-        matches!(self, Side::ReadWrite | Side::FromPooler)
+        matches!(self, EndpointRole::ReadWrite | EndpointRole::FromPooler)
     }
 }
 
@@ -112,53 +119,58 @@ impl Policy {
     pub(crate) fn released(&self) -> CancellationToken {
         self.released.clone()
     }
-    pub(crate) fn target(&self, side: Side) -> &RouteTarget {
-        match side {
-            Side::FromPooler if self.route.pooled.is_none() => &RouteTarget::Closed,
-            Side::ReadWrite | Side::FromPooler => &self.route.read_write.target,
-            Side::Pooled => &self.to_pooler,
-            Side::Extra => &self.to_extra,
-            Side::ReadOnly => {
+    pub(crate) fn target(&self, role: EndpointRole) -> &RouteTarget {
+        match role {
+            EndpointRole::FromPooler if self.route.pooled.is_none() => &RouteTarget::Closed,
+            EndpointRole::ReadWrite | EndpointRole::FromPooler => &self.route.read_write.target,
+            EndpointRole::Pooled => &self.to_pooler,
+            EndpointRole::Extra => &self.to_extra,
+            EndpointRole::ReadOnly => {
                 self.route.read_only.as_ref().map_or(&RouteTarget::Closed, |r| &r.target)
             }
-            Side::Node(port) => {
+            EndpointRole::Node(port) => {
                 node_at(&self.route, port).map_or(&RouteTarget::Closed, |r| &r.target)
             }
         }
     }
     /// Whether a connection may be accepted, or may keep waiting.
-    pub(crate) fn admits(&self, side: Side, peer: IpAddr) -> bool {
-        *self.target(side) != RouteTarget::Closed
-            && (side == Side::FromPooler && peer.is_loopback()
+    pub(crate) fn admits(&self, role: EndpointRole, peer: IpAddr) -> bool {
+        *self.target(role) != RouteTarget::Closed
+            && (role == EndpointRole::FromPooler && peer.is_loopback()
                 || allow_list::allows(&self.route.allow_list, peer))
     }
     /// Whether TLS is required. The pooler is exempt: it uses loopback, and its clients were
     /// checked at the pooled endpoint.
-    pub(crate) fn refuses_plain_text(&self, side: Side) -> bool {
-        self.route.require_tls && side != Side::FromPooler
+    pub(crate) fn refuses_plain_text(&self, role: EndpointRole) -> bool {
+        self.route.require_tls && role != EndpointRole::FromPooler
     }
     /// The error for a client outside the allow-list, in the protocol of its endpoint.
-    pub(crate) fn refusal(&self, side: Side) -> &[u8] {
-        match (side, &self.route.extra) {
-            (Side::Extra, Some(extra)) => &extra.refusal,
+    pub(crate) fn refusal(&self, role: EndpointRole) -> &[u8] {
+        match (role, &self.route.extra) {
+            (EndpointRole::Extra, Some(extra)) => &extra.refusal,
             _ => &self.route.refusal,
         }
     }
     /// The error for a client that lacks the required TLS, in the protocol of its endpoint.
-    pub(crate) fn plain_text_refusal(&self, side: Side) -> &[u8] {
-        match (side, &self.route.extra) {
-            (Side::Extra, Some(extra)) => &extra.plain_text_refusal,
+    pub(crate) fn plain_text_refusal(&self, role: EndpointRole) -> &[u8] {
+        match (role, &self.route.extra) {
+            (EndpointRole::Extra, Some(extra)) => &extra.plain_text_refusal,
             _ => &self.route.plain_text_refusal,
         }
     }
     /// Whether an open session to `backend` may continue.
-    pub(crate) fn keeps(&self, side: Side, peer: IpAddr, backend: &SocketAddress) -> bool {
-        let is_target = match self.target(side) {
+    pub(crate) fn allows_open_session(
+        &self,
+        role: EndpointRole,
+        peer: IpAddr,
+        backend: &SocketAddress,
+    ) -> bool {
+        let is_target = match self.target(role) {
             RouteTarget::To(targets) => targets.contains(backend),
             RouteTarget::Hold => true,
             RouteTarget::HoldAndCut | RouteTarget::Closed => false,
         };
-        is_target && self.admits(side, peer)
+        is_target && self.admits(role, peer)
     }
 }
 
@@ -182,13 +194,13 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
             format!("a connection can be held for at most {MAX_HOLD_MS} ms"),
         ));
     }
-    validate_side("read_write", &route.read_write)?;
+    validate_endpoint("read_write", &route.read_write)?;
     if route.nodes.iter().map(|node| node.listen.port).collect::<BTreeSet<_>>().len()
         < route.nodes.len()
     {
         return Err(Error::invalid("nodes", "the endpoint of each node needs its own port"));
     }
-    route.nodes.iter().try_for_each(|node| validate_side("nodes", node))?;
+    route.nodes.iter().try_for_each(|node| validate_endpoint("nodes", node))?;
     if route.pooled.as_ref().is_some_and(|pooled| {
         !pooled.pooler_upstream.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }) {
@@ -199,7 +211,7 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
     }
     if let Some(extra) = &route.extra {
         let target = extra_endpoint::target(&route.read_write.target);
-        validate_side("extra", &Route { listen: extra.listen.clone(), target })?;
+        validate_endpoint("extra", &Route { listen: extra.listen.clone(), target })?;
     }
     let Some(read_only) = &route.read_only else { return Ok(()) };
     if read_only.listen == route.read_write.listen {
@@ -208,20 +220,20 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
             format!("{} is already the read-write endpoint", read_only.listen),
         ));
     }
-    validate_side("read_only", read_only)
+    validate_endpoint("read_only", read_only)
 }
 
-fn validate_side(side: &str, route: &Route) -> Result<()> {
+fn validate_endpoint(role: &str, route: &Route) -> Result<()> {
     let Route { listen, target } = route;
     if listen.port == 0 || listen.host.parse::<IpAddr>().is_err() {
         return Err(Error::invalid(
-            &format!("{side}.listen"),
+            &format!("{role}.listen"),
             format!("an endpoint needs an IP address and a port, but this is \"{listen}\""),
         ));
     }
     match target {
         RouteTarget::To(targets) if targets.contains(listen) => Err(Error::invalid(
-            &format!("{side}.target"),
+            &format!("{role}.target"),
             format!("{listen} would forward to itself"),
         )),
         _ => Ok(()),
@@ -278,9 +290,13 @@ mod tests {
                 route(target, if allowed { &["10.0.0.0/8"] } else { &["192.0.2.1"] }),
                 None,
             );
-            assert_eq!(policy.admits(Side::ReadWrite, peer), admits, "{shown}");
-            assert_eq!(policy.keeps(Side::ReadWrite, peer, &at(5)), keeps, "{shown}");
-            assert!(!policy.admits(Side::ReadOnly, peer), "an absent side is closed");
+            assert_eq!(policy.admits(EndpointRole::ReadWrite, peer), admits, "{shown}");
+            assert_eq!(
+                policy.allows_open_session(EndpointRole::ReadWrite, peer, &at(5)),
+                keeps,
+                "{shown}"
+            );
+            assert!(!policy.admits(EndpointRole::ReadOnly, peer), "an absent side is closed");
         }
     }
 
@@ -293,12 +309,12 @@ mod tests {
         });
         let policy =
             Policy::new(ClusterRoute { pooled, ..route(RouteTarget::Hold, &["10.0.0.0/8"]) }, None);
-        let admitted = |side| {
+        let admitted = |role| {
             ["10.0.0.1", "127.0.0.1", "192.0.2.1"]
-                .map(|peer| policy.admits(side, peer.parse().unwrap()))
+                .map(|peer| policy.admits(role, peer.parse().unwrap()))
         };
         assert_eq!(
-            [admitted(Side::Pooled), admitted(Side::FromPooler)],
+            [admitted(EndpointRole::Pooled), admitted(EndpointRole::FromPooler)],
             [[true, false, false], [true, true, false]]
         );
     }
@@ -315,25 +331,28 @@ mod tests {
     #[test]
     fn the_extra_endpoint_follows_the_read_write_one() {
         for target in [RouteTarget::Hold, RouteTarget::HoldAndCut, RouteTarget::Closed] {
-            assert_eq!(*with_extra(target.clone()).target(Side::Extra), target);
+            assert_eq!(*with_extra(target.clone()).target(EndpointRole::Extra), target);
         }
         let allowed: IpAddr = "10.0.0.1".parse().unwrap();
         let open = with_extra(RouteTarget::To(vec![at(5), at(6)]));
-        assert_eq!(*open.target(Side::Extra), RouteTarget::To(vec![at(10_005), at(10_006)]));
-        assert!(open.keeps(Side::Extra, allowed, &at(10_005)));
-        assert!(!open.keeps(Side::Extra, allowed, &at(10_007)));
-        assert!(!open.admits(Side::Extra, "127.0.0.1".parse().unwrap()));
+        assert_eq!(
+            *open.target(EndpointRole::Extra),
+            RouteTarget::To(vec![at(10_005), at(10_006)])
+        );
+        assert!(open.allows_open_session(EndpointRole::Extra, allowed, &at(10_005)));
+        assert!(!open.allows_open_session(EndpointRole::Extra, allowed, &at(10_007)));
+        assert!(!open.admits(EndpointRole::Extra, "127.0.0.1".parse().unwrap()));
         let off = Policy::new(route(RouteTarget::To(vec![at(5)]), &[]), None);
-        assert!(!off.keeps(Side::Extra, allowed, &at(10_005)));
+        assert!(!off.allows_open_session(EndpointRole::Extra, allowed, &at(10_005)));
     }
 
     #[test]
     fn each_endpoint_refuses_in_its_own_protocol() {
         let policy = with_extra(RouteTarget::Hold);
-        assert_eq!(policy.refusal(Side::Extra), b"no");
-        assert_eq!(policy.plain_text_refusal(Side::Extra), b"tls");
-        assert!(policy.refusal(Side::ReadWrite).is_empty());
-        assert!(policy.plain_text_refusal(Side::ReadWrite).is_empty());
+        assert_eq!(policy.refusal(EndpointRole::Extra), b"no");
+        assert_eq!(policy.plain_text_refusal(EndpointRole::Extra), b"tls");
+        assert!(policy.refusal(EndpointRole::ReadWrite).is_empty());
+        assert!(policy.plain_text_refusal(EndpointRole::ReadWrite).is_empty());
     }
 
     #[test]

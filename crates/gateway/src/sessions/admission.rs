@@ -3,30 +3,36 @@
 
 use super::{refusal, session::Session, tracked_session::TrackedSession};
 use crate::{
-    routing::{cluster::Cluster, policy::Side},
-    system::sockets::{reset, tune},
+    routing::{cluster::Cluster, policy::EndpointRole},
+    system::sockets::{reset, set_tcp_options},
 };
 use mainstay_model::{connection::ConnectionOutcome, route::RouteTarget};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::Instant};
 
-pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, side: Side) {
+pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, role: EndpointRole) {
     // Subscribe before the check, so that any later change of the route is seen.
     let mut changes = cluster.policy.subscribe();
     let policy = changes.borrow_and_update().clone();
-    if *policy.target(side) == RouteTarget::Closed {
-        return reject(cluster, client, peer, side, ConnectionOutcome::Unavailable);
+    if *policy.target(role) == RouteTarget::Closed {
+        return record_and_reset(cluster, client, peer, role, ConnectionOutcome::Unavailable);
     }
-    if !policy.admits(side, peer) {
-        cluster.record(side, peer, None, ConnectionOutcome::NotAllowed);
-        return refuse(cluster, client, policy.refusal(side));
+    if !policy.admits(role, peer) {
+        cluster.record(role, peer, None, ConnectionOutcome::NotAllowed);
+        return send_refusal(cluster, client, policy.refusal(role));
     }
     let Ok(permit) = cluster.permits.clone().try_acquire_owned() else {
-        return reject(cluster, client, peer, side, ConnectionOutcome::TooManyConnections);
+        return record_and_reset(
+            cluster,
+            client,
+            peer,
+            role,
+            ConnectionOutcome::TooManyConnections,
+        );
     };
     let session = Session {
         cluster: cluster.clone(),
-        side,
+        role,
         peer,
         tls: None,
         registration: None,
@@ -39,18 +45,18 @@ pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, sid
 }
 
 async fn serve(mut session: Session, client: TcpStream) {
-    tune(&client);
+    set_tcp_options(&client);
     let Some(target) = session.connect_backend(Some(&client), Duration::ZERO).await else {
-        return reject(
+        return record_and_reset(
             &session.cluster,
             client,
             session.peer,
-            session.side,
+            session.role,
             ConnectionOutcome::Unavailable,
         );
     };
     let protocol =
-        session.policy.route.protocol.as_ref().filter(|_| session.side.leads_to_primary());
+        session.policy.route.protocol.as_ref().filter(|_| session.role.leads_to_primary());
     match protocol.and_then(|protocol| session.cluster.new_tracker(protocol)) {
         Some(tracker) => {
             Box::pin(TrackedSession::forward(&mut session, client, target, tracker)).await
@@ -60,7 +66,7 @@ async fn serve(mut session: Session, client: TcpStream) {
 }
 
 /// Sends the refusal to a client outside the allow-list, or resets it if that is not possible.
-fn refuse(cluster: &Cluster, client: TcpStream, refusal: &[u8]) {
+fn send_refusal(cluster: &Cluster, client: TcpStream, refusal: &[u8]) {
     match refusal::PERMITS.try_acquire() {
         Ok(permit) if !refusal.is_empty() => {
             let certificates = cluster.certificates.clone();
@@ -74,13 +80,13 @@ fn refuse(cluster: &Cluster, client: TcpStream, refusal: &[u8]) {
     }
 }
 
-fn reject(
+fn record_and_reset(
     cluster: &Cluster,
     client: TcpStream,
     peer: IpAddr,
-    side: Side,
+    role: EndpointRole,
     outcome: ConnectionOutcome,
 ) {
-    cluster.record(side, peer, None, outcome);
+    cluster.record(role, peer, None, outcome);
     reset(client);
 }

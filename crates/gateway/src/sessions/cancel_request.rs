@@ -19,8 +19,13 @@ use tokio::{
 /// A first message that is longer than this is no cancel request.
 const MAX_MESSAGE_BYTES: usize = 512;
 
-/// The code of a cancel request, the other targets that get a copy of it, and the network.
-pub(super) type CancelTargets = Option<(u32, Vec<SocketAddress>, Arc<Network>)>;
+/// The targets that get a copy of a cancel request, besides the session's own.
+pub(super) struct CancelTargets {
+    /// The code that identifies a cancel request.
+    pub(super) code: u32,
+    pub(super) others: Vec<SocketAddress>,
+    pub(super) network: Arc<Network>,
+}
 
 /// Returns the client's first message without consuming it, if it is a cancel request: a length and
 /// then `code`. Returns `None` if the client stays silent for too long.
@@ -31,10 +36,10 @@ pub(super) async fn peek_cancel_request(client: &TcpStream, code: u32) -> Option
             let peeked = client.peek(&mut bytes).await.ok()?;
             match classify(&bytes[..peeked], code) {
                 CancelPrefix::Other => return None,
-                CancelPrefix::Part if peeked == 0 => return None,
+                CancelPrefix::Incomplete if peeked == 0 => return None,
                 CancelPrefix::Message(length) => return Some(bytes[..length].to_vec()),
                 // A peek does not wait for more bytes, so poll.
-                CancelPrefix::Part => sleep(SHORT_DELAY).await,
+                CancelPrefix::Incomplete => sleep(SHORT_DELAY).await,
             }
         }
     };
@@ -44,22 +49,24 @@ pub(super) async fn peek_cancel_request(client: &TcpStream, code: u32) -> Option
 /// Whether a client's first bytes are a cancel request, which begins with its length and a code.
 enum CancelPrefix {
     Other,
-    Part,
+    Incomplete,
     /// A complete cancel request of this length.
     Message(usize),
 }
 
 fn classify(bytes: &[u8], code: u32) -> CancelPrefix {
-    let number = |offset: usize| {
+    let read_u32_at = |offset: usize| {
         bytes.get(offset..offset + 4).and_then(|n| n.try_into().ok()).map(u32::from_be_bytes)
     };
-    match (number(0), number(4)) {
+    let declared_length = read_u32_at(0);
+    let declared_code = read_u32_at(size_of::<u32>());
+    match (declared_length, declared_code) {
         (_, Some(other)) if other != code => CancelPrefix::Other,
         (Some(length), _) if length as usize > MAX_MESSAGE_BYTES => CancelPrefix::Other,
         (Some(length), Some(_)) if length as usize <= bytes.len() => {
             CancelPrefix::Message(length as usize)
         }
-        _ => CancelPrefix::Part,
+        _ => CancelPrefix::Incomplete,
     }
 }
 
@@ -93,20 +100,21 @@ pub(super) async fn forward_first_message(
     let message = async {
         loop {
             match classify(&bytes, code) {
-                CancelPrefix::Message(length) => return io::Result::Ok(length),
-                CancelPrefix::Other => return Ok(0),
-                CancelPrefix::Part => {
+                CancelPrefix::Message(length) => return io::Result::Ok(Some(length)),
+                CancelPrefix::Other => return Ok(None),
+                CancelPrefix::Incomplete => {
                     let remaining = (MAX_MESSAGE_BYTES - bytes.len()) as u64;
                     if (&mut *client).take(remaining).read_buf(&mut bytes).await? == 0 {
-                        return Ok(0);
+                        return Ok(None);
                     }
                 }
             }
         }
     };
-    let length = timeout(FIRST_MESSAGE_TIMEOUT, message).await.unwrap_or(Ok(0))?;
+    let cancel_length = timeout(FIRST_MESSAGE_TIMEOUT, message).await.unwrap_or(Ok(None))?;
     backend.write_all(&bytes).await?;
-    for address in others.iter().filter(|_| length > 0) {
+    let Some(length) = cancel_length else { return Ok(()) };
+    for address in others {
         if let Some(mut other) = connect(network, address, CONNECT_TIMEOUT).await {
             // A target that hangs up has read the request, or no longer has that connection.
             let _ = other.write_all(&bytes[..length]).await;

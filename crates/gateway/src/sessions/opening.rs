@@ -3,7 +3,7 @@
 
 use super::cancel_request::peek_cancel_request;
 use crate::{
-    certificates::server::{Certificates, TlsNotes},
+    certificates::server::{Certificates, TlsSettings},
     system::sockets::{FIRST_MESSAGE_TIMEOUT, SHORT_DELAY},
     transport::{backend::Backend, tls},
 };
@@ -20,7 +20,7 @@ const PEEKED_BYTES: usize = 64;
 
 pub(super) enum SessionOpening {
     /// The client begins a handshake with the gateway.
-    Tls(Arc<TlsNotes>),
+    Tls(Arc<TlsSettings>),
     /// The client begins a handshake with the node, which has greeted it.
     TlsWithNode,
     PlainText,
@@ -36,8 +36,8 @@ pub(super) async fn detect(
     client: &mut TcpStream,
     backend: &mut Backend,
 ) -> io::Result<SessionOpening> {
-    if let Some(notes) = tls::settings_if_requested(certificates, client, backend).await {
-        return Ok(SessionOpening::Tls(notes));
+    if let Some(settings) = tls::settings_if_requested(certificates, client, backend).await {
+        return Ok(SessionOpening::Tls(settings));
     }
     let Some(was_greeted) = forward_greeting(client, backend).await? else {
         return Ok(SessionOpening::NoSession);
@@ -47,7 +47,7 @@ pub(super) async fn detect(
     {
         return Ok(SessionOpening::NoSession);
     }
-    let flag = certificates.notes().and_then(|notes| notes.clients.flag);
+    let flag = certificates.settings().and_then(|settings| settings.clients.flag);
     Ok(match flag {
         Some(flag) if was_greeted && is_flag_set(client, flag).await? => {
             SessionOpening::TlsWithNode

@@ -1,5 +1,8 @@
 //! Forwards a session's bytes and shows them to its protocol tracker (`SessionTracker`). All state
 //! is kept here, so polling can stop at any moment and resume with another node.
+//!
+//! A session's *mobility* says whether it can move to another node now: it is idle, busy, or pinned
+//! to its node for good.
 
 use super::session::BUFFER_BYTES;
 use mainstay_drivers::sessions::{Duplex, SessionMobility, SessionTracker};
@@ -16,33 +19,43 @@ pub(super) struct Pump {
     to_client: PumpBuffer,
 }
 
+/// Why [`Pump::poll`] has stopped forwarding.
+pub(super) enum PumpEvent {
+    SessionEnded,
+    MobilityChanged(SessionMobility),
+}
+
 impl Pump {
     pub(super) fn new(tracker: Box<dyn SessionTracker>) -> Pump {
         Pump { tracker, to_node: PumpBuffer::new(), to_client: PumpBuffer::new() }
     }
 
-    /// Forwards bytes, and is ready with `None` when the session has ended. During a pause, `known`
-    /// is the session's last mobility, and this is ready with the new one when it changes.
+    /// Forwards bytes until the session ends. `last_mobility` is set only during a pause, and
+    /// forwarding then also stops when the mobility differs from it.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut dyn Duplex,
         node: &mut dyn Duplex,
-        known: Option<SessionMobility>,
-    ) -> Poll<Option<SessionMobility>> {
+        last_mobility: Option<SessionMobility>,
+    ) -> Poll<PumpEvent> {
         loop {
-            let up = self
-                .to_node
-                .step(cx, client, node, |bytes| self.tracker.client_sent(bytes, known.is_some()));
-            let down = self.to_client.step(cx, node, client, |bytes| {
+            let moved_to_node = self.to_node.step(cx, client, node, |bytes| {
+                self.tracker.client_sent(bytes, last_mobility.is_some())
+            });
+            let moved_to_client = self.to_client.step(cx, node, client, |bytes| {
                 self.tracker.node_sent(bytes);
                 bytes.len()
             });
-            match (up, down) {
-                (Err(_), _) | (_, Err(_)) => return Poll::Ready(None),
-                _ if self.to_node.is_shut && self.to_client.is_shut => return Poll::Ready(None),
-                _ if known.is_some_and(|known| known != self.mobility()) => {
-                    return Poll::Ready(Some(self.mobility()));
+            match (moved_to_node, moved_to_client) {
+                (Err(_), _) | (_, Err(_)) => return Poll::Ready(PumpEvent::SessionEnded),
+                _ if self.to_node.is_shut_down && self.to_client.is_shut_down => {
+                    return Poll::Ready(PumpEvent::SessionEnded);
+                }
+                _ if last_mobility
+                    .is_some_and(|last_mobility| last_mobility != self.mobility()) =>
+                {
+                    return Poll::Ready(PumpEvent::MobilityChanged(self.mobility()));
                 }
                 (Ok(false), Ok(false)) => return Poll::Pending,
                 _ => {}
@@ -60,16 +73,16 @@ impl Pump {
     }
 }
 
-/// The buffer of one direction. Bytes up to `written` were forwarded, those up to `cleared` may be
-/// forwarded, and the rest up to `read` is held back.
+/// The buffer of one direction. Bytes up to `written` were forwarded, those up to `released` may be
+/// forwarded, and the rest up to `read` is held back by the tracker.
 struct PumpBuffer {
     buffer: Box<[u8]>,
     written: usize,
-    cleared: usize,
+    released: usize,
     read: usize,
     needs_flush: bool,
-    has_ended: bool,
-    is_shut: bool,
+    is_at_eof: bool,
+    is_shut_down: bool,
 }
 
 impl PumpBuffer {
@@ -77,16 +90,16 @@ impl PumpBuffer {
         PumpBuffer {
             buffer: vec![0; BUFFER_BYTES].into(),
             written: 0,
-            cleared: 0,
+            released: 0,
             read: 0,
             needs_flush: false,
-            has_ended: false,
-            is_shut: false,
+            is_at_eof: false,
+            is_shut_down: false,
         }
     }
 
     fn is_idle(&self) -> bool {
-        self.written == self.cleared && !self.needs_flush && !self.has_ended
+        self.written == self.released && !self.needs_flush && !self.is_at_eof
     }
 
     /// Reads and writes what it can without blocking. Returns whether any bytes moved.
@@ -95,24 +108,24 @@ impl PumpBuffer {
         cx: &mut Context<'_>,
         from: &mut dyn Duplex,
         to: &mut dyn Duplex,
-        clear: impl FnOnce(&mut [u8]) -> usize,
+        release: impl FnOnce(&mut [u8]) -> usize,
     ) -> io::Result<bool> {
         let mut has_moved = false;
-        if self.written == self.read && !self.has_ended {
+        if self.written == self.read && !self.is_at_eof {
             let mut buffer = ReadBuf::new(&mut self.buffer);
             if Pin::new(from).poll_read(cx, &mut buffer)?.is_ready() {
                 self.read = buffer.filled().len();
                 self.written = 0;
-                self.cleared = 0;
-                self.has_ended = self.read == 0;
+                self.released = 0;
+                self.is_at_eof = self.read == 0;
                 has_moved = true;
             }
         }
-        if self.cleared < self.read {
-            self.cleared += clear(&mut self.buffer[self.cleared..self.read]);
+        if self.released < self.read {
+            self.released += release(&mut self.buffer[self.released..self.read]);
         }
-        if self.written < self.cleared {
-            match Pin::new(&mut *to).poll_write(cx, &self.buffer[self.written..self.cleared])? {
+        if self.written < self.released {
+            match Pin::new(&mut *to).poll_write(cx, &self.buffer[self.written..self.released])? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(n) => {
                     self.written += n;
@@ -125,8 +138,8 @@ impl PumpBuffer {
         if self.needs_flush {
             self.needs_flush = Pin::new(&mut *to).poll_flush(cx)?.is_pending();
         }
-        if self.has_ended && !self.needs_flush && !self.is_shut {
-            self.is_shut = Pin::new(to).poll_shutdown(cx)?.is_ready();
+        if self.is_at_eof && !self.needs_flush && !self.is_shut_down {
+            self.is_shut_down = Pin::new(to).poll_shutdown(cx)?.is_ready();
         }
         Ok(has_moved)
     }

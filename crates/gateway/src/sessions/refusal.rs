@@ -36,13 +36,14 @@ async fn answer(
     certificates: &Certificates,
     refusal: &[u8],
 ) -> io::Result<()> {
-    let notes = certificates.notes().filter(|_| certificates.has_certificate());
-    if let Some(notes) = notes
-        && timeout(SILENCE_TIMEOUT, begins_handshake(client, None, &notes.clients.requests))
+    let settings = certificates.settings().filter(|_| certificates.has_certificate());
+    if let Some(settings) = settings
+        && timeout(SILENCE_TIMEOUT, begins_handshake(client, None, &settings.clients.requests))
             .await
             .unwrap_or(Ok(false))?
     {
-        return write_refusal(&mut handshake(client, certificates, &notes).await?, refusal).await;
+        return write_refusal(&mut handshake(client, certificates, &settings).await?, refusal)
+            .await;
     }
     write_refusal(client, refusal).await
 }

@@ -10,10 +10,10 @@ use super::{
     refusal,
 };
 use crate::{
-    certificates::server::TlsNotes,
+    certificates::server::TlsSettings,
     routing::{
         cluster::Cluster,
-        policy::{Policy, Side},
+        policy::{EndpointRole, Policy},
     },
     system::{
         registry::Registration,
@@ -21,7 +21,7 @@ use crate::{
     },
     transport::{
         backend::{self, Backend, connect},
-        tls::{self, HandshakeFailure, Lenient},
+        tls::{self, EofTolerant, HandshakeFailure},
     },
 };
 use mainstay_model::{
@@ -44,7 +44,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Session {
     pub(super) cluster: Arc<Cluster>,
-    pub(super) side: Side,
+    pub(super) role: EndpointRole,
     pub(super) peer: IpAddr,
     /// Whether the session uses TLS. This is `None` until the session is accepted.
     pub(super) tls: Option<bool>,
@@ -66,7 +66,7 @@ pub(super) enum Channel<'a> {
     /// The bytes are forwarded unchanged.
     Direct(&'a mut TcpStream),
     /// The gateway terminates TLS. The stream is boxed to keep sessions without TLS small.
-    Decrypted(Box<Lenient<TlsStream<&'a mut TcpStream>>>),
+    Decrypted(Box<EofTolerant<TlsStream<&'a mut TcpStream>>>),
     /// The client was refused, or has left.
     Ended,
 }
@@ -97,12 +97,12 @@ impl Session {
                 changed = self.changes.changed() => {
                     changed.ok()?;
                     let next = self.changes.borrow_and_update().clone();
-                    if !next.admits(self.side, self.peer) || self.lacks_tls_for(&next) {
+                    if !next.admits(self.role, self.peer) || self.lacks_tls_for(&next) {
                         return None;
                     }
                     self.policy = next;
                 }
-                connected = connect_to_any(&self.cluster, &self.policy, self.side, client, deadline) => return connected,
+                connected = connect_to_any(&self.cluster, &self.policy, self.role, client, deadline) => return connected,
             }
         }
     }
@@ -113,11 +113,11 @@ impl Session {
         mut backend: Backend,
         target: &SocketAddress,
     ) {
-        let _open_count = self.cluster.opened(self.side);
+        let _open_count = self.cluster.count_open_session(self.role);
         let _client_count = self.cluster.count_client(self.peer);
         if self.transfer(&mut client, &mut backend, target).await.is_err() {
             reset(client);
-            backend::cut(backend);
+            backend::reset_connection(backend);
         }
     }
 
@@ -165,20 +165,20 @@ impl Session {
         };
         let (channel, has_tls) = match opening {
             SessionOpening::NoSession => return Ok(Channel::Direct(client)),
-            SessionOpening::PlainText if self.policy.refuses_plain_text(self.side) => {
+            SessionOpening::PlainText if self.policy.refuses_plain_text(self.role) => {
                 return Box::pin(self.refuse_plain_text(client, backend, target))
                     .await
                     .map(|()| Channel::Ended);
             }
             SessionOpening::PlainText => (Channel::Direct(client), false),
             SessionOpening::TlsWithNode => (Channel::Direct(client), true),
-            SessionOpening::Tls(notes) => {
-                (Box::pin(self.handshake(client, &notes, target)).await?, true)
+            SessionOpening::Tls(settings) => {
+                (Box::pin(self.handshake(client, &settings, target)).await?, true)
             }
         };
         if !matches!(channel, Channel::Ended) {
             self.tls = Some(has_tls);
-            self.cluster.record(self.side, self.peer, self.tls, ConnectionOutcome::Accepted);
+            self.cluster.record(self.role, self.peer, self.tls, ConnectionOutcome::Accepted);
             self.register(backend, target);
         }
         Ok(channel)
@@ -187,17 +187,17 @@ impl Session {
     async fn handshake<'a>(
         &mut self,
         client: &'a mut TcpStream,
-        notes: &TlsNotes,
+        settings: &TlsSettings,
         target: &SocketAddress,
     ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
         let (reason, outcome) =
-            match self.run_to_end(target, tls::accept(client, &certificates, notes)).await? {
+            match self.run_to_end(target, tls::accept(client, &certificates, settings)).await? {
                 Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
                 Err(HandshakeFailure::Closed(reason)) => (reason, Ok(Channel::Ended)),
                 Err(HandshakeFailure::Silent(reason)) => (reason, Err(SessionReset)),
             };
-        self.cluster.count_failed_handshake(self.side, self.peer, &reason);
+        self.cluster.count_failed_handshake(self.role, self.peer, &reason);
         outcome
     }
 
@@ -207,8 +207,8 @@ impl Session {
         backend: &mut Backend,
         target: &SocketAddress,
     ) -> Result<(), SessionReset> {
-        self.cluster.record(self.side, self.peer, Some(false), ConnectionOutcome::TlsRequired);
-        let message = self.policy.plain_text_refusal(self.side).to_vec();
+        self.cluster.record(self.role, self.peer, Some(false), ConnectionOutcome::TlsRequired);
+        let message = self.policy.plain_text_refusal(self.role).to_vec();
         let send_refusal = async {
             // Free the node's connection, because the client may be slow.
             let _ = backend.shutdown().await;
@@ -221,11 +221,11 @@ impl Session {
     /// earlier node.
     pub(super) fn register(&mut self, backend: &Backend, target: &SocketAddress) {
         let Some(link) = self.tls.and_then(|_| backend.link()) else { return };
-        let client = (self.side != Side::FromPooler).then_some(self.peer);
+        let client = (self.role != EndpointRole::FromPooler).then_some(self.peer);
         let open = OpenConnection {
             client,
             tls: client.and(self.tls),
-            endpoint: self.side.kind(),
+            endpoint: self.role.kind(),
             node: target.clone(),
             link,
         };
@@ -233,7 +233,7 @@ impl Session {
     }
 
     fn lacks_tls_for(&self, policy: &Policy) -> bool {
-        self.tls == Some(false) && policy.refuses_plain_text(self.side)
+        self.tls == Some(false) && policy.refuses_plain_text(self.role)
     }
 
     /// Runs `work` while the session to `target` stays allowed. Returns `None` if the route changed
@@ -247,13 +247,13 @@ impl Session {
             biased;
             changed = self.changes.changed() => {
                 let next = self.changes.borrow_and_update().clone();
-                if changed.is_err() || !next.keeps(self.side, self.peer, target) || self.lacks_tls_for(&next) {
+                if changed.is_err() || !next.allows_open_session(self.role, self.peer, target) || self.lacks_tls_for(&next) {
                     return Err(SessionReset);
                 }
                 self.policy = next;
                 Ok(None)
             }
-            () = backend::fenced(&self.cluster.network, target) => Err(SessionReset),
+            () = backend::wait_until_fenced(&self.cluster.network, target) => Err(SessionReset),
             output = work => Ok(Some(output)),
         }
     }
@@ -274,14 +274,18 @@ impl Session {
 
     /// Returns the other targets of a cancel request that comes inside TLS, where it cannot be
     /// peeked at.
-    fn cancel_targets(&self, target: &SocketAddress) -> CancelTargets {
+    fn cancel_targets(&self, target: &SocketAddress) -> Option<CancelTargets> {
         let (Some(code), RouteTarget::To(targets)) =
-            (self.policy.route.cancel_request_code, self.policy.target(self.side))
+            (self.policy.route.cancel_request_code, self.policy.target(self.role))
         else {
             return None;
         };
         let others: Vec<_> = targets.iter().filter(|other| *other != target).cloned().collect();
-        (!others.is_empty()).then(|| (code, others, self.cluster.network.clone()))
+        (!others.is_empty()).then(|| CancelTargets {
+            code,
+            others,
+            network: self.cluster.network.clone(),
+        })
     }
 }
 
@@ -290,11 +294,11 @@ impl Session {
 async fn connect_to_any(
     cluster: &Cluster,
     policy: &Policy,
-    side: Side,
+    role: EndpointRole,
     client: Option<&TcpStream>,
     deadline: Instant,
 ) -> Option<(Backend, SocketAddress)> {
-    let RouteTarget::To(targets) = policy.target(side) else {
+    let RouteTarget::To(targets) = policy.target(role) else {
         stays_connected_until(client, deadline).await;
         return None;
     };
@@ -304,7 +308,7 @@ async fn connect_to_any(
     {
         return broadcast(&cluster.network, targets, &message).await;
     }
-    let first_index = cluster.next_target_index(side);
+    let first_index = cluster.next_target_index(role);
     let mut connect_timeout = CONNECT_TIMEOUT;
     let mut delay = SHORT_DELAY;
     loop {
@@ -317,7 +321,7 @@ async fn connect_to_any(
                 return Some((backend, target.clone()));
             }
         }
-        if side.leads_to_primary() {
+        if role.leads_to_primary() {
             cluster.end_epoch();
         }
         let is_connected =
@@ -347,11 +351,11 @@ async fn stays_connected_until(client: Option<&TcpStream>, until: Instant) -> bo
 }
 
 async fn forward_tls(
-    client: &mut Lenient<TlsStream<&mut TcpStream>>,
+    client: &mut EofTolerant<TlsStream<&mut TcpStream>>,
     backend: &mut Backend,
-    other_targets: CancelTargets,
+    other_targets: Option<CancelTargets>,
 ) -> io::Result<()> {
-    if let Some((code, others, network)) = other_targets {
+    if let Some(CancelTargets { code, others, network }) = other_targets {
         forward_first_message(client, backend, code, &others, &network).await?;
     }
     copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES).await.map(drop)

@@ -1,15 +1,19 @@
 //! A session whose wire protocol the gateway tracks, so that it can pause for a planned promotion
 //! and continue on the new primary.
+//!
+//! During a pause, a session is *idle* (it moves now), *busy* (it moves when its transaction ends)
+//! or *pinned* (it has state that cannot move, and is closed). Each outcome is added to the pause's
+//! counts.
 
 use super::{
-    pump::Pump,
+    pump::{Pump, PumpEvent},
     session::{Channel, Session, SessionReset},
 };
 use crate::{
     routing::{
         gauge::Counted,
-        pause::{Pause, Tally},
-        policy::Side,
+        pause::{MoveCounts, Pause},
+        policy::EndpointRole,
     },
     system::sockets::reset,
     transport::backend::{self, Backend},
@@ -36,8 +40,8 @@ pub(super) struct TrackedSession<'a> {
     session: &'a mut Session,
     /// This is `None` while the session moves between two nodes.
     link: Option<Link>,
-    /// The tally and the reason to record if this session is closed now.
-    close_reason: Option<(Arc<Tally>, PinReason)>,
+    /// The counts and the reason to record if this session is closed now.
+    close_reason: Option<(Arc<MoveCounts>, PinReason)>,
     /// This guard is dropped after the session was counted.
     under_way: Option<Counted>,
 }
@@ -49,22 +53,28 @@ impl TrackedSession<'_> {
         target: (Backend, SocketAddress),
         tracker: Box<dyn SessionTracker>,
     ) {
-        let _client_count =
-            (session.side != Side::FromPooler).then(|| session.cluster.count_client(session.peer));
+        let _client_count = (session.role != EndpointRole::FromPooler)
+            .then(|| session.cluster.count_client(session.peer));
         let mut tracked =
             TrackedSession { session, link: None, close_reason: None, under_way: None };
         tracked.link_to(target);
         if tracked.run(&mut client, Pump::new(tracker)).await.is_err() {
             reset(client);
-            tracked.link.into_iter().for_each(|link| backend::cut(link.backend));
-            tracked.close_reason.into_iter().for_each(|(tally, reason)| tally.count(Err(reason)));
+            tracked.link.into_iter().for_each(|link| backend::reset_connection(link.backend));
+            tracked
+                .close_reason
+                .into_iter()
+                .for_each(|(move_counts, reason)| move_counts.count(Err(reason)));
         }
     }
 
     fn link_to(&mut self, (backend, at): (Backend, SocketAddress)) {
         self.session.register(&backend, &at);
-        self.link =
-            Some(Link { backend, at, _open: self.session.cluster.opened(self.session.side) });
+        self.link = Some(Link {
+            backend,
+            at,
+            _open: self.session.cluster.count_open_session(self.session.role),
+        });
     }
 
     async fn run(&mut self, client: &mut TcpStream, mut pump: Pump) -> Result<(), SessionReset> {
@@ -110,9 +120,11 @@ impl TrackedSession<'_> {
                 .map(|pause| pause.pinned.enter());
             match (&pause, mobility) {
                 (Some(pause), SessionMobility::Pinned(reason)) => {
-                    self.close_reason = Some((pause.tally.clone(), reason))
+                    self.close_reason = Some((pause.move_counts.clone(), reason))
                 }
-                (Some(pause), _) => self.close_reason = Some((pause.tally.clone(), UNFINISHED)),
+                (Some(pause), _) => {
+                    self.close_reason = Some((pause.move_counts.clone(), UNFINISHED))
+                }
                 (None, _) if self.session.policy.route.read_write.target.is_held() => {
                     mobility = SessionMobility::Busy
                 }
@@ -122,23 +134,19 @@ impl TrackedSession<'_> {
                 }
             }
             let link = self.link.as_mut().ok_or(SessionReset)?;
-            let known = pause.as_ref().map(|_| mobility);
-            match (
-                self.session
-                    .run_guarded(
-                        &link.at,
-                        poll_fn(|cx| pump.poll(cx, client, &mut link.backend, known)),
-                    )
-                    .await?,
-                pause,
-            ) {
-                (Some(None), _) => return Ok(()),
-                (Some(Some(SessionMobility::Idle)), Some(pause)) => {
+            let last_mobility = pause.as_ref().map(|_| mobility);
+            let forwarding = poll_fn(|cx| pump.poll(cx, client, &mut link.backend, last_mobility));
+            let Some(event) = self.session.run_guarded(&link.at, forwarding).await? else {
+                // The route has changed, and may have begun or ended a pause.
+                continue;
+            };
+            match (event, pause) {
+                (PumpEvent::SessionEnded, _) => return Ok(()),
+                (PumpEvent::MobilityChanged(SessionMobility::Idle), Some(pause)) => {
                     self.migrate(&mut *pump.tracker, &pause).await?;
                     mobility = SessionMobility::Busy;
                 }
-                (Some(Some(other)), _) => mobility = other,
-                (None, _) => {}
+                (PumpEvent::MobilityChanged(other), _) => mobility = other,
             }
         }
     }
@@ -176,15 +184,15 @@ impl TrackedSession<'_> {
         outcome: Result<(), PinReason>,
     ) -> Result<(), SessionReset> {
         outcome.map_err(|reason| {
-            self.close_reason = Some((pause.tally.clone(), reason));
+            self.close_reason = Some((pause.move_counts.clone(), reason));
             SessionReset
         })
     }
 
     /// Reconnects to the primary, which is the old node again if the promotion was undone.
     async fn change_node(&mut self, pause: &Pause) -> Result<(), SessionReset> {
-        self.under_way = Some(pause.tally.under_way.enter());
-        self.close_reason = Some((pause.tally.clone(), NO_PRIMARY));
+        self.under_way = Some(pause.move_counts.under_way.enter());
+        self.close_reason = Some((pause.move_counts.clone(), NO_PRIMARY));
         self.session.registration = None;
         self.link = None;
         let target = self.session.reconnect_backend(RECONNECT_TIMEOUT).await.ok_or(SessionReset)?;
@@ -193,7 +201,7 @@ impl TrackedSession<'_> {
     }
 
     fn count_arrival(&mut self) {
-        self.close_reason.take().into_iter().for_each(|(tally, _)| tally.count(Ok(())));
+        self.close_reason.take().into_iter().for_each(|(move_counts, _)| move_counts.count(Ok(())));
         self.under_way = None;
     }
 }

@@ -14,7 +14,7 @@ pub fn holder_of(addr: SocketAddr) -> Option<(u32, String)> {
 }
 
 /// The process that listens on exactly `addr`, unless it is `expected` or a child of it.
-pub fn stranger_at(addr: SocketAddr, expected: Option<i32>) -> Option<(i32, String)> {
+pub fn unexpected_listener_at(addr: SocketAddr, expected: Option<i32>) -> Option<(i32, String)> {
     let stat = find_listener(|at| at == addr)?;
     (![Some(stat.pid), Some(stat.ppid)].contains(&expected)).then_some((stat.pid, stat.comm))
 }
@@ -53,7 +53,10 @@ mod tests {
         assert!(!name.is_empty());
         let me = pid.cast_signed();
         assert_eq!(
-            (stranger_at(addr, Some(me)), stranger_at(addr, Some(-1)).map(|(pid, _)| pid)),
+            (
+                unexpected_listener_at(addr, Some(me)),
+                unexpected_listener_at(addr, Some(-1)).map(|(pid, _)| pid)
+            ),
             (None, Some(me))
         );
         drop(listener);

@@ -31,13 +31,13 @@ pub(crate) async fn connect_local(
     if backend.local_addr().ok()? == backend.peer_addr().ok()? {
         return None;
     }
-    tune(&backend);
+    set_tcp_options(&backend);
     Some(backend)
 }
 
 /// Enables `TCP_NODELAY` and keepalive. Errors are ignored: they mean that the socket is dead,
 /// which the first read reports.
-pub(crate) fn tune(stream: &TcpStream) {
+pub(crate) fn set_tcp_options(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);
     let _ = sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE);

@@ -102,7 +102,7 @@ fn address(at: &SocketAddress) -> Option<SocketAddr> {
 }
 
 /// Waits until the node's gate is closed.
-pub(crate) async fn fenced(network: &Network, at: &SocketAddress) {
+pub(crate) async fn wait_until_fenced(network: &Network, at: &SocketAddress) {
     match address(at) {
         Some(address) => network.gates.closed(address).await,
         None => std::future::pending().await,
@@ -117,7 +117,7 @@ pub(crate) async fn wait_until_readable(backend: &mut Backend) {
     }
 }
 
-pub(crate) fn cut(backend: Backend) {
+pub(crate) fn reset_connection(backend: Backend) {
     match backend.stream {
         Either::Left(stream) => reset(stream),
         Either::Right(stream) => reset(stream.into_inner().into_inner().0),

@@ -5,6 +5,9 @@
 //! gate closes at its deadline, whatever the agent does, and a stopped or dead gateway forwards
 //! nothing. Deadlines are not saved, only addresses: after a restart, those gates are closed until
 //! the agent sets them again.
+//!
+//! A node whose gate has closed is also *frozen* (stopped with `SIGSTOP`), and *thawed* when its
+//! lease is renewed.
 
 use crate::system::{
     files::write_atomically,
@@ -29,7 +32,8 @@ use std::{
 };
 use tokio::{sync::watch, task::spawn_blocking};
 
-const OPEN: u64 = u64::MAX;
+/// The deadline of an address without a gate, which is always open.
+const NO_DEADLINE: u64 = u64::MAX;
 /// The time from the closing of a gate until its node is frozen. Another node takes over no sooner
 /// than 600 ms after the closing.
 const FREEZE_AFTER_MS: u64 = 100;
@@ -47,9 +51,12 @@ pub(crate) struct Gates {
     file: Option<PathBuf>,
     /// The gates, by the node for which they were set.
     set: tokio::sync::Mutex<BTreeMap<NodeId, Vec<LeaseGate>>>,
+    /// The earliest deadline of each address, in [`boot_time`]. A deadline of 0 has passed, so its
+    /// gate is closed.
     until: Mutex<HashMap<SocketAddr, watch::Sender<u64>>>,
     /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
     frozen: Mutex<BTreeMap<SocketAddr, Option<Processes>>>,
+    /// When the first gateway of this series of hand-overs started, in [`boot_time`].
     started: AtomicU64,
     /// In a gateway that was replaced, the gates only close connections. The serving gateway saves
     /// them and freezes nodes.
@@ -110,7 +117,7 @@ impl Gates {
         *set = inherited.set;
         let mut earliest = HashMap::new();
         for gate in set.values().flatten() {
-            let until = earliest.entry(gate.address).or_insert(OPEN);
+            let until = earliest.entry(gate.address).or_insert(NO_DEADLINE);
             *until = gate.until.min(*until);
         }
         *self.until.lock() = earliest
@@ -130,7 +137,7 @@ impl Gates {
     }
 
     /// Freezes nodes whose gates have closed, for as long as it is polled.
-    pub(crate) async fn keep_frozen(&self) {
+    pub(crate) async fn freeze_expired_nodes(&self) {
         tokio::time::sleep(Duration::from_millis(
             (self.started.load(SeqCst) + RESTART_GRACE_MS).saturating_sub(boot_time()),
         ))
@@ -234,13 +241,13 @@ impl Gates {
                 .filter(|gate| gate.address == address)
                 .map(|gate| gate.until)
                 .min()
-                .unwrap_or(OPEN);
+                .unwrap_or(NO_DEADLINE);
             // Sessions check again at the deadline that they know, so only an earlier one must wake
             // them.
             self.until
                 .lock()
                 .entry(address)
-                .or_insert_with(|| watch::Sender::new(OPEN))
+                .or_insert_with(|| watch::Sender::new(NO_DEADLINE))
                 .send_if_modified(|deadline| until < std::mem::replace(deadline, until));
         }
         Ok(())
@@ -257,11 +264,11 @@ impl Gates {
             .until
             .lock()
             .entry(address)
-            .or_insert_with(|| watch::Sender::new(OPEN))
+            .or_insert_with(|| watch::Sender::new(NO_DEADLINE))
             .subscribe();
         loop {
             let until = *gate.borrow_and_update();
-            if until == OPEN {
+            if until == NO_DEADLINE {
                 let _ = gate.changed().await;
                 continue;
             }

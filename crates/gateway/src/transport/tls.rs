@@ -5,7 +5,7 @@
 
 use super::backend::{Backend, wait_until_readable};
 use crate::{
-    certificates::server::{Certificates, TlsNotes},
+    certificates::server::{Certificates, TlsSettings},
     system::sockets::{FIRST_MESSAGE_TIMEOUT, SHORT_DELAY},
 };
 use mainstay_model::route::EncryptionRequest;
@@ -36,7 +36,7 @@ const MAX_REQUEST_BYTES: usize = 64;
 enum FirstBytes<'a> {
     Record,
     Request(&'a EncryptionRequest),
-    Part,
+    Incomplete,
     Other,
 }
 
@@ -50,7 +50,7 @@ fn classify<'a>(bytes: &[u8], requests: &'a [EncryptionRequest]) -> FirstBytes<'
             && (RECORD_PREFIX.starts_with(bytes)
                 || requests.iter().any(|r| r.message.starts_with(bytes))) =>
         {
-            FirstBytes::Part
+            FirstBytes::Incomplete
         }
         None => FirstBytes::Other,
     }
@@ -89,13 +89,13 @@ pub(crate) async fn begins_handshake(
                     return Ok(true);
                 }
             }
-            FirstBytes::Part
+            FirstBytes::Incomplete
                 if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_TIMEOUT =>
             {
                 return Ok(false);
             }
             // A peek does not wait for more bytes, so poll.
-            FirstBytes::Part => sleep(SHORT_DELAY).await,
+            FirstBytes::Incomplete => sleep(SHORT_DELAY).await,
         }
     }
 }
@@ -113,34 +113,35 @@ pub(crate) async fn settings_if_requested(
     certificates: &Certificates,
     client: &mut TcpStream,
     backend: &mut Backend,
-) -> Option<Arc<TlsNotes>> {
-    let notes = certificates.notes()?;
+) -> Option<Arc<TlsSettings>> {
+    let settings = certificates.settings()?;
     // Without a certificate, the request for TLS goes to the engine, which refuses it.
-    let requests = if certificates.has_certificate() { &notes.clients.requests[..] } else { &[] };
-    begins_handshake(client, Some(backend), requests).await.unwrap_or(false).then_some(notes)
+    let requests =
+        if certificates.has_certificate() { &settings.clients.requests[..] } else { &[] };
+    begins_handshake(client, Some(backend), requests).await.unwrap_or(false).then_some(settings)
 }
 
 pub(crate) async fn accept<'a>(
     client: &'a mut TcpStream,
     certificates: &Certificates,
-    notes: &TlsNotes,
-) -> Result<Lenient<TlsStream<&'a mut TcpStream>>, HandshakeFailure> {
+    settings: &TlsSettings,
+) -> Result<EofTolerant<TlsStream<&'a mut TcpStream>>, HandshakeFailure> {
     let timed_out = |_| {
         HandshakeFailure::Silent(format!(
             "it did not finish the handshake within {} s",
             HANDSHAKE_TIMEOUT.as_secs()
         ))
     };
-    let stream = timeout(HANDSHAKE_TIMEOUT, handshake(client, certificates, notes))
+    let stream = timeout(HANDSHAKE_TIMEOUT, handshake(client, certificates, settings))
         .await
         .map_err(timed_out)?;
-    stream.map(Lenient).map_err(|e| HandshakeFailure::Closed(explain(&e)))
+    stream.map(EofTolerant).map_err(|e| HandshakeFailure::Closed(explain(&e)))
 }
 
 pub(crate) async fn handshake<'a>(
     client: &'a mut TcpStream,
     certificates: &Certificates,
-    notes: &TlsNotes,
+    settings: &TlsSettings,
 ) -> io::Result<TlsStream<&'a mut TcpStream>> {
     let address: IpAddr = client.local_addr()?.ip().to_canonical();
     let start = LazyConfigAcceptor::new(Acceptor::default(), client).await?;
@@ -150,7 +151,7 @@ pub(crate) async fn handshake<'a>(
         .map_err(|e| io::Error::other(e.to_string()))?;
     // An unknown ALPN protocol is not an error; it is just not confirmed.
     let offered: Vec<Vec<u8>> = hello.alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
-    let known: Vec<Vec<u8>> = notes
+    let known: Vec<Vec<u8>> = settings
         .clients
         .protocols
         .iter()
@@ -181,9 +182,9 @@ fn explain(error: &io::Error) -> String {
 
 /// Treats a close without TLS's `close_notify`, which many clients omit, as a normal end of the
 /// stream. The bytes that came before are delivered.
-pub(crate) struct Lenient<S>(S);
+pub(crate) struct EofTolerant<S>(S);
 
-impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for EofTolerant<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -196,7 +197,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Lenient<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for EofTolerant<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -227,7 +228,7 @@ mod tests {
         let shown = |bytes: &[u8]| match classify(bytes, &requests) {
             FirstBytes::Record => "record",
             FirstBytes::Request(_) => "request",
-            FirstBytes::Part => "part",
+            FirstBytes::Incomplete => "part",
             FirstBytes::Other => "other",
         };
         for (bytes, expected) in [

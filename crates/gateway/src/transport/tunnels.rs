@@ -4,6 +4,9 @@
 //! the gateway listens at that address and forwards each connection over mutual TLS to the gateway
 //! of the node's host. That gateway connects to the node if its table allows the calling host, and
 //! confirms with one byte. So no engine listens on the network, and none needs TLS.
+//!
+//! [`Network`] also holds what all connections of the gateway share: the threads, the listening
+//! sockets, the traffic meters and the *gates*, which close when a primary loses its lease.
 
 use super::{gates::Gates, meters::Meters};
 use crate::{
@@ -239,7 +242,7 @@ impl Network {
         mut local: TcpStream,
         tunnel: &OutboundTunnel,
     ) -> io::Result<()> {
-        sockets::tune(&local);
+        sockets::set_tcp_options(&local);
         let forwarded = async {
             self.forward(tunnel.address, &mut local, &mut self.dial(tunnel).await?, |table| {
                 table.outbound.contains(tunnel)
