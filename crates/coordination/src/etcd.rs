@@ -19,8 +19,8 @@ const TIMEOUT_MS: u64 = 700;
 
 pub struct Etcd {
     members: Vec<Channel>,
-    /// The prefix of all keys, without its last slash. It contains `life`, because a user's own
-    /// etcd cannot be emptied.
+    /// The prefix of all keys, without its last slash. It contains `life`, the number of this
+    /// set-up of etcd, because a user's own etcd cannot be emptied when it is set up again.
     prefix: String,
     /// Selects the member that answered last. A failed call advances it.
     member_index: AtomicUsize,
@@ -52,7 +52,7 @@ impl Etcd {
         let found: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
         let current = found.header.map_or(0, |header| header.revision);
         if current < self.highest_revision.fetch_max(current, Ordering::Relaxed).max(revision) {
-            return Err(rolled_back());
+            return Err(rolled_back_error());
         }
         Ok((current, found.pairs.into_iter().filter_map(parse_pair).collect()))
     }
@@ -104,17 +104,18 @@ impl Etcd {
         if found.header.is_some_and(|header| header.revision >= highest) {
             Ok(())
         } else {
-            Err(rolled_back())
+            Err(rolled_back_error())
         }
     }
 
     /// Returns why this member cannot be relied on although it answers.
-    pub async fn doubt(&self, member: usize) -> Option<String> {
+    pub async fn member_problem(&self, member: usize) -> Option<String> {
         let status: Status =
             self.call_member(member, "/etcdserverpb.Maintenance/Status", ()).await.ok()?;
         let list: MemberList =
             self.call_member(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
-        alarm(&status.errors).or_else(|| setup_problem(&status.version, list.members.len()))
+        describe_alarm(&status.errors)
+            .or_else(|| setup_problem(&status.version, list.members.len()))
     }
 
     fn key_of(&self, cluster: &ClusterId) -> Vec<u8> {
@@ -166,7 +167,7 @@ fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
-fn rolled_back() -> Error {
+fn rolled_back_error() -> Error {
     unavailable("it has older data than it had").with_code(ErrorCode::EtcdSetBack)
 }
 
@@ -183,7 +184,7 @@ fn unusable(problem: &str, detail: impl std::fmt::Display) -> Error {
         .with_internal_detail(detail)
 }
 
-fn failure(status: tonic::Status) -> Error {
+fn error_from_status(status: tonic::Status) -> Error {
     use tonic::Code::{DataLoss, PermissionDenied, ResourceExhausted, Unauthenticated};
     let reason = std::error::Error::source(&status).map_or(status.message().into(), root_cause);
     match status.code() {
@@ -197,7 +198,7 @@ fn failure(status: tonic::Status) -> Error {
 
 /// Explains an alarm, during which etcd still answers reads. `errors` has it as `memberID:1
 /// alarm:NOSPACE`.
-fn alarm(errors: &[String]) -> Option<String> {
+fn describe_alarm(errors: &[String]) -> Option<String> {
     let state = match errors
         .iter()
         .flat_map(|error| error.split_whitespace())

@@ -1,9 +1,21 @@
 //! The failover state machine of one node, driven by its cluster's leader key. It does no I/O: it
 //! is given events and the time, in milliseconds of a monotonic clock, and returns actions.
 //!
-//! After every call, the runner first saves [`FailoverMachine::kept`], then applies
+//! After every call, the runner first saves [`FailoverMachine::durable`], then applies
 //! [`FailoverMachine::own_gate`] and [`DurableState::cut_off_from`], and only then performs the
 //! actions or passes an answer on.
+//!
+//! The key has a new *epoch* for each election, and one of these phases:
+//!
+//! - `Open`: the primary serves, and renews its lease by writing the key.
+//! - `Vacant`: the primary has given up.
+//! - `Electing`: a node has claimed the key, and *seals* all nodes, which cuts them off from the
+//!   old primary.
+//! - `Elected`: the successor is chosen.
+//! - `Held`: the successor has the key, and is being promoted.
+//!
+//! *Candidates* are the replicas that may take over. A *promise* is a candidate's word that it
+//! joins no election for one lease. A node's *gate* lets clients through until a deadline.
 
 mod candidates;
 mod primary;
@@ -113,17 +125,17 @@ pub enum OwnGate {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Writes the leader key. Report the result to [`FailoverMachine::wrote`]. Only one write runs
+    /// Writes the leader key. Report the result to [`FailoverMachine::on_write_finished`]. Only one write runs
     /// at a time.
     Write { revision: i64, key: LeaderRecord },
-    /// Asks a candidate for a promise. Report a yes to [`FailoverMachine::promised`].
+    /// Asks a candidate for a promise. Report a yes to [`FailoverMachine::on_promise`].
     Promise { to: NodeId, epoch: u64, round: u64 },
     /// Asks a node to seal itself for an election. Report the answer to
-    /// [`FailoverMachine::answered`].
+    /// [`FailoverMachine::on_election_reply`].
     Seal { to: NodeId, epoch: u64, primary: NodeId },
     /// Kills the engine. If `has_lost` is false, it is unknown whether another node has taken over.
     Kill { has_lost: bool },
-    /// Changes the engine. Report the result to [`FailoverMachine::worked`]. Only one runs at a
+    /// Changes the engine. Report the result to [`FailoverMachine::on_action_finished`]. Only one runs at a
     /// time.
     Work(EngineAction),
 }
@@ -149,7 +161,7 @@ pub struct HangDetector {
 
 /// The sign of life of an engine that did not answer a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sign {
+pub enum LifeSign {
     Nothing,
     /// The engine uses the processor.
     Busy,
@@ -164,20 +176,20 @@ impl HangDetector {
 
     /// Returns the observation, with an engine that hangs marked as starting. It then has the time
     /// of a restart to answer again.
-    pub fn judge(
+    pub fn mark_if_hanging(
         &mut self,
         observation: EngineObservation,
-        sign: Sign,
+        sign: LifeSign,
         timing: Timing,
         (asked_at, now): (u64, u64),
     ) -> EngineObservation {
         let is_silent = observation.engine == Engine::Unknown
-            && sign != Sign::Alive
+            && sign != LifeSign::Alive
             && now >= asked_at + Self::UNANSWERED_MS;
         // Do not count from `asked_at`: one probe that spans a pause of the whole machine says
         // nothing about the engine.
         self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED_MS));
-        let limit = if sign == Sign::Busy { Self::BUSY_HANGS_AFTER_MS } else { timing.restart };
+        let limit = if sign == LifeSign::Busy { Self::BUSY_HANGS_AFTER_MS } else { timing.restart };
         let hangs = self.since.is_some_and(|since| now >= since + limit);
         if hangs {
             EngineObservation { engine: Engine::Starting, ..observation }
@@ -190,7 +202,7 @@ impl HangDetector {
 pub struct FailoverMachine {
     me: NodeId,
     timing: Timing,
-    pub kept: DurableState,
+    pub durable: DurableState,
     started: u64,
     /// When the state machine last ran. `resumed_at` is the end of its last pause.
     ran_at: u64,
@@ -213,11 +225,11 @@ pub struct FailoverMachine {
 }
 
 impl FailoverMachine {
-    pub fn new(me: NodeId, kept: DurableState, timing: Timing, now: u64) -> FailoverMachine {
+    pub fn new(me: NodeId, durable: DurableState, timing: Timing, now: u64) -> FailoverMachine {
         FailoverMachine {
             me,
             timing,
-            kept,
+            durable,
             started: now,
             ran_at: now,
             resumed_at: None,
@@ -241,7 +253,7 @@ impl FailoverMachine {
     }
 
     /// Takes a value of the leader key. Values may come in any order, and from any source.
-    pub fn saw(&mut self, value: &VersionedRecord, now: u64) {
+    pub fn on_leader_key(&mut self, value: &VersionedRecord, now: u64) {
         if self.seen.as_ref().is_some_and(|seen| seen.revision >= value.revision) {
             return;
         }
@@ -249,56 +261,56 @@ impl FailoverMachine {
         self.seen_at = now;
         let key = &value.record;
         self.takeover.claimed = false;
-        if key.epoch >= self.kept.sealed && (key.paused || key.has_leader()) {
-            self.kept.cut_off_from.retain(|old| {
+        if key.epoch >= self.durable.sealed && (key.paused || key.has_leader()) {
+            self.durable.cut_off_from.retain(|old| {
                 *old != key.last_primary
                     && key.replaced.iter().any(|replaced| replaced.node == *old)
             });
         }
-        if key.last_primary != self.me || self.kept.led.is_some_and(|led| led > key.epoch) {
+        if key.last_primary != self.me || self.durable.led.is_some_and(|led| led > key.epoch) {
             return;
         }
-        let is_new_epoch = key.has_leader() && self.kept.led != Some(key.epoch);
+        let is_new_epoch = key.has_leader() && self.durable.led != Some(key.epoch);
         if is_new_epoch {
-            self.kept.led = Some(key.epoch);
-            self.kept.gave_up = false;
+            self.durable.led = Some(key.epoch);
+            self.durable.gave_up = false;
             self.primary.reset();
         }
         if is_new_epoch || key.has_leader() && self.primary.has_written() {
             // No write that was sent on an earlier revision can succeed any more.
-            self.kept.candidates = key.candidates.clone();
+            self.durable.candidates = key.candidates.clone();
         } else if key.has_leader() {
             // After a restart, the value may be older than what this node wrote before.
-            self.kept.candidates.extend(key.candidates.iter().cloned());
+            self.durable.candidates.extend(key.candidates.iter().cloned());
         } else if key.paused && key.phase == LeaderPhase::Open {
             self.release();
         }
     }
 
     /// Notes that the node was fenced, and will not start again with its current data.
-    pub fn fenced(&mut self) {
+    pub fn on_fenced(&mut self) {
         if !self.key().is_some_and(|key| key.has_leader() && key.last_primary == self.me) {
             self.release();
         }
     }
 
     fn release(&mut self) {
-        self.kept = DurableState {
-            waits: self.kept.waits,
-            sealed: self.kept.sealed,
+        self.durable = DurableState {
+            waits: self.durable.waits,
+            sealed: self.durable.sealed,
             ..DurableState::default()
         };
         self.primary.reset();
     }
 
     /// Notes that etcd has answered a read.
-    pub fn heard_etcd(&mut self, now: u64) {
+    pub fn on_etcd_answer(&mut self, now: u64) {
         if self.etcd_at.replace(now).is_none_or(|at| now >= at + ETCD_FRESH_MS) {
             self.etcd_since = now;
         }
     }
 
-    pub fn looked(&mut self, observation: EngineObservation, now: u64) {
+    pub fn on_observation(&mut self, observation: EngineObservation, now: u64) {
         self.note_time(now);
         self.note_observation(&observation, now);
         self.observation = observation;
@@ -315,20 +327,20 @@ impl FailoverMachine {
     }
 
     /// Reports the end of a write, with the new revision if it is known to have succeeded.
-    pub fn wrote(&mut self, revision: Option<i64>, now: u64) {
+    pub fn on_write_finished(&mut self, revision: Option<i64>, now: u64) {
         let (Some((record, sent)), Some(revision)) = (self.writing.take(), revision) else {
             return;
         };
         let value = VersionedRecord { revision, record };
-        self.saw(&value, now);
-        if value.record.has_leader() && self.kept.led == Some(value.record.epoch) {
+        self.on_leader_key(&value, now);
+        if value.record.has_leader() && self.durable.led == Some(value.record.epoch) {
             self.primary.confirm(sent);
         }
     }
 
     /// Reports the end of an action. `outcome` is the position from [`EngineAction::WaitFor`], 0
     /// for other actions, or `None` if it failed.
-    pub fn worked(&mut self, outcome: Option<u64>, now: u64) {
+    pub fn on_action_finished(&mut self, outcome: Option<u64>, now: u64) {
         self.next_work_at = if outcome.is_some() { now } else { now + RETRY_MS };
         match (self.working.take(), outcome) {
             (Some(EngineAction::Promote), Some(_)) => {
@@ -336,7 +348,7 @@ impl FailoverMachine {
             }
             (Some(EngineAction::Fence), Some(_)) => self.release(),
             (Some(EngineAction::WaitFor(nodes)), Some(position)) => {
-                self.kept.waits = !nodes.is_empty();
+                self.durable.waits = !nodes.is_empty();
                 self.primary.waits_for =
                     Some((nodes, position)).filter(|_| self.primary.is_configuring);
             }
@@ -350,7 +362,7 @@ impl FailoverMachine {
     pub fn step(&mut self, members: &ClusterMembers, now: u64) -> Vec<Action> {
         let mut actions = vec![];
         self.note_time(now);
-        match self.kept.led {
+        match self.durable.led {
             Some(epoch) => self.step_as_primary(epoch, members, now, &mut actions),
             None => self.step_without_lead(members, now, &mut actions),
         }
@@ -362,7 +374,7 @@ impl FailoverMachine {
         let key = self.key().filter(|key| !key.paused);
         let work = match (self.observation.engine, key) {
             (Engine::Primary, _) => return self.enforce_mode(members, now, actions),
-            (Engine::Replica { .. }, _) if self.kept.waits => return self.kept.waits = false,
+            (Engine::Replica { .. }, _) if self.durable.waits => return self.durable.waits = false,
             (Engine::Down, Some(_)) => EngineAction::Start,
             (Engine::Replica { is_connected: false }, Some(key))
                 if key.phase == LeaderPhase::Open =>
@@ -394,7 +406,7 @@ impl FailoverMachine {
     /// Returns the answer of a sealed node that was the primary, which needs no probe of its
     /// engine.
     pub fn as_sealed_primary(&self) -> Option<ElectionReply> {
-        self.kept.led.map(|_| ElectionReply::Primary)
+        self.durable.led.map(|_| ElectionReply::Primary)
     }
 }
 
@@ -406,18 +418,18 @@ mod tests {
     fn only_looks_without_any_answer_add_up_to_a_hang() {
         use Engine::{Primary, Starting, Unknown};
         let rows: [(&[(Engine, u64)], _, _); 8] = [
-            (&[(Unknown, 2_500); 3], Sign::Nothing, Starting),
-            (&[(Unknown, 2_500); 2], Sign::Nothing, Unknown),
+            (&[(Unknown, 2_500); 3], LifeSign::Nothing, Starting),
+            (&[(Unknown, 2_500); 2], LifeSign::Nothing, Unknown),
             (
                 &[(Unknown, 2_500), (Unknown, 2_500), (Primary, 2_400), (Unknown, 2_500)],
-                Sign::Nothing,
+                LifeSign::Nothing,
                 Unknown,
             ),
-            (&[(Unknown, 100); 200], Sign::Nothing, Unknown),
-            (&[(Unknown, 60_000)], Sign::Nothing, Unknown),
-            (&[(Unknown, 3_000); 20], Sign::Busy, Unknown),
-            (&[(Unknown, 3_000); 21], Sign::Busy, Starting),
-            (&[(Unknown, 3_000); 200], Sign::Alive, Unknown),
+            (&[(Unknown, 100); 200], LifeSign::Nothing, Unknown),
+            (&[(Unknown, 60_000)], LifeSign::Nothing, Unknown),
+            (&[(Unknown, 3_000); 20], LifeSign::Busy, Unknown),
+            (&[(Unknown, 3_000); 21], LifeSign::Busy, Starting),
+            (&[(Unknown, 3_000); 200], LifeSign::Alive, Unknown),
         ];
         for (looks, sign, judged) in rows {
             let mut detector = HangDetector::default();
@@ -425,7 +437,7 @@ mod tests {
             let mut last = Unknown;
             for (engine, took) in looks {
                 last = detector
-                    .judge(
+                    .mark_if_hanging(
                         EngineObservation { engine: *engine, ..EngineObservation::default() },
                         sign,
                         Timing::default(),

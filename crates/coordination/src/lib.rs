@@ -10,5 +10,5 @@ mod lead;
 pub use etcd::Etcd;
 pub use lead::{
     Action, DurableState, Engine, EngineAction, EngineObservation, FailoverMachine, HangDetector,
-    OwnGate, Sign, Timing,
+    LifeSign, OwnGate, Timing,
 };

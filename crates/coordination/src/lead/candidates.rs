@@ -29,7 +29,7 @@ pub(super) struct CaughtUp {
 impl CaughtUp {
     /// Records which replicas are caught up: those that have what the primary had at the previous
     /// probe. A candidate only needs to make progress.
-    pub fn note(
+    pub fn record_probe(
         &mut self,
         before: &EngineObservation,
         observation: &EngineObservation,
@@ -63,7 +63,7 @@ impl CaughtUp {
 
     /// Whether `node` was caught up in the last `grace_ms`. The grace period of a node that was
     /// never caught up begins now.
-    pub fn within(&mut self, node: &NodeId, grace_ms: u64, now: u64) -> bool {
+    pub fn was_caught_up_within(&mut self, node: &NodeId, grace_ms: u64, now: u64) -> bool {
         now < *self.last_caught_up.entry(node.clone()).or_insert(now) + grace_ms
     }
 }
@@ -99,7 +99,7 @@ impl FailoverMachine {
         now: u64,
         actions: &mut Vec<Action>,
     ) {
-        self.kept.waits = true;
+        self.durable.waits = true;
         if self.start_work(EngineAction::WaitFor(waited_for), now, actions) {
             self.primary.waits_for = None;
             self.primary.is_configuring = true;
@@ -121,7 +121,7 @@ impl FailoverMachine {
             && !key
                 .candidates
                 .difference(&members.leaving)
-                .any(|candidate| caught_up.within(candidate, SYNC_GRACE_MS, now));
+                .any(|candidate| caught_up.was_caught_up_within(candidate, SYNC_GRACE_MS, now));
         match key.replication {
             ReplicationMode::Sync if is_alone => return desired,
             ReplicationMode::Strict if desired.is_empty() => return key.candidates.clone(),
@@ -131,7 +131,8 @@ impl FailoverMachine {
             key.candidates
                 .iter()
                 .filter(|candidate| {
-                    is_remote(candidate) && caught_up.within(candidate, CANDIDATE_GRACE_MS, now)
+                    is_remote(candidate)
+                        && caught_up.was_caught_up_within(candidate, CANDIDATE_GRACE_MS, now)
                 })
                 .cloned(),
         );
@@ -181,7 +182,7 @@ impl FailoverMachine {
                 key.candidates = candidates;
                 key.candidate_has_all_writes = true;
             }
-        } else if self.is_settled() && (self.kept.waits || !waited_for.is_empty()) {
+        } else if self.is_settled() && (self.durable.waits || !waited_for.is_empty()) {
             self.set_sync_replicas(waited_for, now, actions);
         }
     }

@@ -1,5 +1,10 @@
 //! The primary's side of failover: it renews the leader key, and clients reach it only while no
 //! other node can have taken over.
+//!
+//! Its lease runs from the last confirmed renewal, or from the last round in which all *candidates*
+//! (the replicas that may take over) *promised* not to. Its *gate* lets clients through until the
+//! lease ends. All times are milliseconds of a monotonic clock, and `durable.led` is the epoch in
+//! which this node became the primary.
 
 use super::{
     Action, Engine, EngineAction, EngineObservation, FailoverMachine, OwnGate, RETRY_MS,
@@ -66,7 +71,7 @@ impl FailoverMachine {
         let state = &mut self.primary;
         state.down_since = matches!(observation.engine, Engine::Down | Engine::Starting)
             .then(|| state.down_since.unwrap_or(now));
-        if self.kept.led.is_none()
+        if self.durable.led.is_none()
             && !matches!(observation.engine, Engine::Primary | Engine::Unknown)
         {
             // The node may come back with other data, or as the primary of other replicas.
@@ -74,11 +79,11 @@ impl FailoverMachine {
             state.waits_for = None;
         }
         let waited_for =
-            state.waits_for.as_ref().filter(|_| self.kept.led.is_none()).map(|(nodes, _)| nodes);
-        state.caught_up.note(
+            state.waits_for.as_ref().filter(|_| self.durable.led.is_none()).map(|(nodes, _)| nodes);
+        state.caught_up.record_probe(
             &self.observation,
             observation,
-            waited_for.unwrap_or(&self.kept.candidates),
+            waited_for.unwrap_or(&self.durable.candidates),
             serves,
             now,
         );
@@ -110,17 +115,17 @@ impl FailoverMachine {
     }
 
     fn has_lost(&self, epoch: u64) -> bool {
-        self.kept.gave_up
-            || self.kept.sealed > epoch
+        self.durable.gave_up
+            || self.durable.sealed > epoch
             || self.key().is_some_and(|key| key.epoch > epoch)
     }
 
     /// Returns the state of this node's gate. Without candidates no node can take over, so the
     /// primary needs no lease.
     pub fn own_gate(&self) -> OwnGate {
-        match self.kept.led {
+        match self.durable.led {
             Some(epoch) if self.has_lost(epoch) => OwnGate::Until(0),
-            Some(_) if !self.kept.candidates.is_empty() => {
+            Some(_) if !self.durable.candidates.is_empty() => {
                 self.lease_end().map_or(OwnGate::Unchanged, OwnGate::Until)
             }
             _ => OwnGate::Open,
@@ -136,7 +141,7 @@ impl FailoverMachine {
         }
     }
 
-    pub fn promised(&mut self, by: &NodeId, round: u64) {
+    pub fn on_promise(&mut self, by: &NodeId, round: u64) {
         let Some((started_at, missing)) =
             self.primary.round.as_mut().filter(|(started_at, _)| *started_at == round)
         else {
@@ -162,7 +167,7 @@ impl FailoverMachine {
             self.next_kill_at = now + RETRY_MS;
             actions.push(Action::Kill { has_lost: self.has_lost(epoch) });
         }
-        if !self.may_run(now) && !self.kept.gave_up {
+        if !self.may_run(now) && !self.durable.gave_up {
             // The time in which the engine must not run does not count as a failure, because it has
             // writes that its candidates may lack.
             self.primary.down_since = None;
@@ -179,7 +184,7 @@ impl FailoverMachine {
             }
         }
         match key.filter(|key| key.has_leader() && key.epoch == epoch) {
-            Some(key) if self.kept.gave_up => {
+            Some(key) if self.durable.gave_up => {
                 let timings = Some(FailoverTimings::new(
                     self.primary.down_since.map_or(self.timing.restart, |since| now - since),
                 ));
@@ -204,9 +209,9 @@ impl FailoverMachine {
                 .map_or(self.started + RETRY_MS, |sent| sent + self.timing.failsafe);
         let is_due =
             self.primary.round.as_ref().is_none_or(|(started_at, _)| now >= started_at + RETRY_MS);
-        if is_late && is_due && !self.kept.candidates.is_empty() {
-            self.primary.round = Some((now, self.kept.candidates.clone()));
-            actions.extend(self.kept.candidates.iter().map(|candidate| Action::Promise {
+        if is_late && is_due && !self.durable.candidates.is_empty() {
+            self.primary.round = Some((now, self.durable.candidates.clone()));
+            actions.extend(self.durable.candidates.iter().map(|candidate| Action::Promise {
                 to: candidate.clone(),
                 epoch,
                 round: now,
@@ -240,7 +245,7 @@ impl FailoverMachine {
         } else if key.allows_takeover()
             && self.primary.down_since.is_some_and(|since| now >= since + self.timing.restart)
         {
-            self.kept.gave_up = true;
+            self.durable.gave_up = true;
             return;
         } else if self.observation.engine == Engine::Primary {
             self.update_candidates(&mut next, members, now, actions);
@@ -261,10 +266,10 @@ impl FailoverMachine {
                 .clone()
                 .filter(|_| self.observation.engine == Engine::Primary)
                 .or(key.position);
-            if !next.candidates.is_subset(&self.kept.candidates) {
+            if !next.candidates.is_subset(&self.durable.candidates) {
                 // The current round of promises does not include the new candidates.
                 self.primary.round = None;
-                self.kept.candidates.extend(next.candidates.iter().cloned());
+                self.durable.candidates.extend(next.candidates.iter().cloned());
             }
             self.primary.renewed_at = Some(now);
             self.write(next, now, actions);

@@ -10,14 +10,14 @@ use mainstay_model::{
 use std::collections::BTreeSet;
 
 impl FailoverMachine {
-    fn required(&mut self, members: &ClusterMembers, now: u64) -> BTreeSet<NodeId> {
+    fn required_sync_replicas(&mut self, members: &ClusterMembers, now: u64) -> BTreeSet<NodeId> {
         let remote_nodes = self.eligible_nodes(members);
         match members.replication {
             ReplicationMode::Strict => self.any_replica(members),
             ReplicationMode::Sync
-                if remote_nodes
-                    .iter()
-                    .any(|node| self.primary.caught_up.within(node, SYNC_GRACE_MS, now)) =>
+                if remote_nodes.iter().any(|node| {
+                    self.primary.caught_up.was_caught_up_within(node, SYNC_GRACE_MS, now)
+                }) =>
             {
                 remote_nodes
             }
@@ -28,12 +28,12 @@ impl FailoverMachine {
     /// Whether the engine was last seen as a primary in the replication mode of `members`. This is
     /// always true while the leader key controls the mode.
     pub fn keeps_mode(&mut self, members: &ClusterMembers, now: u64) -> bool {
-        if self.kept.led.is_some() {
+        if self.durable.led.is_some() {
             return true;
         }
-        let required = self.required(members, now);
+        let required = self.required_sync_replicas(members, now);
         let is_configured = match required.is_empty() {
-            true => !self.kept.waits,
+            true => !self.durable.waits,
             false => self
                 .primary
                 .waits_for
@@ -50,7 +50,7 @@ impl FailoverMachine {
         actions: &mut Vec<Action>,
     ) {
         if !self.keeps_mode(members, now) {
-            let required = self.required(members, now);
+            let required = self.required_sync_replicas(members, now);
             self.set_sync_replicas(required, now, actions);
         }
     }

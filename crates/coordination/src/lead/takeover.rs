@@ -1,5 +1,10 @@
 //! A takeover: claim the leader key, cut all nodes off from the old primary, and give the role to
 //! the candidate with the most data.
+//!
+//! The key goes through the phases `Electing`, `Elected` and `Held` (the new primary is being
+//! promoted), and then is `Open` again. A *sealed* node no longer replicates from the old primary,
+//! so its position is final. A node that has *promised* the primary a lease joins no takeover until
+//! that ends. All times are milliseconds of a monotonic clock.
 
 use super::{AFTER_OUTAGE_MS, Action, ETCD_FRESH_MS, Engine, FailoverMachine, RETRY_MS};
 use mainstay_model::{
@@ -43,7 +48,7 @@ impl FailoverMachine {
     /// until a lease that begins now has ended.
     pub fn promise(&mut self, epoch: u64, now: u64) -> bool {
         let agrees = !self.takeover.claimed
-            && self.kept.sealed <= epoch
+            && self.durable.sealed <= epoch
             && self.key().is_none_or(|key| key.epoch <= epoch);
         if agrees {
             self.takeover.promised_until = now + self.timing.stale;
@@ -58,19 +63,21 @@ impl FailoverMachine {
             key.epoch > epoch || key.epoch == epoch && key.phase != LeaderPhase::Electing
         });
         let has_promised = *primary != self.me && now < self.takeover.promised_until;
-        if epoch < self.kept.sealed
+        if epoch < self.durable.sealed
             || is_over
             || has_promised
-            || self.kept.led.is_some() && *primary != self.me
+            || self.durable.led.is_some() && *primary != self.me
         {
             return false;
         }
-        self.kept.sealed = epoch;
-        self.kept.cut_off_from.extend(Some(primary.clone()).filter(|primary| *primary != self.me));
+        self.durable.sealed = epoch;
+        self.durable
+            .cut_off_from
+            .extend(Some(primary.clone()).filter(|primary| *primary != self.me));
         true
     }
 
-    pub fn answered(&mut self, from: NodeId, epoch: u64, answer: ElectionReply) {
+    pub fn on_election_reply(&mut self, from: NodeId, epoch: u64, answer: ElectionReply) {
         if let Some(election) =
             self.takeover.election.as_mut().filter(|election| election.epoch == epoch)
         {
@@ -87,7 +94,7 @@ impl FailoverMachine {
         let has_etcd =
             self.etcd_at.is_some_and(|at| now < at + ETCD_FRESH_MS) && self.writing.is_none();
         let Some(key) = self.key().filter(|key| has_etcd && !key.paused).cloned() else { return };
-        let is_mine = key.node == self.me && self.kept.sealed <= key.epoch;
+        let is_mine = key.node == self.me && self.durable.sealed <= key.epoch;
         match key.phase {
             LeaderPhase::Electing if is_mine => self.run_election(key, members, now, actions),
             LeaderPhase::Elected if is_mine => self.write(self.held_by_me(key), now, actions),
@@ -154,7 +161,7 @@ impl FailoverMachine {
             }));
         }
         let Some((node, lost_bytes)) =
-            successor(&key, members, &election.answers, now - election.started_at)
+            choose_successor(&key, members, &election.answers, now - election.started_at)
         else {
             return;
         };
@@ -185,7 +192,7 @@ impl FailoverMachine {
 
 /// Chooses the new primary, with the bytes that are lost by that. Returns `None` while there are
 /// too few answers.
-fn successor(
+fn choose_successor(
     key: &LeaderRecord,
     members: &ClusterMembers,
     answers: &BTreeMap<NodeId, ElectionReply>,
@@ -248,7 +255,10 @@ mod tests {
         let at = |bytes| ElectionReply::Replica(WalPosition::from_bytes("h", "", bytes));
         for (bytes, expected) in [(9, &verified), (10, &rewound)] {
             let answers = BTreeMap::from([(rewound.clone(), at(bytes)), (verified.clone(), at(9))]);
-            assert_eq!(successor(&key, &members, &answers, 0), Some((expected.clone(), None)));
+            assert_eq!(
+                choose_successor(&key, &members, &answers, 0),
+                Some((expected.clone(), None))
+            );
         }
     }
 }
