@@ -19,8 +19,8 @@ const TIMEOUT_MS: u64 = 700;
 
 pub struct Etcd {
     members: Vec<Channel>,
-    /// The prefix of all keys, without its last slash. It contains `life`, the number of this
-    /// set-up of etcd, because a user's own etcd cannot be emptied when it is set up again.
+    /// The prefix of all keys, without its last slash. It contains the incarnation, which grows
+    /// each time etcd is set up again, because a user's own etcd cannot be emptied.
     prefix: String,
     /// Selects the member that answered last. A failed call advances it.
     member_index: AtomicUsize,
@@ -31,12 +31,12 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    pub fn new(members: Vec<Channel>, life: i64, lease_ms: u64) -> Etcd {
+    pub fn new(members: Vec<Channel>, incarnation: i64, lease_ms: u64) -> Etcd {
         let timeout =
             Duration::from_millis(TIMEOUT_MS * lease_ms / mainstay_model::leader::DEFAULT_LEASE_MS);
         Etcd {
             members,
-            prefix: format!("/mainstay/{life}/primary"),
+            prefix: format!("/mainstay/{incarnation}/primary"),
             member_index: AtomicUsize::new(0),
             highest_revision: AtomicI64::new(0),
             timeout,

@@ -125,8 +125,8 @@ pub enum OwnGate {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Writes the leader key. Report the result to [`FailoverMachine::on_write_finished`]. Only one write runs
-    /// at a time.
+    /// Writes the leader key. Report the result to [`FailoverMachine::on_write_finished`]. Only one
+    /// write runs at a time.
     Write { revision: i64, key: LeaderRecord },
     /// Asks a candidate for a promise. Report a yes to [`FailoverMachine::on_promise`].
     Promise { to: NodeId, epoch: u64, round: u64 },
@@ -135,8 +135,8 @@ pub enum Action {
     Seal { to: NodeId, epoch: u64, primary: NodeId },
     /// Kills the engine. If `has_lost` is false, it is unknown whether another node has taken over.
     Kill { has_lost: bool },
-    /// Changes the engine. Report the result to [`FailoverMachine::on_action_finished`]. Only one runs at a
-    /// time.
+    /// Changes the engine. Report the result to [`FailoverMachine::on_action_finished`]. Only one
+    /// runs at a time.
     Work(EngineAction),
 }
 

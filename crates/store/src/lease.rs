@@ -138,7 +138,8 @@ pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
     answer.map_err(|e| e.as_database_error().map_or_else(|| e.to_string(), |e| e.message().into()))
 }
 
-/// Returns whether this standby has recently called [`Lease::report_standby`]. It works only in PostgreSQL.
+/// Returns whether this standby has recently called [`Lease::report_standby`]. It works only in
+/// PostgreSQL.
 pub async fn is_standby_connected(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
     let sql = "SELECT extract(epoch FROM now())::bigint - value::bigint FROM kv WHERE name = $1";
     let age: Option<i64> = sqlx::query_scalar(sql)

@@ -11,7 +11,7 @@ use std::{
 
 pub(super) struct Listeners {
     pub(super) cluster: Arc<Cluster>,
-    /// The key is the side, and whether the endpoint is on the floating address.
+    /// The key is the role, and whether the endpoint is on the floating address.
     open: tokio::sync::Mutex<BTreeMap<(EndpointRole, bool), Endpoint>>,
 }
 

@@ -212,8 +212,8 @@ impl Cluster {
         }
     }
 
-    /// Activates the route. Sessions that it does not admit start to close; [`Cluster::wait_for_old_sessions`]
-    /// waits for them.
+    /// Activates the route. Sessions that it does not admit start to close;
+    /// [`Cluster::wait_for_old_sessions`] waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
         if *target != RouteTarget::Hold

@@ -105,9 +105,9 @@ pub fn consistent_at(base: &Backup) -> Option<Time> {
     base.metadata.as_ref().and_then(|f| f.stopped_at).or(base.finished_at)
 }
 
-/// A part's time is taken before its position is read. So it can have writes from after the end of a
-/// backup, and yet an earlier time, which would keep them from being replayed. Returns the time that
-/// the part reaches then.
+/// A part's time is taken before its position is read. So it can have writes from after the end of
+/// a backup, and yet an earlier time, which would keep them from being replayed. Returns the time
+/// that the part reaches then.
 pub fn end_past_backups(part: &WalPart, backups: &[Backup]) -> Option<Time> {
     let end_of = |base: &Backup| {
         let metadata = base.metadata.as_ref()?;

@@ -334,31 +334,28 @@ mod tests {
             &[("tables.shop", 4)],
             &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)],
         );
-        let fewer_items = |now: &BackupMetadata, previous_metadata: &BackupMetadata| {
+        let has_dropped = |now: &BackupMetadata, previous_metadata: &BackupMetadata| {
             suspicion_reason(1, now, Some(&backup(1, previous_metadata.clone()))).is_some()
         };
-        assert!(
-            !count_drop_reason(&counted(&[("tables.shop", 4)], &[]), &whole),
-            "no statistics yet"
-        );
-        assert!(!count_drop_reason(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
-        assert!(count_drop_reason(
+        assert!(!has_dropped(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
+        assert!(!has_dropped(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
+        assert!(has_dropped(
             &counted(&[], &[("live_rows.shop.public.a", 0), ("live_rows.shop.public.b", 10)]),
             &whole
         ));
-        assert!(count_drop_reason(&counted(&[("tables.shop", 1)], &[]), &whole));
+        assert!(has_dropped(&counted(&[("tables.shop", 1)], &[]), &whole));
         // Earlier versions recorded 0 if PostgreSQL did not know the number.
         let earlier = |rows| {
             counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)])
         };
-        assert!(!count_drop_reason(&earlier(0), &earlier(5000)));
+        assert!(!has_dropped(&earlier(0), &earlier(5000)));
         // The numbers of a busy server are estimates, those of a quiet one are exact too.
         let quiet = counted(&[("keys.db0", 100)], &[("keys.db0", 100)]);
         let busy = counted(&[], &[("keys.db0", 60)]);
-        assert!(!count_drop_reason(&busy, &quiet));
-        assert!(count_drop_reason(&counted(&[], &[]), &quiet));
+        assert!(!has_dropped(&busy, &quiet));
+        assert!(has_dropped(&counted(&[], &[]), &quiet));
         assert!(
-            !count_drop_reason(&counted(&[], &[("keys.db1", 100)]), &quiet),
+            !has_dropped(&counted(&[], &[("keys.db1", 100)]), &quiet),
             "moved to another database"
         );
     }

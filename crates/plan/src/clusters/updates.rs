@@ -35,8 +35,8 @@ pub struct AwaitingUpdates {
     pub end_of_life: Option<Time>,
 }
 
-/// `engine` and `properties` are as the first host has them. `builds` are those of the engine and of
-/// what it needs, such as Java.
+/// `engine` and `properties` are as the first host has them. `builds` are those of the engine and
+/// of what it needs, such as Java.
 pub fn pending(
     cluster: &Cluster,
     nodes: &[(&Node, &NodeObservation)],

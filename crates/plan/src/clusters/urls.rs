@@ -40,7 +40,8 @@ pub struct UrlForms {
 }
 
 impl UrlForms {
-    /// `properties` are `None` for an unknown engine. Without `ca`, no form contains the CA certificate.
+    /// `properties` are `None` for an unknown engine. Without `ca`, no form contains the CA
+    /// certificate.
     pub fn new(
         cluster: &Cluster,
         properties: Option<&EngineProperties>,

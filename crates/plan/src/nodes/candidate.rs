@@ -10,8 +10,8 @@ use mainstay_model::{
 };
 use std::cmp::Reverse;
 
-/// Whether the error of [`require_promotable`] is only about data loss, so that [`forced_promotion_loss`] may ignore
-/// it.
+/// Whether the error of [`require_promotable`] is only about data loss, so that
+/// [`forced_promotion_loss`] may ignore it.
 pub fn is_about_loss(refused: &Error) -> bool {
     matches!(
         refused.code,

@@ -200,9 +200,9 @@ impl Records {
         })
     }
 
-    /// Whether to record a part that was found. A part does not say who stored it, so its chain must
-    /// be known. The end of a chain counts only if it is from before a recovery: a later one is an
-    /// upload that was given up, and may have WAL that the new primary lacks.
+    /// Whether to record a part that was found. A part does not say who stored it, so its chain
+    /// must be known. The end of a chain counts only if it is from before a recovery: a later one
+    /// is an upload that was given up, and may have WAL that the new primary lacks.
     pub fn should_record_part(&self, found: &DiscoveredWalPart, state: &ComparisonState) -> bool {
         let chain = found.chain.as_str();
         let of_chain = || self.parts.iter().filter(move |part| part.chain_id == chain);

@@ -151,8 +151,8 @@ impl RetentionItem {
     }
 }
 
-/// The reason to keep each of `items`, which are of one class and status, newest first. Backups that
-/// are not kept do not count, so it makes no difference whether they are already deleted.
+/// The reason to keep each of `items`, which are of one class and status, newest first. Backups
+/// that are not kept do not count, so it makes no difference whether they are already deleted.
 pub(crate) fn apply(
     items: &[&RetentionItem],
     status: RetentionStatus,
