@@ -170,7 +170,7 @@ fn backup(
 /// hour ago.
 async fn fill(app: &App, scale: &Scale) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
-    let storage = storages::resolve(app, &project, storages::DEFAULT).await?;
+    let storage = storages::resolve(app, &project, storages::LOCAL_STORAGE_NAME).await?;
     let timing = Timing::new(Timing::every_day(), [3].into(), "UTC")?;
     for n in 0..scale.clusters {
         let cluster = cluster(app, &storage, n)?;
@@ -209,7 +209,7 @@ fn schedule(
         id: Default::default(),
         project: cluster.project.clone(),
         owner: cluster.into(),
-        name: mainstay_model::Name::parse(schedules::DEFAULT)?,
+        name: mainstay_model::Name::parse(schedules::DEFAULT_NAME)?,
         enabled: true,
         timing: timing.clone(),
         retention: Retention::from_days(400),
@@ -323,12 +323,12 @@ async fn standing_tasks(app: &App) {
             .await
             .expect("clusters");
         for cluster in &clusters {
-            retention::due(app, &cluster.id).await.expect("a plan");
+            retention::preview_current_policy(app, &cluster.id).await.expect("a plan");
         }
     })
     .await;
     timed("restore tests: select the next cluster", 3, async || {
-        let _ = restore_tests::once(app).await; // without an agent it ends at the check for free space
+        let _ = restore_tests::start_next_test(app).await; // without an agent it ends at the check for free space
     })
     .await;
     timed("schedules: check when nothing is due", ROUNDS, async || {

@@ -34,7 +34,7 @@ impl LastUsedCache {
 
 async fn write_touch(app: &App, actor: &Actor, now: Time) -> Result<()> {
     if let Some(person) = &actor.signed_in {
-        return people::touch(app, person.session_id()).await;
+        return people::touch_session(app, person.session_id()).await;
     }
     let Some(token) = &actor.token else { return Ok(()) };
     let mut tx = app.store.begin_write().await?;

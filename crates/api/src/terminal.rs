@@ -202,7 +202,7 @@ fn not_allowed() -> ConsoleEnded {
 }
 
 async fn has_access(session: &mut TerminalSession) -> Result<bool, Error> {
-    people::stays(&session.app, &session.caller.actor, &session.caller.project.id, Role::Admin)
+    people::is_still_authorized(&session.app, &session.caller.actor, &session.caller.project.id, Role::Admin)
         .await
 }
 
@@ -292,7 +292,7 @@ async fn handle_message(
                     .await;
                 }
             }
-            match session.terminal.line.tell(text).await {
+            match session.terminal.line.send_line(text).await {
                 Ok(()) => Ok(()),
                 // The end of the console is reported separately.
                 Err(e) if e.code == ErrorCode::ConsoleEnded => Ok(()),

@@ -61,7 +61,7 @@ pub fn backup(stored: Backup, retention: RetentionExplanation) -> dto::Backup {
         engine_version: plain_version(&stored.engine_version).into(),
         engine_build: split_version(&stored.engine_version).1.map(Into::into),
         contents: stored.metadata.as_ref().and_then(|f| f.contents.clone()),
-        left_out: stored.metadata.as_ref().and_then(damage::left_out),
+        left_out: stored.metadata.as_ref().and_then(damage::describe_missing_rows),
         position: stored.metadata.and_then(|f| f.stop).map(|p| p.text),
         data_bytes: stored.data_bytes,
         checks: stored.checks,
@@ -145,7 +145,7 @@ pub fn group_backup(view: GroupBackupView) -> dto::GroupBackup {
         cluster: part.cluster_name,
         backup_id: part.backup.to_string(),
         backup: found.map(|b| {
-            let retention = RetentionExplanation::alone(&b);
+            let retention = RetentionExplanation::of_backup_alone(&b);
             backup(b, retention)
         }),
     };
@@ -313,7 +313,7 @@ fn status(execution_status: ExecutionStatus) -> dto::OperationStatus {
 
 pub fn storage(row: &StorageRow) -> dto::Storage {
     // A location written by a newer version may be unreadable.
-    let location = location::place_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
+    let location = location::location_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
     dto::Storage {
         id: row.id.to_string(),
         name: row.name.to_string(),
@@ -433,7 +433,7 @@ fn detail_parts(detail: &serde_json::Value) -> BTreeMap<String, serde_json::Valu
 
 pub fn found(repository: DiscoveredRepository) -> dto::FoundRepositoryView {
     let newest = repository.backups.iter().rev().find(|b| b.error.is_none());
-    let mut doubts = suspicious::doubts(&repository.backups);
+    let mut doubts = suspicious::find_suspicious(&repository.backups);
     let word =
         serde_json::to_value(repository.holds).ok().and_then(|v| v.as_str().map(String::from));
     dto::FoundRepositoryView {

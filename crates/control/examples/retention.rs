@@ -2,7 +2,7 @@
 //!
 //! `cargo run --release -p mainstay-control --example retention`
 use mainstay_control::plan::backups::retention::{
-    Class, Clock, Pins, Policy, RetentionItem, RetentionStatus, Rules, ScheduleFacts, plan,
+    Class, Clock, DeletionBlockers, Policy, RetentionItem, RetentionStatus, Rules, ScheduleInfo, plan,
 };
 use mainstay_model::{
     BackupId, ScheduleId, StorageId, Time,
@@ -16,7 +16,7 @@ const EACH: i64 = 100;
 fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<RetentionItem>) {
     let schedule = ScheduleId::new();
     let facts =
-        ScheduleFacts { name: "default".into(), time_zone: "Europe/Berlin".into(), enabled: true };
+        ScheduleInfo { name: "default".into(), time_zone: "Europe/Berlin".into(), enabled: true };
     let gfs = Gfs { daily: 7, weekly: 4, monthly: 12, ..Gfs::default() };
     let rules = Retention { days: Some(30), gfs: Some(gfs), ..Retention::default() };
     let item = |n: i64| {
@@ -25,7 +25,7 @@ fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<RetentionItem>) {
         RetentionItem {
             id: BackupId::new(),
             class: if manual { Class::Manual } else { Class::Schedule(schedule.clone()) },
-            lane: if n % 17 == 0 { RetentionStatus::Failed } else { RetentionStatus::Good },
+            status: if n % 17 == 0 { RetentionStatus::Failed } else { RetentionStatus::Good },
             drilled: n % 7 == 0,
             created_at,
             bytes: 1 << 30,
@@ -37,7 +37,7 @@ fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<RetentionItem>) {
                 Rules::of(&rules, created_at)
             },
             storages: vec![storage.clone()],
-            places: vec![],
+            copies: vec![],
         }
     };
     let items = (0..EACH).map(item).collect();
@@ -52,7 +52,7 @@ fn main() {
     let mut kept = 0;
     let mut gone = 0;
     for (policy, items) in &clusters {
-        let plan = plan(policy, items, &Pins::default(), Clock { now, last: Some(now) });
+        let plan = plan(policy, items, &DeletionBlockers::default(), Clock { now, last: Some(now) });
         (kept, gone) = (kept + plan.keep.len(), gone + plan.delete.len());
     }
     println!(

@@ -188,7 +188,7 @@ impl World {
                 let kept = if self.flaw == Flaw::ForgetsAtRestart {
                     DurableState::default()
                 } else {
-                    self.nodes[n].lead.kept.clone()
+                    self.nodes[n].lead.durable.clone()
                 };
                 let lead = FailoverMachine::new(
                     self.ids[n].clone(),
@@ -221,7 +221,7 @@ impl World {
         let log = &self.nodes[primary].log;
         let is_linked = self.links[replica][primary]
             && self.links[primary][replica]
-            && !node.lead.kept.cut_off_from.contains(&self.ids[primary]);
+            && !node.lead.durable.cut_off_from.contains(&self.ids[primary]);
         let is_prefix =
             node.log.last() == node.log.len().checked_sub(1).and_then(|last| log.get(last));
         node.is_up
@@ -266,9 +266,9 @@ impl World {
             self.send(ETCD, n, Message::Value(self.value.clone()));
         }
         let node = &mut self.nodes[n];
-        node.lead.looked(look, now);
+        node.lead.on_observation(look, now);
         if node.write.1.take_if(|sent| now > *sent + 700).is_some() {
-            node.lead.wrote(None, now);
+            node.lead.on_write_finished(None, now);
         }
         let actions = node.lead.step(&self.members, now);
         self.set_gate(n);
@@ -343,20 +343,20 @@ impl World {
         let node = &mut self.nodes[to];
         match message {
             Message::Value(value) => {
-                node.lead.saw(&value, now);
-                node.lead.heard_etcd(now);
+                node.lead.on_leader_key(&value, now);
+                node.lead.on_etcd_answer(now);
             }
             Message::Wrote(number, revision)
                 if node.write.0 == number && node.write.1.take().is_some() =>
             {
-                node.lead.wrote(revision, now)
+                node.lead.on_write_finished(revision, now)
             }
             Message::Promise(epoch, round)
                 if self.flaw == Flaw::PromisesAlways || node.lead.promise(epoch, now) =>
             {
                 self.send(to, from, Message::Promised(round))
             }
-            Message::Promised(round) => node.lead.promised(&id.unwrap(), round),
+            Message::Promised(round) => node.lead.on_promise(&id.unwrap(), round),
             Message::Seal(epoch, primary) if node.lead.seal(epoch, &primary, now) => {
                 let answer =
                     node.lead.as_sealed_primary().or((node.is_up && node.follows.is_some())
@@ -365,10 +365,10 @@ impl World {
                     .into_iter()
                     .for_each(|answer| self.send(to, from, Message::Answer(epoch, answer)));
             }
-            Message::Answer(epoch, answer) => node.lead.answered(id.unwrap(), epoch, answer),
+            Message::Answer(epoch, answer) => node.lead.on_election_reply(id.unwrap(), epoch, answer),
             Message::Done(life, work) if node.life == life => {
                 let outcome = self.work(to, work)?;
-                self.nodes[to].lead.worked(outcome, now);
+                self.nodes[to].lead.on_action_finished(outcome, now);
             }
             _ => {}
         }
@@ -480,7 +480,7 @@ fn walk(seed: u64, flaw: Flaw) -> Result<usize, String> {
     let nodes: Vec<_> = world
         .nodes
         .iter()
-        .map(|n| (n.is_up, n.is_fenced, n.follows, n.gate, &n.waits_for, &n.lead.kept))
+        .map(|n| (n.is_up, n.is_fenced, n.follows, n.gate, &n.waits_for, &n.lead.durable))
         .collect();
     Err(format!("no primary 20 s after all has healed: {:?}, {nodes:?}", world.value))
 }

@@ -1,6 +1,6 @@
 //! Writes the files of Mainstay's own backup into a directory, and opens its database.
 
-use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY};
+use mainstay_agent::{CA_FILES, DATABASE_FILE, INSTALLATION_FILE, KEY_FILE};
 use mainstay_drivers::{
     progress::Progress,
     storage::{FileSink, RepositoryRef, SnapshotEntry, SnapshotSink, Storages},
@@ -40,10 +40,10 @@ fn remove_dir_if_exists(staging: &Path) -> Result<()> {
 
 /// Opens the database in this directory, which checks that the key beside it is its own.
 pub async fn open(dir: &Path) -> Result<Store> {
-    let key: [u8; 32] = std::fs::read(dir.join(KEY))?
+    let key: [u8; 32] = std::fs::read(dir.join(KEY_FILE))?
         .try_into()
         .map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
-    Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
+    Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE_FILE))?, Sealer::from_key(key)).await
 }
 
 /// Accepts only the files that a backup of Mainstay consists of, as anybody may have written the
@@ -81,9 +81,9 @@ impl SnapshotSink for BackupFileSink {
         Err(unexpected_entry(entry))
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let known_name = [INSTALLATION, KEY, DATABASE]
+        let known_name = [INSTALLATION_FILE, KEY_FILE, DATABASE_FILE]
             .into_iter()
-            .chain(CA)
+            .chain(CA_FILES)
             .find(|name| entry.path == Path::new(name));
         let path = self.dir.join(known_name.ok_or_else(|| unexpected_entry(entry))?);
         Ok(Box::new(FileWriter(

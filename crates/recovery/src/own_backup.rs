@@ -111,9 +111,9 @@ impl Candidates {
             self.backups.retain(|own| !is_attempt(own));
         }
         let backups: Vec<&DiscoveredBackup> = self.backups.iter().map(|own| &own.backup).collect();
-        let rivals = histories::candidates(&backups);
+        let rivals = histories::live_history_candidates(&backups);
         self.ambiguity =
-            (rivals.len() > 1).then(|| histories::ask_to_choose("Mainstay itself", &rivals));
+            (rivals.len() > 1).then(|| histories::choose_history_error("Mainstay itself", &rivals));
         let live = rivals.first().map(|best| lineage_of(best).clone()).unwrap_or_default();
         self.backups.retain(|own| live.descends_from(lineage_of(&own.backup)));
         self.backups.sort_by_key(|own| {
@@ -147,7 +147,7 @@ impl Candidates {
             if !self.is_chosen_by_user {
                 own.backup.refuse_newer_unchecked(own_backups(&self.found))?;
             }
-            let reference = recovery::reference(&own.storage, &own.project, &own.repository, key);
+            let reference = recovery::recovery_key_ref(&own.storage, &own.project, &own.repository, key);
             match files::download(storages, &reference, &own.backup.snapshot, dir).await {
                 Ok(()) => return Ok(own.clone()),
                 Err(e) if is_damage(&e) => {

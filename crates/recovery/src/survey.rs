@@ -33,7 +33,7 @@ impl Survey {
     pub async fn of_kit(storages: &dyn Storages, kit: &Kit, now: Time) -> Survey {
         let list = async |spec: &StorageSpec| {
             require_encrypted(spec)?;
-            recovery::survey(storages, spec, &kit.key, now).await
+            recovery::discover_repositories(storages, spec, &kit.key, now).await
         };
         let listings = futures::future::join_all(kit.storages.iter().map(list)).await;
         let mut survey = Survey::default();
@@ -91,7 +91,7 @@ pub(crate) async fn list_editions(
     for (project, cluster, edition) in storages.discover(spec).await? {
         if cluster == *repository {
             let spec = StorageSpec { edition, ..spec.clone() };
-            let reference = recovery::reference(&spec, &project, &cluster, key);
+            let reference = recovery::recovery_key_ref(&spec, &project, &cluster, key);
             repositories.push(recovery::list_repository(storages, &reference, false, now).await);
         }
     }

@@ -181,7 +181,7 @@ impl Checker<'_> {
         let Some(route) = route else {
             return self.violations.push(format!("{} has no route", topology.cluster.name));
         };
-        let expected = routes::route(topology, &mode, route.generation, route.hold_ms);
+        let expected = routes::build_route(topology, &mode, route.generation, route.hold_ms);
         self.require(route == expected, || {
             format!("{} is led by {route:?}, not by {expected:?}", topology.cluster.name)
         });

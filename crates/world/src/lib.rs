@@ -256,7 +256,7 @@ impl World {
     /// Opens a control plane without starting its runner.
     pub async fn open(&self, mut options: RunnerOptions) -> Result<Arc<App>> {
         options.faults = self.clients.wrap_injector(options.faults);
-        let copies = self.fakes.data_dir().join(mainstay_agent::COPIES);
+        let copies = self.fakes.data_dir().join(mainstay_agent::SELF_BACKUP_DIR);
         let dependencies = AppDependencies {
             store: self.store(),
             agent: mainstay_rpc::AgentClient::local(self.socket())?,

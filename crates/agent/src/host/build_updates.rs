@@ -60,10 +60,10 @@ impl Agent {
     ) -> Result<Vec<Build>> {
         let cache = self.installs.cache.clone();
         let found = verb.found.clone();
-        blocking(move || cache.set_found(&found)).await?;
+        blocking(move || cache.save_channel_builds(&found)).await?;
         let mut from_backups = self.builds_from_backups.lock();
         from_backups.retain(|build| verb.found.iter().all(|found| found.id != build.id));
-        Ok(from_backups.iter().filter(|build| self.installs.has(build)).cloned().collect())
+        Ok(from_backups.iter().filter(|build| self.installs.is_installed(build)).cloned().collect())
     }
 
     /// Returns the package paths in the channel for each build that `version` names. A backup

@@ -12,7 +12,7 @@ use crate::{
     peers::{remote_storage::next_chunk, storage_proxy::blocking_sender},
     text::clean,
 };
-use mainstay_builds::{ARCH, refuse_unsupported};
+use mainstay_builds::{ARCH, require_supported};
 use mainstay_drivers::{
     engine::EngineInfo, install::VendorArchive, progress::Progress, runtime::ToolCommand,
 };
@@ -59,7 +59,7 @@ impl Agent {
         for build in self
             .installs
             .cache
-            .found()
+            .channel_builds()
             .into_iter()
             .chain(from_backups)
             .chain(self.installs.cache.entries())
@@ -73,7 +73,7 @@ impl Agent {
     }
 
     pub(crate) fn installed_builds(&self) -> Vec<Build> {
-        self.known_builds().into_iter().filter(|build| self.installs.has(build)).collect()
+        self.known_builds().into_iter().filter(|build| self.installs.is_installed(build)).collect()
     }
 
     pub(crate) fn build_entries(&self) -> Vec<EngineBuild> {
@@ -85,7 +85,7 @@ impl Agent {
         self.config.catalogue.entry(
             build,
             known,
-            self.installs.has(build),
+            self.installs.is_installed(build),
             self.installs.cache.missing_bytes(build),
         )
     }
@@ -138,7 +138,7 @@ impl Agent {
     ) -> Result<Done> {
         let missing = self.missing_builds(&verb.version);
         for id in &missing {
-            refuse_unsupported(
+            require_supported(
                 &self.look_up_build(id, &context.progress).await?,
                 self.installs.dir(),
             )?;
@@ -193,7 +193,7 @@ impl Agent {
         let build = self.look_up_build(id, progress).await?;
         let installs = self.installs.clone();
         let owned_build = build.clone();
-        let is_installed = self.installs.has(&build);
+        let is_installed = self.installs.is_installed(&build);
         let changed = if is_installed && if_installed == IfInstalled::Repair {
             blocking(move || installs.differences(&owned_build)).await?.len()
         } else {
@@ -205,14 +205,14 @@ impl Agent {
         let installed = self.install(&build, progress).await;
         self.engine_cache.invalidate();
         if let Err(e) = &installed
-            && !self.installs.has(&build)
+            && !self.installs.is_installed(&build)
         {
             let is_unusable = build.is_archive
                 && (e.kind == ErrorKind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
             let installs = self.installs.clone();
             blocking(move || {
                 installs.discard(&build)?;
-                if is_unusable { installs.cache.forget(&build) } else { Ok(()) }
+                if is_unusable { installs.cache.remove_build(&build) } else { Ok(()) }
             })
             .await?;
         }
@@ -232,7 +232,7 @@ impl Agent {
         let installs = self.installs.clone();
         let owned_build = build.clone();
         blocking(move || {
-            installs.cache.drop_damaged(&owned_build).and_then(|()| installs.admit(&owned_build))
+            installs.cache.drop_damaged(&owned_build).and_then(|()| installs.prepare_install(&owned_build))
         })
         .await?;
         self.fetch_packages(build, progress).await?;
@@ -251,7 +251,7 @@ impl Agent {
         self.require_build_runs(build).await?;
         let installs = self.installs.clone();
         let owned_build = build.clone();
-        blocking(move || installs.mark(&owned_build)).await
+        blocking(move || installs.mark_installed(&owned_build)).await
     }
 
     /// Runs the build's check program with the rights of an engine, and checks that the engine
@@ -431,14 +431,14 @@ impl Agent {
         }
         let installs = self.installs.clone();
         let removed =
-            blocking(move || installs.discard(&build).and_then(|()| installs.cache.forget(&build)))
+            blocking(move || installs.discard(&build).and_then(|()| installs.cache.remove_build(&build)))
                 .await;
         self.engine_cache.invalidate();
         removed.map(|()| Done {})
     }
 
     pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &CallContext) -> Result<Done> {
-        let file = self.installs.cache.upload(&verb.upload)?;
+        let file = self.installs.cache.upload_path(&verb.upload)?;
         let installs = self.installs.clone();
         blocking(move || {
             let space_check = installs.require_space("the upload", verb.data.len() as u64);
@@ -454,7 +454,7 @@ impl Agent {
         verb: ImportUpload,
         context: &CallContext,
     ) -> Result<Vec<EngineBuild>> {
-        let file = self.installs.cache.upload(&verb.upload)?;
+        let file = self.installs.cache.upload_path(&verb.upload)?;
         let cache = self.installs.cache.clone();
         if !file.exists() {
             return Err(Error::not_found("upload", &verb.upload));

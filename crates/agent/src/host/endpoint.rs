@@ -95,7 +95,7 @@ impl GatewayControl for Gateway {
         address: SocketAddr,
         expected: Option<i32>,
     ) -> Result<Option<(i32, String)>> {
-        blocking(move || Ok(mainstay_gateway::stranger_at(address, expected))).await
+        blocking(move || Ok(mainstay_gateway::unexpected_listener_at(address, expected))).await
     }
 }
 

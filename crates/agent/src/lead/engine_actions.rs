@@ -5,7 +5,7 @@ use crate::{
     agent::{Agent, CallContext},
     node::registry::{DesiredRunState, Record, instance_id},
 };
-use mainstay_coordination::{Engine, EngineAction, EngineObservation, Sign};
+use mainstay_coordination::{Engine, EngineAction, EngineObservation, LifeSign};
 use mainstay_drivers::{
     engine::ClusterPeer, progress::Progress, runtime::StopMode, synchronous::ReplicationMonitor,
 };
@@ -138,17 +138,17 @@ impl Agent {
         id: &NodeId,
         probed_at: Instant,
         cpu_seconds: &mut Option<f64>,
-    ) -> Sign {
+    ) -> LifeSign {
         if self.response_tracker.is_alive(id, probed_at) {
-            return Sign::Alive;
+            return LifeSign::Alive;
         }
         let used = with_timeout(self.config.runtime.usage(&instance_id(id)))
             .await
             .ok()
             .map(|usage| usage.cpu_seconds);
         match std::mem::replace(cpu_seconds, used).zip(used) {
-            Some((before, now)) if now - before >= BUSY_CPU_SECONDS => Sign::Busy,
-            _ => Sign::Nothing,
+            Some((before, now)) if now - before >= BUSY_CPU_SECONDS => LifeSign::Busy,
+            _ => LifeSign::Nothing,
         }
     }
 

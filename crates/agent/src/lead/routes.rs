@@ -72,7 +72,7 @@ impl Agent {
         value: &VersionedRecord,
     ) -> Result<()> {
         for failover_node in self.failover.nodes_of(cluster) {
-            failover_node.machine.lock().saw(value, boot_time());
+            failover_node.machine.lock().on_leader_key(value, boot_time());
             failover_node.wake.notify_one();
         }
         let _lock = self.failover.cluster_lock.lock().await;

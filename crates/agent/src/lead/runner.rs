@@ -14,7 +14,7 @@ use crate::{
     agent::Agent,
     lead::{lease_thread::resume_panic, state::FailoverNode},
 };
-use mainstay_coordination::{Action, Engine, FailoverMachine, HangDetector, OwnGate, Sign};
+use mainstay_coordination::{Action, Engine, FailoverMachine, HangDetector, OwnGate, LifeSign};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, NodeId, Result,
@@ -75,9 +75,9 @@ impl Agent {
                 let sign = if observation.engine == Engine::Unknown {
                     self.detect_sign_of_life(&failover_node.id, started_at, &mut cpu_seconds).await
                 } else {
-                    Sign::Alive
+                    LifeSign::Alive
                 };
-                let observation = hang_detector.judge(
+                let observation = hang_detector.mark_if_hanging(
                     observation,
                     sign,
                     self.failover_timing(),
@@ -88,7 +88,7 @@ impl Agent {
                 } else {
                     SHORT_PROBE_INTERVAL
                 };
-                failover_node.update(|machine, now| machine.looked(observation, now));
+                failover_node.update(|machine, now| machine.on_observation(observation, now));
                 // The pause ends early if the leader key changes or a probe is requested.
                 let _ = timeout(pause, async {
                     while epoch() == before
@@ -113,7 +113,7 @@ impl Agent {
     fn current_members(&self, failover_node: &FailoverNode) -> Option<ClusterMembers> {
         let takes_part = |members: &ClusterMembers| {
             members.nodes.contains_key(&failover_node.id)
-                || failover_node.machine.lock().kept.led.is_some()
+                || failover_node.machine.lock().durable.led.is_some()
         };
         self.failover
             .leadership(&failover_node.cluster)
@@ -152,7 +152,7 @@ impl Agent {
         let mut applied = failover_node.applied.lock().await;
         let (durable, own_gate) = {
             let machine = failover_node.machine.lock();
-            (machine.kept.clone(), machine.own_gate())
+            (machine.durable.clone(), machine.own_gate())
         };
         // A gate is closed even if the disk is full, but opened only after the state was saved.
         let saved = if durable == applied.durable {
@@ -228,7 +228,7 @@ impl Agent {
                 } else {
                     None
                 };
-                failover_node.update(|machine, now| machine.wrote(written, now));
+                failover_node.update(|machine, now| machine.on_write_finished(written, now));
                 if let Some(revision) = written {
                     let _ = self
                         .apply_leader_key(
@@ -249,7 +249,7 @@ impl Agent {
                     .await
                     == Some(true)
                 {
-                    failover_node.update(|machine, _| machine.promised(&to, round));
+                    failover_node.update(|machine, _| machine.on_promise(&to, round));
                 }
             }
             Action::Seal { to, epoch, primary } => {
@@ -260,7 +260,7 @@ impl Agent {
                     })
                     .await
                 {
-                    failover_node.update(|machine, _| machine.answered(to, epoch, answer));
+                    failover_node.update(|machine, _| machine.on_election_reply(to, epoch, answer));
                 }
             }
             Action::Kill { has_lost } => {
@@ -294,7 +294,7 @@ impl Agent {
                     "failover: {name}: {engine_action:?}: {}",
                     result.as_ref().map_or_else(|e| &e.message[..], |_| "done")
                 );
-                failover_node.update(|machine, now| machine.worked(result.ok(), now));
+                failover_node.update(|machine, now| machine.on_action_finished(result.ok(), now));
             }
         }
     }

@@ -147,7 +147,7 @@ impl HostFailoverState {
     /// Records that the node gets other data, whose settings may make the engine wait for replicas.
     pub fn mark_data_replaced(&self, node: &NodeId) {
         if let Some(failover_node) = self.node(node) {
-            failover_node.machine.lock().kept.waits = true;
+            failover_node.machine.lock().durable.waits = true;
         }
     }
 
@@ -172,7 +172,7 @@ impl HostFailoverState {
     /// leader key says.
     pub async fn mark_fenced(&self, node: &NodeId, endpoint: &dyn GatewayControl) -> Result<()> {
         if let Some(failover_node) = self.node(node) {
-            failover_node.machine.lock().fenced();
+            failover_node.machine.lock().on_fenced();
         } else if self.saved_state(node)? != DurableState::default() {
             endpoint.set_gates(node, &[]).await?;
             self.save::<DurableState>(node.as_str(), None).await?;

@@ -89,7 +89,7 @@ impl Agent {
     async fn begin_incarnation(&self, primaries: &[NodeId]) -> Result<()> {
         let locals: Vec<_> = self.failover.nodes.lock().values().cloned().collect();
         for failover_node in locals {
-            let before = failover_node.machine.lock().kept.clone();
+            let before = failover_node.machine.lock().durable.clone();
             if let Some(leadership) = self
                 .failover
                 .leadership(&failover_node.cluster)
@@ -219,7 +219,7 @@ impl Agent {
         if let Some(etcd) = &etcd {
             let check_member = |member| async move {
                 etcd.health(member).await?;
-                Ok::<_, Error>(etcd.doubt(member).await)
+                Ok::<_, Error>(etcd.member_problem(member).await)
             };
             for (name, answer) in names
                 .iter()

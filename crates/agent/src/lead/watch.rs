@@ -123,7 +123,7 @@ impl Agent {
             *self.failover.etcd_answered_at.lock() = Some(boot_time());
             local_nodes
                 .iter()
-                .for_each(|failover_node| failover_node.machine.lock().heard_etcd(boot_time()));
+                .for_each(|failover_node| failover_node.machine.lock().on_etcd_answer(boot_time()));
             let mut are_all_applied = true;
             for (cluster, value) in changed {
                 are_all_applied &= self

@@ -20,7 +20,7 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
     });
     let etcd = Etcd::new(vec![mainstay_rpc::channel(dial)], 1, 60_000);
     eventually("etcd answers", async || etcd.health(0).await).await;
-    assert!(etcd.doubt(0).await.unwrap().contains("only 1 of the three members"));
+    assert!(etcd.member_problem(0).await.unwrap().contains("only 1 of the three members"));
 
     let candidates = std::iter::repeat_with(NodeId::new).take(1000).collect();
     let large = LeaderRecord {
@@ -33,6 +33,6 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
     assert!(refused.message.contains("refuses"), "{refused}");
     assert!(refused.message.contains("space exceeded"), "{refused}");
     etcd.health(0).await.unwrap();
-    eventually("the alarm is seen", async || etcd.doubt(0).await.unwrap().contains("etcd is full"))
+    eventually("the alarm is seen", async || etcd.member_problem(0).await.unwrap().contains("etcd is full"))
         .await;
 }

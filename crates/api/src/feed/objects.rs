@@ -54,7 +54,7 @@ async fn object(
         "cluster" => {
             let cluster = clusters::resolve(app, project, id).await?;
             to_json(views::cluster(
-                clusters::as_last_seen(app, cluster).await?,
+                clusters::view_from_last_probes(app, cluster).await?,
                 &routes::host(shared).await,
             ))?
         }

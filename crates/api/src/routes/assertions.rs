@@ -52,7 +52,7 @@ fn list_tag(requested: &[Assertion]) -> String {
 
 async fn respond_with(shared: &ApiState, cluster: &Cluster, requested: Vec<Assertion>) -> Answer {
     let tag = list_tag(&requested);
-    let form = assertions::form(&shared.app, cluster).await?;
+    let form = assertions::query_syntax(&shared.app, cluster).await?;
     let assertions = requested.into_iter().map(assertion_view).collect();
     Ok(with_etag(
         &tag,
@@ -82,7 +82,7 @@ pub(crate) async fn set(
     let current = assertions::list(&shared.app, &cluster).await?;
     still(&headers, &[&list_tag(&current)])?;
     let requested =
-        assertions::checked(&shared.app, &cluster, &to_requests(body.assertions)).await?;
+        assertions::parse_all(&shared.app, &cluster, &to_requests(body.assertions)).await?;
     if query.is_true("dry_run") {
         return dry_run_response(&cluster, &current, &requested);
     }
@@ -121,11 +121,11 @@ pub(crate) async fn try_now(
     let cluster = find(&shared, &caller, &id).await?;
     let requested = match body.assertions {
         Some(requested) => {
-            assertions::checked(&shared.app, &cluster, &to_requests(requested)).await?
+            assertions::parse_all(&shared.app, &cluster, &to_requests(requested)).await?
         }
         None => assertions::list(&shared.app, &cluster).await?,
     };
-    let checks: Vec<Check> = assertions::try_now(&shared.app, &cluster, requested).await?;
+    let checks: Vec<Check> = assertions::run_on_live_data(&shared.app, &cluster, requested).await?;
     let ok = checks.iter().all(|check| check.ok);
     Ok(Json(dto::TriedAssertions { cluster: cluster.name.to_string(), ok, checks }).into_response())
 }

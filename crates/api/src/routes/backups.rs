@@ -148,7 +148,7 @@ pub(crate) async fn create(
     let cluster = find(&shared, &caller, &id).await?;
     let new = new_backup(body)?;
     let retention_days = new.retention_days;
-    let is_running = services::clusters::running(&cluster).is_ok();
+    let is_running = services::clusters::require_running(&cluster).is_ok();
     let stop = match is_running && backups::is_cold(&shared.app, &cluster, &new).await? {
         true => Some(cold::expected_stop(&shared.app, &cluster.id).await?),
         false => None,
@@ -160,9 +160,9 @@ pub(crate) async fn create(
             .filter(|_| is_running),
     };
     if query.is_true("dry_run") {
-        backups::may_create(&shared.app, &cluster).await?;
+        backups::require_can_back_up(&shared.app, &cluster).await?;
         let retention_text = match new.by_policy {
-            true => retention::manual_default(&shared.app, &cluster.id).await?,
+            true => retention::describe_manual_default(&shared.app, &cluster.id).await?,
             false => retention_days
                 .map_or("until it is deleted".into(), |days| text::pluralize(days, "day")),
         };
@@ -256,7 +256,7 @@ pub(crate) async fn delete(
     let backup = find_backup(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if query.is_true("dry_run") {
-        backups::unread(&shared.app, &backup).await?;
+        backups::require_not_in_use(&shared.app, &backup).await?;
         let dry_run = DryRunPlan::of::<delete_backup::DeleteBackup>(format!(
             "backup {} of {} will be deleted",
             backup.id, backup.cluster_name
@@ -264,7 +264,7 @@ pub(crate) async fn delete(
         let last_good = backups::is_last_good(&shared.app, &backup)
             .await?
             .then(|| backups::last_good_warning(&backup));
-        let group_warning = retention::whole_of(&shared.app, &backup).await?.map(|group_backup| {
+        let group_warning = retention::restorable_group_backup(&shared.app, &backup).await?.map(|group_backup| {
             let group = group_backup.group_name;
             let at = group_backup.created_at.format_utc();
             format!("the backup is part of the backup of group {group} from {at}, which cannot be restored without it")
@@ -327,7 +327,7 @@ pub(crate) async fn drill(
         ));
         return dry_run.locking(backup.id.as_str()).planned(&shared).await;
     }
-    accepted(&shared, &backups::drill(&shared.app, &caller.actor, &backup).await?, None).await
+    accepted(&shared, &backups::start_restore_test(&shared.app, &caller.actor, &backup).await?, None).await
 }
 
 pub(crate) async fn undelete(
@@ -369,7 +369,7 @@ pub(crate) async fn download(
     Path(id): Path<String>,
 ) -> Answer {
     let backup = find_backup(&shared, &caller, &id).await?;
-    let name = backups::file_name(&shared.app, &backup).await?;
+    let name = backups::download_file_name(&shared.app, &backup).await?;
     let chunks = backups::download(&shared.app, &backup).await?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_string()),
@@ -385,7 +385,7 @@ pub(crate) async fn commands(
 ) -> Answer {
     let backup = find_backup(&shared, &caller, &id).await?;
     let copies: Vec<_> =
-        backups::commands(&shared.app, &backup).await?.into_iter().map(kit::commands).collect();
+        backups::manual_restore_commands(&shared.app, &backup).await?.into_iter().map(kit::commands).collect();
     let commands = copies
         .iter()
         .find(|copy| copy.error.is_none())

@@ -192,7 +192,7 @@ pub(crate) async fn remove(
         })
         .collect();
     if query.is_true("dry_run") {
-        builds::refuse_in_use(&shared.app, &placement.build).await?;
+        builds::require_unused(&shared.app, &placement.build).await?;
         let summary = format!(
             "{} (build {}) will be removed, which frees {} on each host",
             placement.build.label(),

@@ -47,7 +47,7 @@ use mainstay_control::{
         nodes,
     },
     services::{
-        clusters::{alive, managed, running, unprotected},
+        clusters::{require_not_deleted, require_managed, require_running, require_unprotected},
         hosts::engines,
     },
 };
@@ -141,7 +141,7 @@ pub(crate) async fn create(
             planned.name
         );
         let backups = create::plan_backups(&shared.app, &caller.project, &planned, &new).await?;
-        let recommended = create::for_new(&shared.app, &planned, &new).await?;
+        let recommended = create::recommended_settings(&shared.app, &planned, &new).await?;
         let unit_warnings =
             settings::assumed_units(&shared.app, &planned.engine, &new.settings).await?;
         let dry_run = match ordered {
@@ -152,7 +152,7 @@ pub(crate) async fn create(
             }
             None => DryRunPlan::of::<create_cluster::CreateCluster>(summary).also(format!(
                 "hosts of the nodes: {}",
-                create::hosts(&shared.app, &caller.project, &planned, &new).await?.names.join(", ")
+                create::choose_hosts(&shared.app, &caller.project, &planned, &new).await?.names.join(", ")
             )),
         };
         let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
@@ -161,10 +161,10 @@ pub(crate) async fn create(
             .chain(new.require_tls.then(|| "clients must use TLS".into()))
             .fold(dry_run, DryRunPlan::also);
         let window =
-            maintenance_window::for_new(&shared.app, &planned.engine, &new.maintenance_window)
+            maintenance_window::for_new_cluster(&shared.app, &planned.engine, &new.maintenance_window)
                 .await?;
         let dry_run =
-            window.iter().map(maintenance_window::in_words).fold(dry_run, DryRunPlan::also);
+            window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
         let sentence = |setting: mainstay_model::engine::RecommendedSetting| {
             format!("{}={}: {}", setting.name, setting.value, setting.reason)
         };
@@ -239,7 +239,7 @@ pub(crate) async fn patch(
     let mut cluster = on_cluster::find(&shared, &caller, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     if let Some(replication) = body.replication {
-        mainstay_control::services::nodes::replication::allow(&shared.app, &cluster, replication)
+        mainstay_control::services::nodes::replication::validate_mode(&shared.app, &cluster, replication)
             .await?;
     }
     let lifetime =
@@ -254,7 +254,7 @@ pub(crate) async fn patch(
     if let Some(seconds) = lifetime {
         cluster = copy_expiry::set(&shared.app, &cluster, seconds).await?;
     }
-    let changed = clusters::set_switch(&shared.app, &cluster, |row| {
+    let changed = clusters::update_switches(&shared.app, &cluster, |row| {
         row.protected = body.protected.unwrap_or(row.protected);
         row.auto_failover = body.auto_failover.unwrap_or(row.auto_failover);
         row.setup.replication = body.replication.or(row.setup.replication);
@@ -285,7 +285,7 @@ pub(crate) async fn delete(
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, .. } = body;
     let machines = if body.destroy {
-        Some(destruction::with_cluster(&shared.app, &caller.actor, &cluster).await?)
+        Some(destruction::plan_with_cluster(&shared.app, &caller.actor, &cluster).await?)
     } else {
         None
     };
@@ -297,7 +297,7 @@ pub(crate) async fn delete(
         confirm: body.confirm.clone(),
     };
     if query.is_true("dry_run") {
-        clusters::may_delete(&shared.app, &cluster, &deletion).await?;
+        clusters::require_deletable(&shared.app, &cluster, &deletion).await?;
         return plan_deletion(&shared, &cluster, &body, deletion.machines.as_ref()).await;
     }
     let warnings = deletion_warnings(&shared, &cluster, &body, deletion.machines.as_ref()).await?;
@@ -323,7 +323,7 @@ async fn deletion_warnings(
         .filter(|_| !body.skip_final_backup);
     let backup_warning =
         note.map(|note| format!("the final backup will be made of the running cluster. {note}"));
-    let groups = impact::broken_groups(&shared.app, cluster).await?;
+    let groups = impact::broken_group_warnings(&shared.app, cluster).await?;
     let machine_warnings = match machines {
         Some(Machines { destroyed, kept }) if destroyed.is_empty() && kept.is_empty() => {
             vec![Message::from(format!(
@@ -332,7 +332,7 @@ async fn deletion_warnings(
             ))]
         }
         Some(machines) => machines.kept.iter().map(Message::from).collect(),
-        None => clusters::idle_machines(&shared.app, cluster).await?,
+        None => clusters::idle_machine_warnings(&shared.app, cluster).await?,
     };
     Ok(backup_warning
         .into_iter()
@@ -348,7 +348,7 @@ async fn plan_deletion(
     body: &dto::DeleteCluster,
     machines: Option<&Machines>,
 ) -> Answer {
-    let restorable = impact::restorable(&shared.app, &cluster.id).await?;
+    let restorable = impact::count_restorable_backups(&shared.app, &cluster.id).await?;
     let final_backups = u64::from(!body.skip_final_backup);
     let (remaining, removed) = if body.delete_backups {
         (final_backups, restorable)
@@ -372,7 +372,7 @@ async fn plan_deletion(
     let dry_run = destroyed.into_iter().fold(dry_run, DryRunPlan::also).without(&skipped_steps);
     if cluster.setup.attached {
         return dry_run
-            .warning(impact::broken_groups(&shared.app, cluster).await?)
+            .warning(impact::broken_group_warnings(&shared.app, cluster).await?)
             .number("backups_left", Some(remaining))
             .number("backups_removed", Some(removed))
             .locking(cluster.id.as_str())
@@ -383,7 +383,7 @@ async fn plan_deletion(
         .warning(deletion_warnings(shared, cluster, body, machines).await?)
         .also(describe_final_backup(body))
         .also(describe_remaining_backups(shared, body, remaining, removed))
-        .number("connections_cut", impact::sessions(&shared.app, &cluster.id, false).await)
+        .number("connections_cut", impact::count_endpoint_sessions(&shared.app, &cluster.id, false).await)
         .number("backups_left", Some(remaining))
         .number("backups_removed", Some(removed))
         .locking(cluster.id.as_str())
@@ -433,7 +433,7 @@ fn describe_remaining_backups(
 
 pub(crate) async fn stop(on: OnCluster) -> Answer {
     let check = async |cluster: &Cluster| {
-        alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"))
+        require_not_deleted(cluster).and(require_managed(cluster)).and_then(|()| require_unprotected(cluster, "stopped"))
     };
     on.run::<stop::StopCluster, _, _>(
         "all nodes will stop and client connections will be closed",
@@ -448,7 +448,7 @@ pub(crate) async fn start(on: OnCluster) -> Answer {
         async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<start::StartCluster, _, _>(
         "all nodes will start",
-        async |cluster| alive(cluster).and(managed(cluster)),
+        async |cluster| require_not_deleted(cluster).and(require_managed(cluster)),
         submit,
     )
     .await
@@ -456,7 +456,7 @@ pub(crate) async fn start(on: OnCluster) -> Answer {
 
 pub(crate) async fn start_empty(on: OnCluster, Body(body): Body<dto::Confirm>) -> Answer {
     let app = &on.shared.app;
-    let check = async |cluster: &Cluster| clusters::start_empty::check(app, cluster).await;
+    let check = async |cluster: &Cluster| clusters::start_empty::require_no_data(app, cluster).await;
     let submit = async |cluster: &Cluster| {
         clusters::start_empty::start(app, &on.caller.actor, cluster, body.confirm.as_deref()).await
     };
@@ -474,7 +474,7 @@ pub(crate) async fn restart(on: OnCluster) -> Answer {
     };
     on.run::<restart::RestartCluster, _, _>(
         "all nodes will restart, one after the other",
-        async |cluster| running(cluster),
+        async |cluster| require_running(cluster),
         submit,
     )
     .await
@@ -485,15 +485,15 @@ pub(crate) async fn reindex(on: OnCluster) -> Answer {
         clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await
     };
     let summary = "indexes whose sort order has changed will be rebuilt; queries of a table will wait while one of its indexes is rebuilt";
-    on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), submit).await
+    on.run::<reindex::Reindex, _, _>(summary, async |cluster| require_running(cluster), submit).await
 }
 
 pub(crate) async fn rotate(on: OnCluster) -> Answer {
     let submit =
-        async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
+        async |cluster: &Cluster| clusters::rotate_credentials(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<rotate_password::Rotate, _, _>(
         "the password will be changed; the old one will no longer work",
-        async |cluster| running(cluster),
+        async |cluster| require_running(cluster),
         submit,
     )
     .await
@@ -503,7 +503,7 @@ pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
     let submit = async |cluster: &Cluster| {
         clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await
     };
-    let check = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
+    let check = async |cluster: &Cluster| clusters::require_movable_endpoint(&on.shared.app, cluster);
     on.run::<move_endpoint::MoveEndpoint, _, _>(
         "the address of the endpoint will change and open connections will be closed",
         check,
@@ -515,7 +515,7 @@ pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
 pub(crate) async fn resync(on: OnCluster, Body(body): Body<dto::Resync>) -> Answer {
     let app = &on.shared.app;
     let cluster = on.cluster().await?;
-    running(&cluster)?;
+    require_running(&cluster)?;
     let topology = super::nodes::topology(&on.shared, &cluster).await?;
     for node in &body.nodes {
         super::nodes::replica(&topology, node)?;
@@ -555,7 +555,7 @@ pub(crate) async fn resync(on: OnCluster, Body(body): Body<dto::Resync>) -> Answ
     let dry_run = dry_run
         .warning(nodes::rebuild_warnings(app, &cluster, &chosen).await?)
         .number("bytes_to_copy", bytes);
-    let dry_run = dry_run.number("connections_cut", impact::clients(app, &topology, &chosen).await);
+    let dry_run = dry_run.number("connections_cut", impact::count_node_connections(app, &topology, &chosen).await);
     dry_run.locking(cluster.id.as_str()).planned(&on.shared).await
 }
 

@@ -66,7 +66,7 @@ pub(crate) async fn set_tls(on: OnCluster, Body(body): Body<dto::SetTls>) -> Ans
         )
         .await;
     }
-    tls::check(&shared.app, &cluster, body.require_tls).await?;
+    tls::validate_change(&shared.app, &cluster, body.require_tls).await?;
     let dry_run = |summary: String| DryRunPlan::of::<SetTls>(summary).locking(cluster.id.as_str());
     if !body.require_tls {
         return dry_run(format!(

@@ -33,7 +33,7 @@ use mainstay_control::{
         self, Deletion, copy_tokens,
         test_copies::{self, NewCopy},
     },
-    services::clusters::alive,
+    services::clusters::require_not_deleted,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -163,7 +163,7 @@ pub(super) async fn list_own(
     let hosts = on_cluster::host(shared).await;
     let mut items = vec![];
     for cluster in page.items {
-        let view = Box::pin(clusters::as_last_seen(&shared.app, cluster)).await?;
+        let view = Box::pin(clusters::view_from_last_probes(&shared.app, cluster)).await?;
         items.push(redaction::redact_cluster(&caller.actor, views::cluster(view, &hosts)));
     }
     Ok(Json(dto::List { items, next: page.next }).into_response())
@@ -217,7 +217,7 @@ pub(super) fn check_masked(copy: &Cluster) -> Result<()> {
             format!("the copy {} is still being created; try again when it runs", copy.name),
         ));
     }
-    alive(copy)
+    require_not_deleted(copy)
 }
 
 pub(crate) async fn refresh(on: OnCluster) -> Answer {

@@ -33,7 +33,7 @@ pub(crate) async fn list(
 ) -> Answer {
     Ok(part(
         &query,
-        db_users::databases(&shared.app, &find(&shared, &caller, &id).await?).await?,
+        db_users::list_databases(&shared.app, &find(&shared, &caller, &id).await?).await?,
         |database| &database.name,
     )?
     .into_response())
@@ -42,7 +42,7 @@ pub(crate) async fn list(
 pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDatabase>) -> Answer {
     let shared = &on.shared;
     let cluster = on.cluster().await?;
-    db_users::check_new_database(&shared.app, &cluster, &body.name).await?;
+    db_users::validate_new_database(&shared.app, &cluster, &body.name).await?;
     if on.is_dry_run() {
         let dry_run = DryRunPlan::of::<SetDatabase>(format!(
             "database {} will be created in {}",
@@ -101,7 +101,7 @@ pub(crate) async fn delete(
                 .collect(),
         );
         let dry_run = dry_run.warning(
-            slots::lost_with_database(&shared.app, &cluster.id, &name).await?.into_iter().collect(),
+            slots::database_deletion_warning(&shared.app, &cluster.id, &name).await?.into_iter().collect(),
         );
         return dry_run.without(&["create"]).locking(cluster.id.as_str()).planned(shared).await;
     }
@@ -125,7 +125,7 @@ pub(crate) async fn slots(
 ) -> Answer {
     Ok(part(
         &query,
-        db_users::slots(&shared.app, &find(&shared, &caller, &id).await?).await?,
+        db_users::list_slots(&shared.app, &find(&shared, &caller, &id).await?).await?,
         |slot| &slot.name,
     )?
     .into_response())

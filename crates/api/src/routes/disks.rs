@@ -14,7 +14,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::monitoring::disk_alerts::{DiskUsage, Tenant, percent},
+    plan::monitoring::disk_alerts::{DiskUsage, ProjectOnDisk, used_percent},
     requests::hosts::{
         disk_use::{self, DiskUse},
         disks,
@@ -31,12 +31,12 @@ fn use_view(disk_use: DiskUse) -> dto::DiskUse {
     }
 }
 
-fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Disk {
+fn view(usage: DiskUsage, tenant: ProjectOnDisk, uses: Option<Vec<DiskUse>>) -> dto::Disk {
     dto::Disk {
         path: usage.disk.path.display().to_string(),
         total_bytes: usage.disk.total_bytes,
         free_bytes: usage.disk.free_bytes,
-        used_percent: percent(&usage.disk),
+        used_percent: used_percent(&usage.disk),
         days_to_full: usage.days_to_full,
         reserve_bytes: usage.disk.reserve_bytes,
         clusters: tenant.clusters.into_iter().map(|(_, name)| name).collect(),
@@ -63,7 +63,7 @@ pub(crate) async fn release(
     Extension(caller): Extension<Caller>,
 ) -> Answer {
     caller.on("disk", "reserve", "reserve");
-    Ok(Json(dto::ReleasedReserve { bytes: disks::release(&shared.app, None).await? })
+    Ok(Json(dto::ReleasedReserve { bytes: disks::release_reserve(&shared.app, None).await? })
         .into_response())
 }
 

@@ -21,7 +21,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{backups::back_up_group::BackUpGroup, restores::restore_group::RestoreGroup},
     requests::backups::groups::{self, GroupRestoreTarget},
-    services::backups::{cold::NOT_IN_GROUPS, group_backups::GroupBackupView},
+    services::backups::{cold::GROUP_REFUSAL, group_backups::GroupBackupView},
 };
 use mainstay_model::{Error, Message, Result, group::Group, role::Role};
 
@@ -122,7 +122,7 @@ pub(crate) async fn backups(
 ) -> Answer {
     let group = get(&shared, &caller, &id).await?;
     let backup_page =
-        groups::backups(&shared.app, &caller.project.id, Some(&group.id), &query.paging()?).await?;
+        groups::list_backups(&shared.app, &caller.project.id, Some(&group.id), &query.paging()?).await?;
     Ok(page(backup_page, views::group_backup).into_response())
 }
 
@@ -136,7 +136,7 @@ pub(crate) async fn back_up(
     let group = get(&shared, &caller, &id).await?;
     let new = backups::new_backup(body)?;
     if new.stop_nodes {
-        return Err(Error::invalid("stop_nodes", NOT_IN_GROUPS).into());
+        return Err(Error::invalid("stop_nodes", GROUP_REFUSAL).into());
     }
     if query.is_true("dry_run") {
         let members = groups::show(&shared.app, &caller.project.id, &id).await?.members;

@@ -287,7 +287,7 @@ pub(crate) async fn remove(
     let machine = providers::machine_of(&shared.app, &host.id).await?;
     let destroyed = machine.as_ref().filter(|_| body.destroy);
     match destroyed {
-        Some(machine) => machines::check_destroy(&shared.app, machine).await?,
+        Some(machine) => machines::require_destroyable(&shared.app, machine).await?,
         None if body.destroy => {
             return Err(Error::invalid(
                 "destroy",
@@ -320,7 +320,7 @@ pub(crate) async fn remove(
             );
         }
         warnings.extend(
-            remove::ends_failover(&shared.app, &host)
+            remove::failover_loss_warning(&shared.app, &host)
                 .await?
                 .into_iter()
                 .map(Message::from)

@@ -18,7 +18,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
     app::SignedInUser,
-    requests::people::{self, IDLE_SECONDS, Profile, projects},
+    requests::people::{self, SESSION_IDLE_SECONDS, Profile, projects},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, SessionId,
@@ -83,7 +83,7 @@ fn session_view(user_session: &UserSession, person: &SignedInUser) -> dto::Sessi
         created_at: user_session.created_at,
         last_seen_at: user_session.last_seen_at,
         expires_at: user_session.expires_at,
-        idle_until: user_session.last_seen_at.plus_seconds(IDLE_SECONDS),
+        idle_until: user_session.last_seen_at.plus_seconds(SESSION_IDLE_SECONDS),
     }
 }
 
@@ -171,7 +171,7 @@ pub(crate) async fn sessions(
     query: Query,
 ) -> Answer {
     let person = visitor.person()?;
-    let user_sessions = people::sessions(&shared.app, person.user_id()).await?;
+    let user_sessions = people::list_sessions(&shared.app, person.user_id()).await?;
     let items =
         user_sessions.iter().map(|user_session| session_view(user_session, person)).collect();
     Ok(part(&query, items, |item: &dto::Session| &item.id)?.into_response())
@@ -184,7 +184,7 @@ pub(crate) async fn end_others(
     let person = visitor.person()?;
     on(&visitor, person);
     let ended =
-        people::end_others(&shared.app, person.user_id(), Some(person.session_id())).await?;
+        people::end_other_sessions(&shared.app, person.user_id(), Some(person.session_id())).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
@@ -196,6 +196,6 @@ pub(crate) async fn end(
     let person = visitor.person()?;
     on(&visitor, person);
     let id = SessionId::parse(&id).ok_or_else(|| Error::not_found("session", &id))?;
-    people::end(&shared.app, person.user_id(), &id).await?;
+    people::end_session(&shared.app, person.user_id(), &id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

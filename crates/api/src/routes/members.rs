@@ -39,7 +39,7 @@ fn view(member: Member) -> dto::Member {
 /// The members who were added by hand, and then those who are members only through a group.
 async fn all_members(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
     let mut members: Vec<dto::Member> =
-        people::members(app, project).await?.into_iter().map(view).collect();
+        people::list_members(app, project).await?.into_iter().map(view).collect();
     for mapped in sso_accounts::mapped_members(app, project).await? {
         let sso_role = Some(mapped.role.into());
         match members.iter_mut().find(|member| member.id == mapped.user.id.as_str()) {
@@ -80,8 +80,8 @@ pub(crate) async fn add(
     Body(body): Body<dto::AddMember>,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    let user = people::find(&shared.app, &body.user).await.map_err(|e| e.with_field("user"))?;
-    let member = people::add(&shared.app, &project, &user, body.role).await?;
+    let user = people::find_user(&shared.app, &body.user).await.map_err(|e| e.with_field("user"))?;
+    let member = people::add_member(&shared.app, &project, &user, body.role).await?;
     Ok((StatusCode::CREATED, Json(one(&shared.app, &project.id, member.user.id.as_str()).await?))
         .into_response())
 }
@@ -93,7 +93,7 @@ pub(crate) async fn set_role(
     Body(body): Body<dto::SetRole>,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    let member = people::set_role(&shared.app, &project, &user, body.role).await?;
+    let member = people::set_member_role(&shared.app, &project, &user, body.role).await?;
     Ok(Json(one(&shared.app, &project.id, member.user.id.as_str()).await?).into_response())
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn remove(
     Path((id, user)): Path<(String, String)>,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    people::remove(&shared.app, &project, &user).await?;
+    people::remove_member(&shared.app, &project, &user).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -127,7 +127,7 @@ pub(crate) async fn invitations(
     query: Query,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    let items = people::invitations(&shared.app, &project)
+    let items = people::list_invitations(&shared.app, &project)
         .await?
         .into_iter()
         .filter_map(invitation_view)
@@ -159,6 +159,6 @@ pub(crate) async fn withdraw(
     Path((id, invitation)): Path<(String, String)>,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    people::withdraw(&shared.app, &project, &invitation).await?;
+    people::revoke_invitation(&shared.app, &project, &invitation).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

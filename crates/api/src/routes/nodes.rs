@@ -30,7 +30,7 @@ use mainstay_control::{
         },
     },
     plan::{
-        clusters::resize::in_words,
+        clusters::resize::describe_size,
         nodes::{candidate::DataLoss, leader::spans_hosts},
     },
     requests::{
@@ -39,7 +39,7 @@ use mainstay_control::{
         nodes::{self, Promotion},
     },
     services::{
-        clusters::{running, slots, topology::Topology, unlogged},
+        clusters::{require_running, slots, topology::Topology, unlogged},
         nodes::{destroy, multi_primary},
     },
 };
@@ -141,7 +141,7 @@ pub(crate) async fn add(
         )
         .await;
     }
-    let size = resize::of_new_node(
+    let size = resize::size_for_new_node(
         &shared.app,
         &cluster,
         &super::resize::wish(body.size.unwrap_or_default()),
@@ -173,7 +173,7 @@ pub(crate) async fn add(
         let dry_run = size.iter().fold(dry_run, |dry_run, size| {
             dry_run.also(format!(
                 "it will have {}, and keep that size if it becomes the primary",
-                in_words(&size.plan)
+                describe_size(&size.plan)
             ))
         });
         let dry_run = if shared.app.agent.is_single_host() {
@@ -272,20 +272,20 @@ pub(crate) async fn remove(
     let (cluster, topology) = load_unchanged(&shared, &caller, &id, &node, &headers).await?;
     let removed_node = nodes::find(&topology, &node)?;
     let (destroyed, mut warnings) = match body.destroy {
-        true => destruction::with_node(&shared.app, &caller.actor, removed_node).await.map(
+        true => destruction::plan_with_node(&shared.app, &caller.actor, removed_node).await.map(
             |(machines, warnings)| {
                 (Some(machines), warnings.into_iter().map(Message::from).collect())
             },
         )?,
         false => {
-            (None, machines::left_idle(&shared.app, std::slice::from_ref(&removed_node.id)).await?)
+            (None, machines::idle_warnings(&shared.app, std::slice::from_ref(&removed_node.id)).await?)
         }
     };
-    warnings.extend(nodes::too_few_copies(&shared.app, &removed_node.id));
+    warnings.extend(nodes::too_few_copies_warning(&shared.app, &removed_node.id));
     if query.is_true("dry_run") {
-        let node = nodes::removable(&shared.app, &topology, &node).await?;
+        let node = nodes::find_removable(&shared.app, &topology, &node).await?;
         let replicas_left = impact::replicas_without(&topology, &node.id);
-        let clients = impact::clients(&shared.app, &topology, std::slice::from_ref(&node.id)).await;
+        let clients = impact::count_node_connections(&shared.app, &topology, std::slice::from_ref(&node.id)).await;
         let shard_warning = cluster.shard_of(&node.id).filter(|_| replicas_left == 0);
         let shard_warning = shard_warning.map(|shard| {
             format!(
@@ -314,7 +314,7 @@ pub(crate) async fn remove(
             )
             .number("connections_cut", clients)
             .number("replicas_left", Some(replicas_left))
-            .number("backups_left", Some(impact::restorable(&shared.app, &cluster.id).await?))
+            .number("backups_left", Some(impact::count_restorable_backups(&shared.app, &cluster.id).await?))
             .locking(cluster.id.as_str())
             .planned(&shared)
             .await;
@@ -339,23 +339,23 @@ pub(crate) async fn promote(
 ) -> Answer {
     let (cluster, topology) = load_unchanged(&shared, &caller, &id, &node, &headers).await?;
     if query.is_true("dry_run") {
-        running(&cluster)?;
-        multi_primary::refuse_promotion(&cluster)?;
+        require_running(&cluster)?;
+        multi_primary::require_single_primary(&cluster)?;
         let node = nodes::find(&topology, &node)?;
         if cluster.is_sharded() {
             let dry_run = plan_shard_promotion(
                 node,
-                &nodes::promotion(&shared.app, &topology, node, body.allow_data_loss).await?,
+                &nodes::choose_promotion(&shared.app, &topology, node, body.allow_data_loss).await?,
             );
             return dry_run.locking(cluster.id.as_str()).planned(&shared).await;
         }
         let keeps_sessions = nodes::keeps_sessions(&shared.app, &cluster).await?;
         let promotion =
-            nodes::promotion(&shared.app, &topology, node, body.allow_data_loss).await?;
+            nodes::choose_promotion(&shared.app, &topology, node, body.allow_data_loss).await?;
         let lost_slots = match &promotion {
-            Promotion::Planned(_) => slots::lost_by_promotion(&shared.app, &topology).await,
+            Promotion::Planned(_) => slots::promotion_warning(&shared.app, &topology).await,
             Promotion::Forced(_) | Promotion::Reinstated => {
-                slots::lost_by_forced_promotion(&shared.app, &topology, &node.id).await?
+                slots::forced_promotion_warning(&shared.app, &topology, &node.id).await?
             }
         };
         let dry_run = match promotion {
@@ -369,7 +369,7 @@ pub(crate) async fn promote(
         let unlogged_warning = unlogged::warning(&shared.app, &topology).await?;
         let dry_run = dry_run
             .warning(unlogged_warning.into_iter().chain(lost_slots).collect())
-            .number("connections_cut", impact::sessions(&shared.app, &cluster.id, true).await);
+            .number("connections_cut", impact::count_endpoint_sessions(&shared.app, &cluster.id, true).await);
         return dry_run.locking(cluster.id.as_str()).planned(&shared).await;
     }
     let operation = nodes::promote(
@@ -473,7 +473,7 @@ pub(crate) async fn reboot(
 ) -> Answer {
     let (cluster, topology) = load_unchanged(&shared, &caller, &id, &node, &headers).await?;
     if query.is_true("dry_run") {
-        running(&cluster)?;
+        require_running(&cluster)?;
         let node = nodes::find(&topology, &node)?;
         return DryRunPlan::of::<restart_node::RestartNode>(format!("{} will restart", node.name))
             .locking(cluster.id.as_str())

@@ -19,8 +19,8 @@ use mainstay_api_types as dto;
 use mainstay_control::{ops::backups::set_pitr, requests::backups::pitr};
 use mainstay_model::cluster::Cluster;
 
-pub(crate) fn wish(body: dto::SetPointInTime) -> pitr::Wanted {
-    pitr::Wanted { on: body.on, storages: body.storages, keep_days: body.keep_days }
+pub(crate) fn wish(body: dto::SetPointInTime) -> pitr::PitrRequest {
+    pitr::PitrRequest { on: body.on, storages: body.storages, keep_days: body.keep_days }
 }
 
 pub(crate) async fn show(
@@ -46,7 +46,7 @@ pub(crate) async fn set(on: OnCluster, Body(body): Body<dto::SetPointInTime>) ->
     };
     let settings = wish(body);
     let check =
-        async |cluster: &Cluster| pitr::wanted(&on.shared.app, cluster, &settings).await.map(drop);
+        async |cluster: &Cluster| pitr::resolve_config(&on.shared.app, cluster, &settings).await.map(drop);
     let submit = async |cluster: &Cluster| {
         pitr::set(&on.shared.app, &on.caller.actor, cluster, &settings).await
     };

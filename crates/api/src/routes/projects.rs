@@ -169,7 +169,7 @@ pub(crate) async fn rotate_key(
     let rotated =
         requests::restores::recovery_keys::rotate(&shared.app, &caller.actor, &project).await?;
     mark_exported(&shared, &project.id).await?;
-    Ok(new_key_response(&project, services::restores::recovery_keys::FIRST, rotated))
+    Ok(new_key_response(&project, services::restores::recovery_keys::DEFAULT_KEY_NAME, rotated))
 }
 
 pub(crate) async fn remove_key(

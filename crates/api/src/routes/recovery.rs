@@ -59,7 +59,7 @@ async fn source_as_of(
     time: Option<String>,
 ) -> Result<RecoverySource> {
     match time {
-        Some(time) => from.as_of(&shared.app, deleted::past_time(&time, shared.app.now())?).await,
+        Some(time) => from.as_of(&shared.app, deleted::parse_past_time(&time, shared.app.now())?).await,
         None => Ok(from),
     }
 }
@@ -69,7 +69,7 @@ pub(crate) async fn deletions(
     Extension(caller): Extension<Caller>,
     Body(body): Body<dto::LookForDeletions>,
 ) -> Answer {
-    let incidents = recovery::incidents(
+    let incidents = recovery::list_incidents(
         &shared.app,
         &resolve_source(&shared, &caller, body.storage, body.place).await?,
     )

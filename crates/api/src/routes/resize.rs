@@ -20,7 +20,7 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::{resize::Resize, start_stop::restart::RestartCluster},
-    plan::clusters::resize::{SizeRequest, in_words},
+    plan::clusters::resize::{SizeRequest, describe_size},
     requests::clusters::resize::{self, PlannedResize},
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
@@ -36,7 +36,7 @@ async fn plan_resize(
     cluster: &Cluster,
     size: dto::NodeSize,
 ) -> Result<PlannedResize> {
-    resize::plan(&shared.app, cluster, resize::choose(&shared.app, cluster, &wish(size)).await?)
+    resize::plan(&shared.app, cluster, resize::choose_size(&shared.app, cluster, &wish(size)).await?)
         .await
 }
 
@@ -44,7 +44,7 @@ fn resize_dry_run(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'stat
     let dry_run = DryRunPlan::of::<Resize>(format!(
         "the nodes of {} will get {}",
         cluster.name,
-        in_words(&planned.size)
+        describe_size(&planned.size)
     ))
     .warning(planned.warnings);
     let dry_run = if planned.changes.is_empty() {

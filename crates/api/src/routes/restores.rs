@@ -264,9 +264,9 @@ pub(crate) async fn undo(
                 .warning(planned.plan.warnings);
             return dry_run.locking(restore.target.as_str()).planned(&shared).await;
         }
-        restores::undoable(&shared.app, &restore).await?;
-        let emptied_warning = restores::emptied_by_undo(&shared.app, &restore).await?;
-        let lost_slots = slots::lost_with_data(&shared.app, &restore.target).await?;
+        restores::plan_undo(&shared.app, &restore).await?;
+        let emptied_warning = restores::emptied_tables_warning(&shared.app, &restore).await?;
+        let lost_slots = slots::data_replacement_warning(&shared.app, &restore.target).await?;
         let dry_run = DryRunPlan::of::<undo_restore::UndoRestore>(summary)
             .also(kept_note)
             .warning(emptied_warning.into_iter().chain(lost_slots).collect());

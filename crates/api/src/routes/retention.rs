@@ -110,7 +110,7 @@ pub(crate) async fn set(
         min_keep,
         from: body.from,
     };
-    retention::check(&policy)?;
+    retention::validate_policy(&policy)?;
     let preview = retention::preview(&shared.app, &cluster.id, &policy).await?;
     if query.is_true("dry_run") {
         return dry_run_response(
@@ -134,7 +134,7 @@ pub(crate) async fn apply(
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
     if query.is_true("dry_run") {
-        let preview = retention::due(&shared.app, &cluster.id).await?;
+        let preview = retention::preview_current_policy(&shared.app, &cluster.id).await?;
         return dry_run_response(
             format!("in cluster {}, {}", cluster.name, summarize_deletions(&preview)),
             &preview,
@@ -163,8 +163,8 @@ pub(crate) async fn undelete(
 ) -> Answer {
     let cluster = find_deleted(&shared, &caller, &id).await?;
     if query.is_true("dry_run") {
-        let name = recycle_bin::name(&shared.app, &cluster, body.r#as.as_deref()).await?;
-        let backup = recycle_bin::source(&shared.app, &cluster).await?;
+        let name = recycle_bin::choose_name(&shared.app, &cluster, body.r#as.as_deref()).await?;
+        let backup = recycle_bin::choose_backup(&shared.app, &cluster).await?;
         let summary = format!(
             "cluster {name} will be restored from backup {} of {}",
             backup.id, backup.created_at
@@ -196,7 +196,7 @@ pub(crate) async fn purge(
     let cluster = find_deleted(shared, caller, id).await?;
     still(headers, &[&tag(&cluster)])?;
     if query.is_true("dry_run") {
-        recycle_bin::may_purge(&shared.app, &cluster).await?;
+        recycle_bin::require_purgeable(&shared.app, &cluster).await?;
         let dry_run = DryRunPlan::of::<PurgeCluster>(format!(
             "cluster {} and all its backups will be deleted permanently",
             cluster.name

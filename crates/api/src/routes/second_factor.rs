@@ -54,7 +54,7 @@ pub(crate) async fn set_up_at_sign_in(
     Extension(visitor): Extension<Visitor>,
     Body(body): Body<dto::SetUpAtSignIn>,
 ) -> Answer {
-    if let Ok(user) = people::find(&shared.app, &body.user).await {
+    if let Ok(user) = people::find_user(&shared.app, &body.user).await {
         visitor.on("user", user.id.as_str(), &user.name);
     }
     let enrolment = session::counting(
@@ -119,7 +119,7 @@ pub(crate) async fn set_policy(
     State(shared): State<ApiState>,
     Body(body): Body<dto::SetSecondFactorPolicy>,
 ) -> Answer {
-    Ok(policy_view(second_factors::require(&shared.app, body.required).await?))
+    Ok(policy_view(second_factors::set_required(&shared.app, body.required).await?))
 }
 
 fn setup_view(enrolment: &Enrolment) -> Response {

@@ -16,7 +16,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::{self, Accept};
+use mainstay_control::requests::people::{self, LinkForm};
 use mainstay_model::{
     ErrorKind, Result, Secret,
     user::{User, UserSession, lookup_key},
@@ -71,7 +71,7 @@ pub(crate) async fn sign_in(
     headers: HeaderMap,
     Body(body): Body<dto::SignIn>,
 ) -> Answer {
-    if let Ok(user) = people::find(&shared.app, &body.user).await {
+    if let Ok(user) = people::find_user(&shared.app, &body.user).await {
         visitor.on("user", user.id.as_str(), &user.name);
     }
     let sign_in_result = people::sign_in(
@@ -115,7 +115,7 @@ pub(crate) async fn sign_out(
 ) -> Answer {
     let person = visitor.person()?;
     visitor.on("user", person.user_id().as_str(), &person.user.name);
-    people::end(&shared.app, person.user_id(), person.session_id()).await?;
+    people::end_session(&shared.app, person.user_id(), person.session_id()).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookies::ended(shared.secure))])
         .into_response())
 }
@@ -159,7 +159,7 @@ pub(crate) async fn accept(
     headers: HeaderMap,
     Body(body): Body<dto::AcceptLink>,
 ) -> Answer {
-    let answer = Accept {
+    let answer = LinkForm {
         name: body.name.as_deref(),
         email: body.email.as_deref(),
         password: &body.password,
@@ -170,7 +170,7 @@ pub(crate) async fn accept(
         &shared,
         &visitor,
         &visitor.peer.to_string(),
-        people::accept(&shared.app, &body.token, answer),
+        people::accept_link(&shared.app, &body.token, answer),
     )
     .await?;
     let Some((session, secret)) = new_session else {

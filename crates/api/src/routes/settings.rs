@@ -19,7 +19,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::{configure, set_allow_list, set_extra_endpoint, set_pooling},
     requests::clusters::{self, extra_endpoint, impact, pooling, settings},
-    services::clusters::alive,
+    services::clusters::require_not_deleted,
 };
 use mainstay_model::{
     ActionKind, Error, Message,
@@ -30,7 +30,7 @@ use std::net::IpAddr;
 
 pub(crate) async fn set_pooling(on: OnCluster, Body(body): Body<dto::SetPooling>) -> Answer {
     let check = async |cluster: &Cluster| {
-        pooling::check(&on.shared.app, cluster, body.mode, body.size).await.map(drop)
+        pooling::plan_change(&on.shared.app, cluster, body.mode, body.size).await.map(drop)
     };
     let submit = async |cluster: &Cluster| {
         pooling::set(&on.shared.app, &on.caller.actor, cluster, body.mode, body.size).await
@@ -47,7 +47,7 @@ pub(crate) async fn set_extra_endpoint(
     Body(body): Body<dto::SetExtraEndpoint>,
 ) -> Answer {
     let check = async |cluster: &Cluster| {
-        extra_endpoint::check(&on.shared.app, cluster, body.enabled).await.map(drop)
+        extra_endpoint::plan_port(&on.shared.app, cluster, body.enabled).await.map(drop)
     };
     let submit = async |cluster: &Cluster| {
         extra_endpoint::set(&on.shared.app, &on.caller.actor, cluster, body.enabled).await
@@ -92,7 +92,7 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(body): Body<dto::PatchSet
         .collect();
     let shared = &on.shared;
     let cluster = on.cluster().await?;
-    let planned = settings::planned(&shared.app, &cluster, &change).await?;
+    let planned = settings::plan_change(&shared.app, &cluster, &change).await?;
     let unit_warnings = settings::assumed_units(&shared.app, &cluster.engine, &set).await?;
     let warnings = settings::data_warnings(&shared.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
@@ -157,7 +157,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllow
     };
     let mut client_ip = on.caller.actor.client_ip;
     let check = async |cluster: &Cluster| {
-        alive(cluster)?;
+        require_not_deleted(cluster)?;
         // A caller on this machine reaches an endpoint for other machines from that endpoint's
         // address.
         let endpoint = cluster
@@ -171,7 +171,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllow
         match on.is_dry_run() {
             true => Ok::<_, Error>(vec![(
                 "connections_cut",
-                impact::route(&on.shared.app, &cluster.id)
+                impact::total_route_status(&on.shared.app, &cluster.id)
                     .await
                     .and_then(|route| route.sessions_closed_by(&list)),
             )]),

@@ -173,12 +173,12 @@ fn parse_location(body: &dto::AddStorage) -> Result<StorageLocation> {
             host: host_name::parse("host", required("host", &body.host, "a host")?.trim())?,
             port: body.port.unwrap_or(22),
             user: required("user", &body.user, "a user")?,
-            path: requests::storages::sftp_path(&required(
+            path: requests::storages::normalize_sftp_path(&required(
                 "path",
                 &body.path,
                 "a directory on the server",
             )?),
-            host_key: requests::storages::plain_host_key(&required(
+            host_key: requests::storages::normalize_host_key(&required(
                 "host_key",
                 &body.host_key,
                 "the public key of the server",
@@ -189,7 +189,7 @@ fn parse_location(body: &dto::AddStorage) -> Result<StorageLocation> {
             host_key: body
                 .host_key
                 .as_deref()
-                .map(requests::storages::plain_host_key)
+                .map(requests::storages::normalize_host_key)
                 .transpose()?,
         }),
         // The default is a directory in the data directory.
@@ -239,7 +239,7 @@ pub(crate) async fn chosen(
     body: dto::AddStorage,
 ) -> Result<NewStorage> {
     let new = new_storage(body)?;
-    requests::storages::admit(&shared.app, &caller.actor, &caller.project.id, &new.place).await?;
+    requests::storages::require_allowed_directory(&shared.app, &caller.actor, &caller.project.id, &new.place).await?;
     Ok(new)
 }
 
@@ -327,7 +327,7 @@ pub(crate) async fn set(
         )
         .into());
     }
-    let host_key = body.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?;
+    let host_key = body.host_key.as_deref().map(requests::storages::normalize_host_key).transpose()?;
     if body.session_token.is_some() && row.kind != "s3" {
         return Err(Error::invalid(
             "session_token",

@@ -34,7 +34,7 @@ pub(crate) async fn open(
 ) -> Answer<Response> {
     let cluster = find(&shared, &caller, &id).await?;
     nodes::find(&topology(&shared, &cluster).await?, &node)?;
-    terminals::check(&shared.app, &cluster, &node).await?;
+    terminals::resolve_node(&shared.app, &cluster, &node).await?;
     let not_a_websocket = |_| {
         Error::malformed(
             "this route requires a WebSocket connection; use `mainstay cluster connect`",

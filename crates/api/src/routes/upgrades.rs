@@ -78,7 +78,7 @@ pub(crate) async fn upgrade(
 
 pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
     let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
-    schedule::zone(&zone)?;
+    schedule::find_time_zone(&zone)?;
     RecurringWindow::parse(window, &zone)
 }
 
@@ -236,7 +236,7 @@ pub(crate) async fn undo(
         let operation = minor_upgrades::undo(&shared.app, &caller.actor, &cluster, version).await?;
         return accepted(&shared, &operation, None).await;
     }
-    let old = upgrades::undoable(&shared.app, &cluster).await?;
+    let old = upgrades::plan_undo(&shared.app, &cluster).await?;
     if query.is_true("dry_run") {
         let since = old.since;
         let summary = format!(
@@ -247,7 +247,7 @@ pub(crate) async fn undo(
             "the cluster will lose all data written since {since}; that data will be kept for {} days, and another undo returns to it",
             shared.app.options.replaced_data_days
         );
-        let lost_slots = slots::lost_with_data(&shared.app, &cluster.id).await?;
+        let lost_slots = slots::data_replacement_warning(&shared.app, &cluster.id).await?;
         return DryRunPlan::of::<UndoUpgrade>(summary)
             .warning([lost].into_iter().chain(lost_slots).collect())
             .locking(cluster.id.as_str())

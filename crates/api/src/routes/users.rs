@@ -40,14 +40,14 @@ async fn view(shared: &ApiState, user: User) -> Result<dto::User> {
 
 pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
     let mut items = Vec::new();
-    for user in people::list(&shared.app).await? {
+    for user in people::list_users(&shared.app).await? {
         items.push(view(&shared, user).await?);
     }
     Ok(part(&query, items, |u: &dto::User| &u.id)?.into_response())
 }
 
 pub(super) async fn found(shared: &ApiState, caller: &Caller, id: &str) -> Result<User> {
-    let user = people::find(&shared.app, id).await?;
+    let user = people::find_user(&shared.app, id).await?;
     caller.on("user", user.id.as_str(), &user.name);
     Ok(user)
 }
@@ -69,7 +69,7 @@ pub(crate) async fn patch(
 ) -> Answer {
     let user = found(&shared, &caller, &id).await?;
     let change = UserChange { administrator: body.administrator, disabled: body.disabled };
-    let user = people::change(&shared.app, &user.id, change).await?;
+    let user = people::change_user(&shared.app, &user.id, change).await?;
     Ok(Json(view(&shared, user).await?).into_response())
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn delete(
             Error::invalid("confirm", message).with_code(ErrorCode::ConfirmationMismatch),
         ));
     }
-    people::delete(&shared.app, &user.id).await?;
+    people::delete_user(&shared.app, &user.id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -110,7 +110,7 @@ pub(crate) async fn password_link(
     Path(id): Path<String>,
 ) -> Answer {
     let user = found(&shared, &caller, &id).await?;
-    let (link, secret) = people::password_link(&shared.app, &caller.actor, &user).await?;
+    let (link, secret) = people::create_password_link(&shared.app, &caller.actor, &user).await?;
     Ok((
         StatusCode::CREATED,
         Json(made(&shared, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
@@ -126,7 +126,7 @@ pub(crate) async fn first_link(State(shared): State<ApiState>, headers: HeaderMa
         )
     };
     let secret = people::ensure_first_link(&shared.app).await?.ok_or_else(users_exist)?;
-    let until = shared.app.now().plus_seconds(people::FIRST_SECONDS);
+    let until = shared.app.now().plus_seconds(people::FIRST_LINK_SECONDS);
     Ok((StatusCode::CREATED, Json(made(&shared, &headers, None, &secret, Some(until))))
         .into_response())
 }

@@ -145,7 +145,7 @@ pub(crate) async fn largest(
     Path(id): Path<String>,
 ) -> Answer {
     Ok(Json(
-        inspect::largest(&shared.app, &find(&shared, &caller, &id).await?, caller.is_viewer())
+        inspect::list_largest_items(&shared.app, &find(&shared, &caller, &id).await?, caller.is_viewer())
             .await?,
     )
     .into_response())
@@ -178,7 +178,7 @@ pub(crate) async fn items(
     query: Query,
 ) -> Answer {
     Ok(Json(
-        inspect::items(
+        inspect::browse_items(
             &shared.app,
             &find(&shared, &caller, &id).await?,
             page_request(&query, query.get("pattern").unwrap_or_default()),
@@ -201,7 +201,7 @@ pub(crate) async fn rows(
         query.get("sort").unwrap_or_default(),
     )?;
     Ok(Json(
-        inspect::rows(
+        inspect::browse_rows(
             &shared.app,
             &cluster,
             PageRequest { selection, ..page_request(&query, name) },

@@ -9,7 +9,7 @@ use mainstay_control::{
             pitr::Span,
         },
         clusters::version_notes,
-        hosts::placement::shared_hosts,
+        hosts::placement::shared_host_warning,
         nodes::shards,
     },
     requests::{
@@ -53,7 +53,7 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let maintenance_window = maintenance_window(&view);
     let last_maintenance = last_maintenance(&view);
     let point_in_time =
-        (view.log.keeping.is_some() || !view.log.spans.is_empty()).then(|| point_in_time(view.log));
+        (view.log.config.is_some() || !view.log.spans.is_empty()).then(|| point_in_time(view.log));
     let pending_upgrade = view.cluster.pending_upgrade().map(|pending| dto::PendingUpgrade {
         from: plain_version(&pending.from).into(),
         can_finalize: pending.is_rolled_out,
@@ -213,7 +213,7 @@ fn offsite_restore_point(offsite: &Offsite) -> dto::OffsiteRestorePoint {
         to: offsite.as_ref().ok().map(|point| point.at),
         storage: offsite.as_ref().ok().map(|point| point.storage.clone()),
         obstacle: offsite.as_ref().err().map(|obstacle| obstacle.code().into()),
-        sentence: offsite::sentence(offsite),
+        sentence: offsite::describe_restore_point(offsite),
     }
 }
 
@@ -287,20 +287,20 @@ pub fn gap(span: Span) -> dto::Gap {
 pub fn point_in_time(view: pitr::View) -> dto::PointInTime {
     let window = view.window();
     let gaps = view.gaps();
-    let place = |p: pitr::PlaceView| dto::LogStorage {
+    let place = |p: pitr::StorageArchiveView| dto::LogStorage {
         storage: p.storage_name,
         to: p.to,
-        trouble: p.trouble,
+        trouble: p.error,
     };
     dto::PointInTime {
-        on: view.keeping.is_some(),
-        keep_days: view.keeping.map(|k| k.keep_days),
+        on: view.config.is_some(),
+        keep_days: view.config.map(|k| k.keep_days),
         from: window.map(|w| w.from),
         to: window.map(|w| w.to),
         gaps: gaps.into_iter().map(gap).collect(),
-        storages: view.places.into_iter().map(place).collect(),
-        waiting: view.waiting,
-        trouble: view.trouble,
+        storages: view.storages.into_iter().map(place).collect(),
+        waiting: view.pending_reason,
+        trouble: view.error,
         breaks: view
             .breaks
             .into_iter()
@@ -360,7 +360,7 @@ fn warnings(view: &ClusterView, hosts: &[Host]) -> Vec<Message> {
     }
     let host_names: Vec<&str> = view.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
-    messages.extend(shared_hosts(&host_names).map(Message::from).filter(|_| {
+    messages.extend(shared_host_warning(&host_names).map(Message::from).filter(|_| {
         !host_names.contains(&UNKNOWN)
             && (!view.cluster.is_sharded() || host_names.iter().all(|host| *host == host_names[0]))
     }));
@@ -431,7 +431,7 @@ fn shard(view: &ClusterView, shard: &Shard) -> dto::Shard {
         .filter(|n| n.node.id == shard.primary)
         .map(|n| (&n.node, n.observed.clone()))
         .collect();
-    let state = shards::state(shard, &observations);
+    let state = shards::primary_state(shard, &observations);
     dto::Shard {
         number: shard.number,
         primary: name(&shard.primary).unwrap_or_default(),

@@ -264,9 +264,9 @@ async fn a_channel_with_a_refused_url_is_a_finding_until_it_has_another() {
     let sealer = s.app.store.sealer();
     let mut tx = s.app.store.begin_write().await.unwrap();
     let row = store::notifiers::by_name(&mut tx, &s.project.id, "ops").await.unwrap();
-    let spec = store::notifiers::spec(&mut tx, sealer, &row.id).await.unwrap();
+    let spec = store::notifiers::get_destination(&mut tx, sealer, &row.id).await.unwrap();
     let retired = Secret::new(spec.reveal().replace("\"ok\"", "\"retired\""));
-    store::notifiers::set_spec(&mut tx, sealer, &row.id, &retired).await.unwrap();
+    store::notifiers::set_destination(&mut tx, sealer, &row.id, &retired).await.unwrap();
     store::commit(tx).await.unwrap();
 
     let command = remedy(&s, CODE).await;

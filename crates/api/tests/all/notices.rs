@@ -53,7 +53,7 @@ async fn a_secret_goes_in_and_never_comes_out() {
     assert!(!serde_json::to_string(&row).unwrap().contains("very-secret"));
     assert_eq!(s.admin("DELETE", "/notifiers/ops", Value::Null).await.0, 204);
     assert_eq!(s.admin("GET", "/notifiers/ops", Value::Null).await.0, 404);
-    let gone = store::notifiers::spec(
+    let gone = store::notifiers::get_destination(
         &mut s.app.store.read().await.unwrap(),
         s.app.store.sealer(),
         &row.id,

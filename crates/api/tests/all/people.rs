@@ -295,7 +295,7 @@ async fn a_session_ends_when_it_is_idle_or_old() {
         .await
         .unwrap()
         .unwrap();
-    let session = people::sessions(&s.app, &user.id).await.unwrap().remove(0);
+    let session = people::list_sessions(&s.app, &user.id).await.unwrap().remove(0);
     assert!(session.expires_at <= s.app.now().plus_days(7));
     let touch = |at: Time| {
         let s = &s;
@@ -306,9 +306,9 @@ async fn a_session_ends_when_it_is_idle_or_old() {
             mainstay_store::commit(tx).await.unwrap();
         }
     };
-    touch(s.app.now().plus_seconds(-people::IDLE_SECONDS + 60)).await;
+    touch(s.app.now().plus_seconds(-people::SESSION_IDLE_SECONDS + 60)).await;
     assert_eq!(ada.status("GET", "/me", Value::Null).await, 200);
-    touch(s.app.now().plus_seconds(-people::IDLE_SECONDS - 1)).await;
+    touch(s.app.now().plus_seconds(-people::SESSION_IDLE_SECONDS - 1)).await;
     assert_eq!(ada.status("GET", "/me", Value::Null).await, 401);
     people::prune_sessions(&s.app).await.unwrap();
     assert!(

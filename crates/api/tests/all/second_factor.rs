@@ -246,7 +246,7 @@ async fn common_passwords_are_refused_wherever_one_is_set() {
         422
     );
 
-    let id = mainstay_control::requests::people::find(&s.app, "ada").await.unwrap().id;
+    let id = mainstay_control::requests::people::find_user(&s.app, "ada").await.unwrap().id;
     let of_earlier_version =
         mainstay_control::requests::people::passwords::hash("password1234").await.unwrap();
     let mut tx = s.app.store.begin_write().await.unwrap();

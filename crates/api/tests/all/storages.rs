@@ -49,7 +49,7 @@ async fn a_secret_goes_in_and_never_comes_out() {
         let row = storages::resolve(&s.app, &s.project.id, name).await.unwrap();
         // The agent gets it; the row, the replies and the audit do not.
         assert_eq!(
-            storages::spec(&s.app.store, &row).await.unwrap().secret.unwrap().reveal(),
+            storages::spec_with_credentials(&s.app.store, &row).await.unwrap().secret.unwrap().reveal(),
             secret
         );
         let seen = [
@@ -259,7 +259,7 @@ async fn what_logs_in_is_changed_and_tried_first() {
     assert!(problem["detail"].as_str().unwrap().contains("refuses this key"), "{problem}");
     let login = async || {
         let row = storages::resolve(&s.app, &s.project.id, "cloud").await.unwrap();
-        let spec = storages::spec(&s.app.store, &row).await.unwrap();
+        let spec = storages::spec_with_credentials(&s.app.store, &row).await.unwrap();
         (
             serde_json::to_value(&spec.place).unwrap()["access_key"].clone(),
             spec.secret.unwrap().reveal().to_string(),

@@ -118,7 +118,7 @@ async fn monitoring_reads_what_there_is_with_a_token_or_from_here() {
         let media = answer.headers()["content-type"].to_str().unwrap().to_string();
         (answer.status().as_u16(), media, answer.text().await.unwrap())
     };
-    mainstay_control::tasks::supervisor::activate(&s.app, "tidy", async { Ok(()) }).await;
+    mainstay_control::tasks::supervisor::run_supervised(&s.app, "tidy", async { Ok(()) }).await;
     let (status, media, text) = get(None, false).await;
     assert!(text.contains("mainstay_task_last_run_successful{task=\"tidy\"} 1.0\n"), "{text}");
     assert!(status == 200, "{status} {media}");

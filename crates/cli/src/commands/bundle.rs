@@ -15,7 +15,7 @@ use crate::{
 use futures::future::LocalBoxFuture;
 use mainstay_api_types::BuildOnHosts;
 use mainstay_builds::{
-    ARCH, Cache, Catalogue, Channel, Installs, download, refuse_unsupported, unpack_to,
+    ARCH, Cache, Catalogue, Channel, Installs, download, require_supported, unpack_to,
     write_bundle,
 };
 use mainstay_drivers::progress::Progress;
@@ -88,7 +88,7 @@ async fn download_to_dir(common: &Common, args: &Install, dir: &Path) -> Outcome
             dir.display()
         )));
     }
-    refuse_unsupported(build, &dir)?;
+    require_supported(build, &dir)?;
     if !common.dry_run {
         let (_scratch, cache) = fetch(&catalogue, &builds, &dir).await?;
         tokio::task::block_in_place(|| unpack_to(build, None, &cache, &dir, &Progress::default()))?;

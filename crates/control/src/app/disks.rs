@@ -63,7 +63,7 @@ impl DiskHistories {
             // After the clock was set back, points in the future are removed.
             history.retain(|(at, _)| (0.0..=HISTORY_SECONDS).contains(&(seconds - at)));
             if history.last().is_none_or(|(last, _)| seconds - last >= STEP_SECONDS) {
-                history.push((seconds, disk_alerts::percent(&disk)));
+                history.push((seconds, disk_alerts::used_percent(&disk)));
             }
             disks.push(DiskHistory { disk, at: now, history });
         }
@@ -104,7 +104,7 @@ impl DiskHistories {
                 .iter()
                 .map(|entry| &entry.disk)
                 .find(|disk| disk_alerts::is_full(disk) && disk.nodes.binary_search(node).is_ok())
-                .map(disk_alerts::full)
+                .map(disk_alerts::describe_full_disk)
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The result of the latest probe of each node.
 
-use crate::plan::nodes::candidate::LastKnown;
+use crate::plan::nodes::candidate::LastKnownPosition;
 use mainstay_model::{NodeId, Time, node::NodeObservation};
 use parking_lot::Mutex;
 use std::{collections::HashMap, time::Instant};
@@ -13,7 +13,7 @@ struct LastProbe {
     observed: NodeObservation,
     started_at: Instant,
     /// The last position before the node stopped reporting one.
-    earlier_position: Option<LastKnown>,
+    earlier_position: Option<LastKnownPosition>,
     /// When the node was last seen connected to its primary.
     connected_at: Option<Time>,
     /// The time of the first of the consecutive probes that found the node not serving, or
@@ -86,7 +86,7 @@ impl ProbeResults {
     }
 
     /// The last known position of a node, and its time.
-    pub(crate) fn last_position(&self, node: &NodeId) -> Option<LastKnown> {
+    pub(crate) fn last_position(&self, node: &NodeId) -> Option<LastKnownPosition> {
         let all = self.0.lock();
         let LastProbe { observed, earlier_position, .. } = all.get(node)?;
         observed

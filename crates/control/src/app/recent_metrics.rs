@@ -2,7 +2,7 @@
 //! metrics are stored as averages.
 
 use crate::plan::monitoring::metrics::{
-    BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage,
+    BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, summarize,
 };
 use mainstay_drivers::runtime::CpuTime;
 use mainstay_model::{
@@ -238,7 +238,7 @@ impl RecentMetrics {
                     .map(|(_, values)| nan_to_none(values))
                     .collect();
                 (!rows.is_empty())
-                    .then(|| (id, usage(&rows.iter().map(Vec::as_slice).collect::<Vec<_>>())))
+                    .then(|| (id, summarize(&rows.iter().map(Vec::as_slice).collect::<Vec<_>>())))
             };
             let ids: Vec<NodeId> = self.lock().keys().cloned().collect();
             MetricsBucket {

@@ -43,13 +43,13 @@ impl WriteQueueState {
 
     /// Admits the waiting operations that the limits now allow.
     fn advance(&mut self) {
-        let mut admitted = write_queue::next(&self.tickets_in_order(), |s| self.limit(s));
+        let mut admitted = write_queue::admit_tickets(&self.tickets_in_order(), |s| self.limit(s));
         if self.is_serial {
-            let is_free = self.tickets.values().all(|(ticket, _)| !ticket.taken);
+            let is_free = self.tickets.values().all(|(ticket, _)| !ticket.is_admitted);
             admitted.truncate(usize::from(is_free));
         }
         for (position, (ticket, _)) in self.tickets.values_mut().enumerate() {
-            ticket.taken |= admitted.contains(&position);
+            ticket.is_admitted |= admitted.contains(&position);
         }
     }
 
@@ -57,10 +57,10 @@ impl WriteQueueState {
     pub(crate) fn waiting_message(&self, order: &QueueOrder) -> Option<String> {
         let position = self.tickets.keys().position(|o| o == order)?;
         let listed = self.tickets_in_order();
-        if listed[position].taken {
+        if listed[position].is_admitted {
             return None;
         }
-        let waits = write_queue::waits(&listed, position, |s| self.limit(s));
+        let waits = write_queue::queue_position(&listed, position, |s| self.limit(s));
         let name = waits.storage.and_then(|s| self.limits.get(&s)).map(|(name, _)| name.as_str());
         Some(match name {
             Some(name) => {
@@ -78,7 +78,7 @@ impl WriteQueueState {
 /// process, so with that limit the default is one.
 fn max_writers(row: &StorageRow) -> Option<u32> {
     let is_throttled_borg = row.limits.bandwidth.is_some()
-        && matches!(location::place_of(row), Ok(StorageLocation::Borg(_)));
+        && matches!(location::location_of(row), Ok(StorageLocation::Borg(_)));
     row.limits.parallel.or(is_throttled_borg.then_some(1))
 }
 
@@ -105,7 +105,7 @@ impl WriteQueue {
     /// Queues an operation for these storages, without waiting. Pair each call with `leave`.
     pub(crate) fn enter(&self, order: &QueueOrder, storages: &[StorageId]) {
         let mut state = self.state();
-        let new = || (QueueTicket { storages: storages.to_vec(), taken: false }, 0);
+        let new = || (QueueTicket { storages: storages.to_vec(), is_admitted: false }, 0);
         state.tickets.entry(order.clone()).or_insert_with(new).1 += 1;
         state.advance();
     }

@@ -52,7 +52,7 @@ pub async fn create(
     let is_cold = is_cold(app, cluster, &new).await?;
     let backup = new_backup::build_row(app, cluster, &new).await?;
     let mut tx = app.store.begin_write().await?;
-    new_backup::within_limit(app, &mut tx, cluster).await?;
+    new_backup::require_within_manual_limit(app, &mut tx, cluster).await?;
     let operation = match is_cold {
         true => child_backup::begin_cold(app, &mut tx, cluster, &backup, &by.name).await?,
         false => child_backup::begin(app, &mut tx, cluster, &backup, &by.name).await?,
@@ -80,9 +80,9 @@ pub async fn require_can_back_up(app: &App, cluster: &Cluster) -> Result<()> {
         .iter()
         .any(|c| c == "stopped_backups");
     if can_back_up_stopped || cluster.setup.attached {
-        clusters::alive(cluster)
+        clusters::require_not_deleted(cluster)
     } else {
-        clusters::running(cluster)
+        clusters::require_running(cluster)
     }
 }
 
@@ -109,9 +109,9 @@ pub(crate) async fn build_scheduled_row(
     cluster: &Cluster,
     schedule: &Schedule,
 ) -> Result<Backup> {
-    let copies = backups::copies_in(tx, &schedule.storages).await?;
+    let copies = backups::new_copy_records(tx, &schedule.storages).await?;
     let description = format!("schedule {}", schedule.name);
-    let mut backup = backups::row(
+    let mut backup = backups::new_backup_record(
         app,
         cluster,
         BackupKind::Scheduled,
@@ -143,16 +143,16 @@ pub(crate) async fn begin_after_failed_test(
             store::storages::get(tx, &failed_copy.storage)
                 .await
                 .optional()?
-                .map(|row| backups::copy(&row)),
+                .map(|row| backups::new_copy_record(&row)),
         );
     }
     if copies.is_empty() {
-        copies.push(backups::copy(
-            &store::storages::by_name(tx, &cluster.project, storages::DEFAULT).await?,
+        copies.push(backups::new_copy_record(
+            &store::storages::by_name(tx, &cluster.project, storages::LOCAL_STORAGE_NAME).await?,
         ));
     }
     let description = format!("because the restore test of {} failed", failed.id);
-    let backup = backups::row(
+    let backup = backups::new_backup_record(
         app,
         cluster,
         BackupKind::Scheduled,
@@ -205,14 +205,14 @@ pub async fn list(app: &App, filter: &BackupFilter, paging: &Paging) -> Result<P
 pub async fn set_pinned(app: &App, backup: &Backup, pinned: bool) -> Result<Backup> {
     let mut tx = app.store.begin_write().await?;
     let row = store::backups::get(&mut tx, &backup.id).await?;
-    let row = backups::pin_in(&mut tx, row, pinned).await?;
+    let row = backups::set_pinned(&mut tx, row, pinned).await?;
     store::commit(tx).await?;
     Ok(row)
 }
 
 pub async fn verify(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
     backups::require_not_deleting(backup)?;
-    backups::restorable_or_failed(backup)?;
+    backups::require_snapshot(backup)?;
     submit_verify(app, backup, &verify::State::new(&backup.id, vec![]), &by.name).await
 }
 
@@ -252,13 +252,13 @@ pub(crate) async fn start_restore_test_with(
     until: Option<Time>,
     storage: Option<(StorageId, String)>,
 ) -> Result<OperationId> {
-    engines::refuse_attached(app, backup).await?;
+    engines::require_managed_engine(app, backup).await?;
     // A backup that failed its restore test may be tested again: the cause may have been an
     // assertion.
     let has_failed_test = backup.restore_test.as_ref().is_some_and(|d| !d.ok)
         && backup.status == BackupStatus::Failed;
     if !backup.is_restorable() && !has_failed_test {
-        return Err(backups::not_restorable(backup));
+        return Err(backups::not_restorable_error(backup));
     }
     let state = restore_test::State {
         backup: backup.id.clone(),
@@ -281,7 +281,7 @@ pub(crate) async fn start_restore_test_with(
 
 /// Fails while a restore reads the backup.
 pub async fn require_not_in_use(app: &App, backup: &Backup) -> Result<()> {
-    backups::unread(&mut *app.store.read().await?, &backup.id).await
+    backups::require_not_being_restored(&mut *app.store.read().await?, &backup.id).await
 }
 
 pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
@@ -372,7 +372,7 @@ pub async fn manual_restore_commands(app: &App, backup: &Backup) -> Result<Vec<M
         let commands = commands_for_copy(app, backup, copy).await;
         all.push(ManualRestore { storage: copy.storage_name.clone(), commands });
     }
-    if all.is_empty() { Err(backups::not_restorable(backup)) } else { Ok(all) }
+    if all.is_empty() { Err(backups::not_restorable_error(backup)) } else { Ok(all) }
 }
 
 /// Returns the steps by which a person restores the backup of an attached cluster.
@@ -381,7 +381,7 @@ pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep
         .metadata
         .clone()
         .filter(|_| backup.is_restorable())
-        .ok_or_else(|| backups::not_restorable(backup))?;
+        .ok_or_else(|| backups::not_restorable_error(backup))?;
     let id = &backup.id;
     let commands = [
         format!("mainstay backup download {id} --file {id}.tar.zst"),

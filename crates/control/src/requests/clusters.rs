@@ -40,7 +40,7 @@ use crate::{
     plan::{
         backups::{
             offsite::Offsite,
-            recoverability::{self, CopyLocation, Drills, RECENT_DAYS, Recoverability},
+            recoverability::{self, CopyLocation, LatestRestoreTests, RECENT_DAYS, Recoverability},
         },
         clusters::{
             status, updates,
@@ -171,7 +171,7 @@ pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
         probe::probe_cluster(app, &topology).await?;
     }
     let mut cluster_view = view(app, cluster.clone()).await?;
-    cluster_view.notes.extend(clusters::gateways::tls_gaps(app, cluster).await?);
+    cluster_view.notes.extend(clusters::gateways::tls_warnings(app, cluster).await?);
     Ok(cluster_view)
 }
 
@@ -211,7 +211,7 @@ struct ProjectContext {
 
 impl ProjectContext {
     async fn load(app: &App, project: &ProjectId) -> Result<ProjectContext> {
-        let leaders = leaders::stored(app).await?;
+        let leaders = leaders::load_state(app).await?;
         let recovery_scope = RecoveryScope::load(app, project).await?;
         let mut conn = app.store.read().await?;
         let storages = store::storages::list(&mut conn, project).await?;
@@ -259,8 +259,8 @@ async fn view_with(
     {
         overview.last_good = app.last_good_backup(source).await?;
     }
-    let drills = Drills { newest: overview.newest_drill, passed: overview.passed_drill };
-    let cluster = shards::as_seen(app, cluster);
+    let drills = LatestRestoreTests { newest: overview.newest_drill, passed: overview.passed_drill };
+    let cluster = shards::with_probed_primaries(app, cluster);
     let nodes: Vec<NodeView> =
         overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let ((nodes_status, nodes_reason), alert_kind) = status_of(app, &cluster, &nodes).await?;
@@ -314,15 +314,15 @@ async fn view_with(
             .map(|extra| (extra.title.clone(), UrlForms::of_extra_endpoint(&cluster, extra).usual)),
         maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
         next_window: windows::upcoming(&cluster, app.now()),
-        pending_updates: pending.sentences(&cluster, app.now()),
-        end_of_life: pending.end_of_life.map(updates::day),
+        pending_updates: pending.describe(&cluster, app.now()),
+        end_of_life: pending.end_of_life.map(updates::format_day),
         shared_address: if cluster.setup.attached {
             Default::default()
         } else {
             app.options.shared_address.clone()
         },
         pooler_problem: crate::services::clusters::pooling::problem(app, &cluster.id),
-        host_failover: leaders::outlook(
+        host_failover: leaders::forecast_failover(
             app,
             &context.leaders,
             &cluster,
@@ -389,7 +389,7 @@ async fn status_of(
     let full_disk = app.disks.full_disk_message(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
     let start_problem = nodes.iter().find_map(|n| n.observed.post_start_problem.clone());
-    let collation_change = crate::plan::clusters::collations::changed(
+    let collation_change = crate::plan::clusters::collations::describe_changed_collations(
         cluster,
         &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>(),
     );
@@ -456,8 +456,8 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
 }
 
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    clusters::alive(cluster)?;
-    clusters::unprotected(cluster, "stopped")?;
+    clusters::require_not_deleted(cluster)?;
+    clusters::require_unprotected(cluster, "stopped")?;
     submit::<stop::StopCluster>(
         app,
         by,
@@ -468,19 +468,19 @@ pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationI
 }
 
 pub async fn start(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    clusters::alive(cluster)?;
+    clusters::require_not_deleted(cluster)?;
     start_empty::refuse_without_data(app, cluster).await?;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
     submit::<start::StartCluster>(app, by, cluster, &state).await
 }
 
 pub async fn restart(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    clusters::running(cluster)?;
+    clusters::require_running(cluster)?;
     submit::<restart::RestartCluster>(app, by, cluster, &restart::State::new(&cluster.id)).await
 }
 
 pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    crate::services::clusters::running(cluster)?;
+    crate::services::clusters::require_running(cluster)?;
     submit::<reindex::Reindex>(
         app,
         by,
@@ -491,7 +491,7 @@ pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
 }
 
 pub async fn rotate_credentials(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    clusters::running(cluster)?;
+    clusters::require_running(cluster)?;
     submit::<rotate_password::Rotate>(
         app,
         by,
@@ -523,7 +523,7 @@ pub async fn set_allow_list(
     cluster: &Cluster,
     list: Vec<AllowEntry>,
 ) -> Result<OperationId> {
-    clusters::alive(cluster)?;
+    clusters::require_not_deleted(cluster)?;
     if list.len() > allow_list::MAX_ENTRIES {
         return Err(Error::invalid(
             "allow_list",
@@ -547,12 +547,12 @@ pub async fn update_switches(
     cluster: &Cluster,
     change: impl FnOnce(&mut Cluster),
 ) -> Result<Cluster> {
-    clusters::alive(cluster)?;
+    clusters::require_not_deleted(cluster)?;
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     change(&mut row);
     if !row.auto_failover {
-        shards::refuse(
+        shards::require_unsharded(
             &row,
             "its engine always fails over by itself",
             "automatic failover cannot be turned off",

@@ -81,7 +81,7 @@ pub async fn rebuild(
     confirm: Option<&str>,
     rewinds: bool,
 ) -> Result<OperationId> {
-    services::clusters::running(cluster)?;
+    services::clusters::require_running(cluster)?;
     app::require_confirmation(confirm, cluster.name.as_str())?;
     let (state, source) = plan_rebuild(app, cluster, nodes, rewinds).await?;
     submit_and_redirect::<resync::Resync>(app, by, cluster, &state, source.as_ref()).await
@@ -118,7 +118,7 @@ pub async fn plan_rebuild(
     }
     services::monitoring::probe::probe_cluster(app, &topology).await?;
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
-        let coverage = destroy::coverage_as_seen(app, &topology, node).await?;
+        let coverage = destroy::coverage_from_last_probes(app, &topology, node).await?;
         resync_node::allow_rebuild(&topology.cluster, node, &app.observed(&node.id), &coverage)?;
     }
     // Serving nodes come last, as the others may need them for their majority.
@@ -144,7 +144,7 @@ pub async fn rebuild_warnings(
     let topology = shards::load(app, &cluster.id).await?;
     let mut warnings: Vec<Message> = vec![];
     for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
-        let risk = destroy::coverage_as_seen(app, &topology, node).await?.risk(&node.name);
+        let risk = destroy::coverage_from_last_probes(app, &topology, node).await?.risk(&node.name);
         let days = app.options.replaced_data_days;
         let with_retention =
             |risk: String| format!("{risk}; its old data will be kept for {days} days");
@@ -183,7 +183,7 @@ pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<Node
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, id_or_name)?.clone();
     probe::probe_cluster(app, &topology).await?;
-    Ok(requests::clusters::node_view(app, &shards::as_seen(app, topology.cluster), node))
+    Ok(requests::clusters::node_view(app, &shards::with_probed_primaries(app, topology.cluster), node))
 }
 
 pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, OperationId)> {
@@ -233,14 +233,14 @@ pub async fn plan_add(
     (host, shard): HostAndShard<'_>,
     size: Option<&NodeSize>,
 ) -> Result<Placement> {
-    services::clusters::running(cluster)?;
+    services::clusters::require_running(cluster)?;
     require_replication(app, cluster).await?;
     let mut sized = cluster.clone();
     if let Some(size) = size {
         sized.setup.plan = Some(size.plan.clone()).filter(|plan| !plan.shared);
-        placement::refuse_too_large(app, &size.plan).await?;
+        placement::validate_plan_size(app, &size.plan).await?;
     }
-    let mut placed = placement::choose_in(
+    let mut placed = placement::choose_for_shard(
         app,
         &sized,
         shard_for(cluster, shard)?,
@@ -248,7 +248,7 @@ pub async fn plan_add(
     )
     .await?;
     if cluster.is_multi_primary() || engines::needs_quorum(app, &cluster.engine).await? {
-        placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(
+        placed.warnings.extend(crate::plan::nodes::multi_primary::node_count_warning(
             topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1,
         ));
     }
@@ -274,9 +274,9 @@ pub async fn plan_on_machine(
     shard: Option<u32>,
     order: &machines::RentalRequest,
 ) -> Result<(on_machines::State<add_node::State>, String, Vec<String>)> {
-    services::clusters::running(cluster)?;
+    services::clusters::require_running(cluster)?;
     require_replication(app, cluster).await?;
-    if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
+    if !build::is_pinned(&cluster.version) || engines::needs_single_host(app, cluster).await? {
         let why =
             format!("cluster {} runs on packages, which a new machine does not have", cluster.name);
         return Err(
@@ -363,9 +363,9 @@ pub async fn plan_move(
     to: Option<&str>,
 ) -> Result<Placement> {
     let cluster = &topology.cluster;
-    services::clusters::running(cluster)?;
+    services::clusters::require_running(cluster)?;
     require_replication(app, cluster).await?;
-    if engines::stays_together(app, cluster).await? {
+    if engines::needs_single_host(app, cluster).await? {
         let why = format!(
             "the nodes of {} must be on one host; restore a backup to a new cluster instead",
             cluster.name
@@ -373,7 +373,7 @@ pub async fn plan_move(
         return Err(Error::conflict(ErrorCode::MultiPrimary, why));
     }
     for node in nodes {
-        multi_primary::may_move(app, topology, find(topology, node)?).await?;
+        multi_primary::require_can_move(app, topology, find(topology, node)?).await?;
     }
     let named = Vec::from_iter(to.map(String::from));
     let mut all = Placement { hosts: vec![], names: vec![], warnings: vec![] };
@@ -420,12 +420,12 @@ pub async fn move_away(
 pub async fn find_removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Result<&'a Node> {
     let cluster = &topology.cluster;
     match cluster.is_multi_primary() {
-        true => services::clusters::alive(cluster)?,
-        false => services::clusters::running(cluster)?,
+        true => services::clusters::require_not_deleted(cluster)?,
+        false => services::clusters::require_running(cluster)?,
     }
     let node = find(topology, node)?;
     if cluster.is_multi_primary() {
-        multi_primary::may_leave(app, topology, node).await?;
+        multi_primary::require_can_leave(app, topology, node).await?;
     } else if cluster.shard_of(&node.id).is_some_and(|shard| shard.nodes.len() == 1) {
         let change = ActionKind::ChangeShards.on(&cluster.name).with_args("--set NUMBER");
         let why =
@@ -437,7 +437,7 @@ pub async fn find_removable<'a>(app: &App, topology: &'a Topology, node: &str) -
             format!("{} is the primary; promote another node first", node.name),
         ));
     }
-    services::nodes::replication::allow_without(topology, node)?;
+    services::nodes::replication::require_strict_mode_survives(topology, node)?;
     Ok(node)
 }
 
@@ -480,7 +480,7 @@ pub async fn remove_with(
         ends_read_only: false,
         accepts_loss,
     };
-    let new_target = multi_primary::instead_of(app, &topology, &node.id);
+    let new_target = multi_primary::successor_before_removal(app, &topology, &node.id);
     let Some(machines) = removal.machines else {
         return submit_and_redirect::<remove_node::RemoveNode>(
             app, by, cluster, &state, new_target,
@@ -517,7 +517,7 @@ pub async fn choose_promotion(
     node: &Node,
     allow_data_loss: bool,
 ) -> Result<Promotion> {
-    multi_primary::refuse_promotion(&topology.cluster)?;
+    multi_primary::require_single_primary(&topology.cluster)?;
     if topology.cluster.is_sharded() {
         return match in_shard::check(app, topology, &node.id, false) {
             _ if topology.is_primary(node) => Err(already_primary_error(node)),
@@ -532,7 +532,7 @@ pub async fn choose_promotion(
     if allow_data_loss && forced::may_reinstate(app, topology, node) {
         return Ok(Promotion::Reinstated);
     }
-    services::clusters::preconditions::refuse_interrupted(&topology.cluster)?;
+    services::clusters::preconditions::require_not_interrupted(&topology.cluster)?;
     if topology.is_primary(node) {
         return Err(already_primary_error(node));
     }
@@ -553,8 +553,8 @@ pub async fn promote(
     allow_data_loss: bool,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    services::clusters::running(cluster)?;
-    multi_primary::refuse_promotion(cluster)?;
+    services::clusters::require_running(cluster)?;
+    multi_primary::require_single_primary(cluster)?;
     let topology = shards::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     let how = choose_promotion(app, &topology, node, allow_data_loss).await?;
@@ -600,7 +600,7 @@ fn already_primary_error(node: &Node) -> Error {
 }
 
 pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Result<OperationId> {
-    services::clusters::running(cluster)?;
+    services::clusters::require_running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if node.is_fenced() {

@@ -124,10 +124,10 @@ impl PreparedRestore {
         // Its deletion may have begun since the plan was made.
         let backup = store::backups::get(tx, &self.row.backup).await?;
         if backup.status == BackupStatus::Deleting {
-            return Err(services::backups::not_restorable(&backup));
+            return Err(services::backups::not_restorable_error(&backup));
         }
         match &self.target {
-            Target::Existing(cluster) => services::clusters::unchanged(tx, cluster).await?,
+            Target::Existing(cluster) => services::clusters::require_unchanged(tx, cluster).await?,
             Target::New { cluster, nodes, accounts } => {
                 services::clusters::insert_rows(app, tx, cluster, nodes, accounts).await?;
                 schedules::copy_to_restored_cluster(app, tx, &backup.cluster, cluster).await?;
@@ -283,7 +283,7 @@ async fn prepare_new(
         plan: None,
         warnings: vec![],
     };
-    let mut cluster = services::clusters::cluster_row(app, &project, &deployment);
+    let mut cluster = services::clusters::new_cluster_record(app, &project, &deployment);
     cluster.phase_reason = Some("being restored from a backup".into());
     if let Some(origin) = planned.origin {
         cluster.settings = origin.settings;
@@ -300,7 +300,7 @@ async fn prepare_new(
         None => None,
     };
     let nodes =
-        services::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice())
+        services::clusters::new_node_records(app, &mut cluster, deployment.shards, 1, host.as_slice())
             .await?;
     let accounts = services::clusters::new_accounts(app, &cluster).await?;
     let row =
@@ -388,7 +388,7 @@ pub async fn emptied_tables_warning(app: &App, restore: &Restore) -> Result<Opti
     };
     let Some(id) = id else { return Ok(None) };
     let backup = services::backups::get(app, id).await.optional()?;
-    Ok(backup.and_then(|b| damage::emptied_by_restart(&b.metadata?)))
+    Ok(backup.and_then(|b| damage::describe_restart_losses(&b.metadata?)))
 }
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
@@ -425,7 +425,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
         return Err(cannot_undo(&format!("the replaced data is no longer kept{backup_hint}")));
     }
     let cluster = app.cluster(&restore.target).await?;
-    services::clusters::running(&cluster)?;
+    services::clusters::require_running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
         return Err(cannot_undo(&format!(
             "the cluster was upgraded since, or an upgrade was undone{backup_hint}"
@@ -462,7 +462,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
     let replaced_at = restore
         .previous_until
         .map_or(restore.started_at, |until| until.plus_days(-app.options.replaced_data_days));
-    let returning = services::restores::db_users::returning_from(
+    let returning = services::restores::db_users::users_added_by_undo(
         app,
         &cluster.id,
         &cluster.engine,

@@ -19,11 +19,11 @@ pub use repair::repair;
 
 use crate::{
     Actor, App,
-    plan::storages::{comparison::has_returned, location},
+    plan::storages::{comparison::has_recovered, location},
     services::{
         backups::{damage, own_history, self_backup},
         people::projects,
-        storages::{self, DEFAULT, SECRET, comparison, undeletable},
+        storages::{self, LOCAL_STORAGE_NAME, CREDENTIALS_SECRET, comparison, undeletable},
     },
 };
 use mainstay_drivers::storage::{
@@ -62,7 +62,7 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     for project in store::projects::list(&mut tx).await? {
         let place = StorageLocation::Local { path: local_path(app, &project) };
-        match store::storages::by_name(&mut tx, &project.id, DEFAULT).await {
+        match store::storages::by_name(&mut tx, &project.id, LOCAL_STORAGE_NAME).await {
             // The data directory may have been moved.
             Ok(old) => {
                 let place = serde_json::to_value(&place).map_err(Error::internal)?;
@@ -71,7 +71,7 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
             Err(e) if e.kind == mainstay_model::ErrorKind::NotFound => {
                 store::storages::insert(
                     &mut tx,
-                    &storages::row(&project.id, DEFAULT, &place, None, app.now())?,
+                    &storages::new_storage_record(&project.id, LOCAL_STORAGE_NAME, &place, None, app.now())?,
                 )
                 .await?;
             }
@@ -94,7 +94,7 @@ fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
 /// Creates the storage `local` of a new project.
 pub(crate) async fn insert_local(app: &App, tx: &mut Tx, project: &Project) -> Result<()> {
     let place = StorageLocation::Local { path: local_path(app, project) };
-    store::storages::insert(tx, &storages::row(&project.id, DEFAULT, &place, None, app.now())?)
+    store::storages::insert(tx, &storages::new_storage_record(&project.id, LOCAL_STORAGE_NAME, &place, None, app.now())?)
         .await
 }
 
@@ -118,7 +118,7 @@ pub async fn require_allowed_directory(
         roots = options.storage_roots.clone();
         roots.extend(options.default_storage.parent().filter(|_| roots.is_empty()).map(Into::into));
         for row in app.all_storages().await?.iter().filter(|row| &row.project != project) {
-            taken.extend(location::place_of(row)?.directory().map(Into::into));
+            taken.extend(location::location_of(row)?.directory().map(Into::into));
         }
     }
     let verb = CheckStorageDirectory { path: path.into(), roots, taken };
@@ -175,7 +175,7 @@ async fn add_with_purpose(
     validate_offsite(&new.place, new.offsite)?;
     locations::validate_egress(&new.place, &app.options.own_addresses).await?;
     require_unique(app, project, &name, &new.place, purpose).await?;
-    let row = storages::row(project, name.as_str(), &new.place, new.region, app.now())?;
+    let row = storages::new_storage_record(project, name.as_str(), &new.place, new.region, app.now())?;
     let row = StorageRow { limits: new.limits, offsite: new.offsite, ..row };
     let secret = new.secret.clone();
     let storage = StorageSpec {
@@ -193,7 +193,7 @@ async fn add_with_purpose(
     let mut tx = app.store.begin_write().await?;
     store::storages::insert(&mut tx, &row).await?;
     if let Some(secret) = &new.secret {
-        store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
+        store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), CREDENTIALS_SECRET, secret).await?;
     }
     store::commit(tx).await?;
     Ok((row, report))
@@ -216,7 +216,7 @@ async fn require_unique(
             ));
         }
         if purpose == StoragePurpose::NewBackups
-            && location::place_of(&row).is_ok_and(|known| known.is_same_as(place))
+            && location::location_of(&row).is_ok_and(|known| known.is_same_as(place))
         {
             let why = format!(
                 "storage {} already uses this location, so a second copy there would not add protection; choose another location",
@@ -304,7 +304,7 @@ impl Login {
 
 /// Saves new credentials after a check with them has passed.
 pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<StorageRow> {
-    let old = storages::spec(&app.store, row).await?;
+    let old = storages::spec_with_credentials(&app.store, row).await?;
     let (place, secret) = login.apply_to(old.place)?;
     let secret = secret.or(old.secret);
     locations::validate(&place, secret.as_ref())?;
@@ -315,7 +315,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
         place: place.clone(),
         secret: secret.clone(),
         holds_backups,
-        ..storages::spec(&app.store, row).await?
+        ..storages::spec_with_credentials(&app.store, row).await?
     };
     let mut report = app.agent.call(&CheckStorage { storage }).await?;
     require_healthy(&place, &report, StoragePurpose::OldBackups)?;
@@ -329,7 +329,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     };
     store::storages::update(&mut tx, &row).await?;
     if let Some(secret) = &secret {
-        store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
+        store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), CREDENTIALS_SECRET, secret).await?;
     }
     crate::services::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
     store::commit(tx).await?;
@@ -341,7 +341,7 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
 
 /// Whether a check failed for another reason than a lack of space or damage that new backups avoid.
 pub(crate) fn is_broken(report: &StorageReport) -> bool {
-    report.rows.iter().any(|r| r.failed() && r.name != SPACE_CHECK && r.name != damage::ROW)
+    report.rows.iter().any(|r| r.failed() && r.name != SPACE_CHECK && r.name != damage::DAMAGE_CHECK)
 }
 
 const SPACE_CHECK: &str = "space";
@@ -367,8 +367,8 @@ pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> 
 
 /// Records whether the storage survives the loss of this machine.
 pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<StorageRow> {
-    validate_offsite(&location::place_of(row)?, Some(offsite))?;
-    if offsite && row.name.as_str() == DEFAULT {
+    validate_offsite(&location::location_of(row)?, Some(offsite))?;
+    if offsite && row.name.as_str() == LOCAL_STORAGE_NAME {
         let why = "the storage \"local\" is in Mainstay's data directory, so it cannot be off-site; add another storage";
         return Err(Error::invalid("offsite", why));
     }
@@ -396,13 +396,13 @@ pub async fn set_limits(
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { limits: change(row.limits), ..row };
-    validate_limits(&location::place_of(&row)?, &row.limits)?;
+    validate_limits(&location::location_of(&row)?, &row.limits)?;
     store::storages::update(&mut tx, &row).await?;
     store::commit(tx).await?;
     app.write_queue.set_limit(&row);
     // If this fails, the agent gets the limits with the next request.
     if let Err(e) =
-        app.agent.call(&LimitStorage { storage: storages::spec(&app.store, &row).await? }).await
+        app.agent.call(&LimitStorage { storage: storages::spec_with_credentials(&app.store, &row).await? }).await
     {
         tracing::warn!("running transfers to storage {} keep their previous speed: {e}", row.name);
     }
@@ -447,9 +447,9 @@ fn health_check_of(app: &App, report: &StorageReport) -> LastHealthCheck {
 /// Checks the storage now and saves the result, also if the check itself fails.
 pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let checked =
-        app.agent.call(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
+        app.agent.call(&CheckStorage { storage: storages::spec_with_credentials(&app.store, row).await? }).await;
     let undeletable_row = undeletable_check(app, row).await?;
-    let damaged = damage::row(&mut *app.store.read().await?, row).await?;
+    let damaged = damage::damage_check(&mut *app.store.read().await?, row).await?;
     let is_reached = checked
         .as_ref()
         .is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
@@ -472,7 +472,7 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     };
     let mut tx = app.store.begin_write().await?;
     if let Some(current) = store::storages::get(&mut tx, &row.id).await.optional()? {
-        if has_returned(current.last_check.as_ref(), &report.rows) {
+        if has_recovered(current.last_check.as_ref(), &report.rows) {
             comparison::make_due(&mut tx, &row.id).await?;
         }
         store::storages::update(
@@ -495,9 +495,9 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
     let row = app.storage(&row.id).await?;
     if contents::is_comparable(&row) {
         let findings = contents::compare(app, &row).await?;
-        report.rows.retain(|check| check.name != damage::ROW);
+        report.rows.retain(|check| check.name != damage::DAMAGE_CHECK);
         report.rows.push(findings.to_check());
-        let damaged = damage::row(&mut *app.store.read().await?, &row).await?;
+        let damaged = damage::damage_check(&mut *app.store.read().await?, &row).await?;
         report.rows.extend(damaged);
     }
     Ok(report)
@@ -506,7 +506,7 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
 async fn undeletable_check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     let left =
         store::undeletable_objects::of_storage(&mut *app.store.read().await?, &row.id).await?;
-    Ok(undeletable::row(&left, self_backup::deletion_refusal(app, row).await?.as_deref()))
+    Ok(undeletable::leftovers_check(&left, self_backup::deletion_refusal(app, row).await?.as_deref()))
 }
 
 /// Fails if the storage has parts of a WAL archive that are still needed.
@@ -536,13 +536,13 @@ async fn require_no_wal(tx: &mut Tx, row: &StorageRow) -> Result<()> {
 
 /// Removes the storage. Fails if it has copies of existing backups.
 pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
-    if row.name.as_str() == DEFAULT {
+    if row.name.as_str() == LOCAL_STORAGE_NAME {
         return Err(Error::conflict(
             ErrorCode::DefaultStorage,
             "the storage \"local\" cannot be removed: backups go there by default",
         ));
     }
-    self_backup::record_successors(app, row).await?;
+    self_backup::wait_for_copy_naming_successors(app, row).await?;
     let mut tx = app.store.begin_write().await?;
     let filter =
         store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };
@@ -576,7 +576,7 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         return Err(Error::conflict(ErrorCode::StorageInUse, why));
     }
     require_no_wal(&mut tx, row).await?;
-    let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
+    let local = store::storages::by_name(&mut tx, &row.project, LOCAL_STORAGE_NAME).await?;
     storages::retire::redirect(&mut tx, row, &local.id).await?;
     storages::retire::delete(&mut tx, &row.id).await?;
     own_history::note_storage_changed(app, &mut tx, row).await?;

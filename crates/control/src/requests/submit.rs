@@ -103,15 +103,15 @@ async fn submit_once<O: Operation>(
     to: Option<&NodeId>,
 ) -> Result<OperationId> {
     if O::KIND != DeleteCluster::KIND {
-        clusters::managed(cluster)?;
+        clusters::require_managed(cluster)?;
     }
     let submit = submit::submission::<O>(state, Some(submit::subject(cluster)), lock, &by.name)?;
     app.runner.check(&submit).await?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
-    clusters::unchanged(&mut tx, cluster).await?;
+    clusters::require_unchanged(&mut tx, cluster).await?;
     if let Some(node) = to {
-        multi_primary::send_to(&mut tx, &cluster.id, node).await?;
+        multi_primary::direct_clients_to(&mut tx, &cluster.id, node).await?;
     }
     mainstay_store::commit(tx).await?;
     app.runner.wake();

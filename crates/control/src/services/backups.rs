@@ -215,7 +215,7 @@ pub(crate) async fn comparison_baseline(
     if let Some(last) = suspicious::baseline(last_good, restores) {
         return Ok(Some(last));
     }
-    let Some(restore) = suspicious::source(restores) else { return Ok(None) };
+    let Some(restore) = suspicious::source_restore(restores) else { return Ok(None) };
     let mut restored = store::backups::get(tx, &restore.backup).await.optional()?;
     if let Some(metadata) = restored.as_mut().and_then(|b| b.metadata.as_mut()) {
         metadata.engine_version.clear();

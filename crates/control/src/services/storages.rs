@@ -55,7 +55,7 @@ pub(crate) fn new_storage_record(
 /// Returns the storage with its decrypted credentials. The result is for the agent, and must never
 /// be stored.
 pub async fn spec_with_credentials(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
-    let place = location::place_of(row)?;
+    let place = location::location_of(row)?;
     let mut conn = store.read().await?;
     let secret =
         store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), CREDENTIALS_SECRET).await?;

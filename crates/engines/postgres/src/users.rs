@@ -15,7 +15,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     unless_stopped,
-    users::{check_changed_scope, check_scope, is_mainstay_name, reserved, unmanaged_user_exists},
+    users::{validate_changed_scope, validate_scope, is_mainstay_name, reserved, unmanaged_user_exists},
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize, text::pluralize};
 
@@ -43,7 +43,7 @@ impl UserManager for Postgres {
         }
         names::validate_length(name)?;
         require_no_replication_on_masked(node, user)?;
-        check_scope(user, &DatabaseManager::list(self, node).await?)?;
+        validate_scope(user, &DatabaseManager::list(self, node).await?)?;
         match replication_attribute(&connect_admin(node).await?, name).await? {
             Some(_) => Err(unmanaged_user_exists(name)),
             None => Ok(()),
@@ -59,7 +59,7 @@ impl UserManager for Postgres {
         if before.disabled || !before.is_replication_user() {
             require_no_replication_on_masked(node, after)?;
         }
-        check_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
+        validate_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
         let session = connect_admin(node).await?;
         if !after.is_replication_user()
             && is_last_replication_user(&session, node, &after.name).await?

@@ -28,7 +28,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{
-    check_backup_not_newer, chown_to_node_user, environment, remove_dir, remove_file,
+    require_backup_not_newer, chown_to_node_user, environment, remove_dir, remove_file,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -64,7 +64,7 @@ impl Backups for RedisFamily {
     }
 
     async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, metadata)?;
+        require_backup_not_newer(node, metadata)?;
         let data = &node.paths.data;
         if !files::is_file(data.join(DUMP_FILE)) {
             return Err(Error::integrity(format!(

@@ -4,7 +4,7 @@ use crate::{
     tls::{ca, echoing, now, secured, trusting},
     world::*,
 };
-use mainstay_gateway::{Authority, TlsNotes, TlsOptions};
+use mainstay_gateway::{Authority, TlsSettings, TlsOptions};
 use mainstay_model::{
     cluster::SocketAddress,
     connection::{ConnectionOutcome, EndpointKind},
@@ -25,7 +25,7 @@ async fn world() -> World {
     let options = TlsOptions { dir: dir.path().join("tls"), clock: now };
     Authority::open(&options.dir, now()).unwrap();
     let clients = ClientTls { flag: Some(TlsFlag { offset: 2, mask: 1 }), ..ClientTls::default() };
-    TlsNotes { clients, ..TlsNotes::default() }.write(&options.dir).unwrap();
+    TlsSettings { clients, ..TlsSettings::default() }.write(&options.dir).unwrap();
     World::with_tls(dir, 100, Some(options)).await
 }
 

@@ -1,7 +1,7 @@
 //! Clients that speak TLS, those that do not, and those that fail at it.
 
 use crate::world::*;
-use mainstay_gateway::{Authority, TlsNotes, TlsOptions};
+use mainstay_gateway::{Authority, TlsSettings, TlsOptions};
 use mainstay_model::{
     Time,
     route::{ClientTls, ClusterRoute, EncryptionRequest, RouteTarget},
@@ -51,7 +51,7 @@ async fn world(clock: fn() -> Time) -> World {
         protocols: vec!["shop".into()],
         flag: None,
     };
-    TlsNotes { names: vec!["db.example".into()], clients, ..TlsNotes::default() }
+    TlsSettings { names: vec!["db.example".into()], clients, ..TlsSettings::default() }
         .write(&options.dir)
         .unwrap();
     World::with_tls(dir, 100, Some(options)).await

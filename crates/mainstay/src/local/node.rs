@@ -7,7 +7,7 @@ use mainstay_cli::{
     exit::Outcome,
     output::{self, Show, card, note, or_dash, variant_name},
 };
-use mainstay_control::plan::clusters::urls::encoded;
+use mainstay_control::plan::clusters::urls::percent_encode;
 use mainstay_model::node::NodeRole;
 use mainstay_rpc::{
     AgentClient,
@@ -36,8 +36,8 @@ fn connect_to_agent(common: &Common, args: &LocalNode) -> Outcome<AgentClient> {
 pub(crate) async fn open(common: &Common, args: &LocalNode) -> Outcome<()> {
     let node =
         connect_to_agent(common, args)?.call(&StartNodeLocally { name: args.node.clone() }).await?;
-    let database = node.database.map(|name| format!("/{}", encoded(&name))).unwrap_or_default();
-    let url = format!("{}://{}@{}{database}", node.url_scheme, encoded(&node.user), node.address);
+    let database = node.database.map(|name| format!("/{}", percent_encode(&name))).unwrap_or_default();
+    let url = format!("{}://{}@{}{database}", node.url_scheme, percent_encode(&node.user), node.address);
     let login = Login {
         node: node.name,
         engine: node.engine,

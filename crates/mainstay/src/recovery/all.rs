@@ -15,7 +15,7 @@ use crate::server::{
     embedded::Server,
     now,
 };
-use mainstay_agent::{COPIES, DATABASE, recovery};
+use mainstay_agent::{SELF_BACKUP_DIR, DATABASE_FILE, recovery};
 use mainstay_control::{
     requests::restores::{
         disaster::{
@@ -110,7 +110,7 @@ pub struct RecoveryReport {
 
 pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
     let opened = open_storages(ReadOnly::default())?;
-    let is_continued = request.config.data_dir.join(DATABASE).exists();
+    let is_continued = request.config.data_dir.join(DATABASE_FILE).exists();
     let mut planned = if is_continued {
         continue_recovery(request, &opened.storages).await?
     } else {
@@ -137,7 +137,7 @@ async fn begin_recovery(request: Request, storages: &dyn Storages) -> Result<Pla
     };
     let (staged, _) = mainstay_recovery::stage(storages, &stage).await?;
     if let Some(storage) = staged.storage_id().filter(|_| request.has_new_login) {
-        prepare::note_new_login(&staged.store, &storage, now()).await?;
+        prepare::record_new_login(&staged.store, &storage, now()).await?;
     }
     let storage = staged.storage_name().await;
     let at = staged.backup.created_at;
@@ -149,7 +149,7 @@ async fn begin_recovery(request: Request, storages: &dyn Storages) -> Result<Pla
         "passwords, database users, schedules and settings are those of that time".into(),
     ];
     steps.extend(prepare::retire_lost_storages(&staged.store, &local_storage(&dir), now()).await?);
-    let warnings = [vec![staged.replaces()], staged.warnings].concat();
+    let warnings = [vec![staged.replacement_warning()], staged.warnings].concat();
     Ok(PlannedRecovery {
         steps,
         warnings,
@@ -194,7 +194,7 @@ async fn continue_recovery(request: Request, storages: &dyn Storages) -> Result<
     )];
     if !request.is_dry_run {
         let local = local_storage(&dir);
-        reconcile::search_again(&store, storages, &local, recovery::backup, now()).await?;
+        reconcile::search_again(&store, storages, &local, recovery::describe_backup, now()).await?;
         steps.extend(prepare::retire_lost_storages(&store, &local, now()).await?);
     }
     Ok(PlannedRecovery { steps, ..PlannedRecovery::new(request, dir, store, Some(lock)) })
@@ -353,7 +353,7 @@ impl PlannedRecovery {
         };
         config.tasks.disabled.extend(PAUSED_TASKS.map(String::from));
         let server = Server::start(config).await?;
-        let restored = restore::all(
+        let restored = restore::recover_all(
             &server.app,
             &self.request.options,
             &self.lost_hosts,
@@ -362,7 +362,7 @@ impl PlannedRecovery {
         )
         .await;
         let backed_up =
-            self_backup::check(&server.app, &self.data_dir.join(COPIES), &mut None, true).await;
+            self_backup::check(&server.app, &self.data_dir.join(SELF_BACKUP_DIR), &mut None, true).await;
         let failed = self_backup::list(&server.app)
             .await
             .unwrap_or_default()

@@ -46,7 +46,7 @@ pub(crate) async fn rebuild(
     };
     let (staged, reconciled) = mainstay_recovery::stage(&opened.storages, &request).await?;
     let coverage = coverage::load(&staged.store, request.options).await?;
-    let mut warnings = [vec![staged.replaces()], staged.warnings].concat();
+    let mut warnings = [vec![staged.replacement_warning()], staged.warnings].concat();
     for missing in coverage.missing {
         warnings.push(format!(
             "cluster {} is newer than this backup; {}",

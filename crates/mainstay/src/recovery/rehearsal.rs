@@ -149,7 +149,7 @@ async fn rehearse(
     let stop = CancellationToken::new();
     let _stops_runner = stop.clone().drop_guard();
     let runner = app.runner.start(stop.clone()).await;
-    let clusters = rehearse::all(&app, &request.options, report.started_at, watcher).await;
+    let clusters = rehearse::rehearse_all(&app, &request.options, report.started_at, watcher).await;
     stop.cancel();
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, runner).await;
     agent.shut_down().await;

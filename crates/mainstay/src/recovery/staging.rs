@@ -4,7 +4,7 @@
 //! control plane or none.
 
 use crate::server::{data_dir, orphans, scratch_dir, tls};
-use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY};
+use mainstay_agent::{CA_FILES, DATABASE_FILE, INSTALLATION_FILE, KEY_FILE};
 use mainstay_model::{Error, ErrorCode, Result};
 use std::{
     fs::{DirBuilder, File},
@@ -49,7 +49,7 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         let _ = scratch_dir::remove(&self.scratch);
-        if self.is_new && !self.data_dir.join(DATABASE).exists() {
+        if self.is_new && !self.data_dir.join(DATABASE_FILE).exists() {
             let _ = std::fs::remove_file(data_dir::lock_path(&self.data_dir));
             let _ = std::fs::remove_dir(&self.data_dir);
         }
@@ -59,7 +59,7 @@ impl Drop for Staging {
 /// Fails if the directory already has a control plane. It may have the directories of nodes, even
 /// with running engines, which are adopted later.
 pub(super) fn refuse_existing_installation(dir: &Path) -> Result<()> {
-    if !dir.join(DATABASE).exists() && !dir.join(mainstay_agent::STANDBY).exists() {
+    if !dir.join(DATABASE_FILE).exists() && !dir.join(mainstay_agent::STANDBY_FILE).exists() {
         return Ok(());
     }
     let message = format!(
@@ -73,11 +73,11 @@ pub(super) fn refuse_existing_installation(dir: &Path) -> Result<()> {
 /// installation has created here is kept beside it. Returns whether there is now a CA that they may
 /// know.
 fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
-    if !CA.iter().all(|name| staging.join(name).exists()) {
-        return Ok(CA.iter().all(|name| tls.join(name).exists()));
+    if !CA_FILES.iter().all(|name| staging.join(name).exists()) {
+        return Ok(CA_FILES.iter().all(|name| tls.join(name).exists()));
     }
     data_dir::create_private(tls)?;
-    for name in CA {
+    for name in CA_FILES {
         let recovered = std::fs::read(staging.join(name))?;
         let file = tls.join(name);
         if std::fs::read(&file).is_ok_and(|existing| existing != recovered) {
@@ -97,16 +97,16 @@ pub(super) fn publish(staging: Staging) -> Result<bool> {
     let agent = dir.join("agent");
     DirBuilder::new().recursive(true).mode(0o700).create(&agent)?;
     // A data directory that has nodes keeps its installation file, which says whose nodes they are.
-    if !agent.join(INSTALLATION).exists() {
-        std::fs::rename(staging.join(INSTALLATION), agent.join(INSTALLATION))?;
+    if !agent.join(INSTALLATION_FILE).exists() {
+        std::fs::rename(staging.join(INSTALLATION_FILE), agent.join(INSTALLATION_FILE))?;
     }
-    if dir.join(KEY).exists() && std::fs::read(dir.join(KEY))? != std::fs::read(staging.join(KEY))?
+    if dir.join(KEY_FILE).exists() && std::fs::read(dir.join(KEY_FILE))? != std::fs::read(staging.join(KEY_FILE))?
     {
-        std::fs::rename(dir.join(KEY), dir.join("key.before-recovery"))?;
+        std::fs::rename(dir.join(KEY_FILE), dir.join("key.before-recovery"))?;
     }
-    std::fs::copy(staging.join(KEY), staging.join("key.new"))?;
+    std::fs::copy(staging.join(KEY_FILE), staging.join("key.new"))?;
     for (from, to) in
-        [(staging.join("key.new"), dir.join(KEY)), (staging.join(DATABASE), dir.join(DATABASE))]
+        [(staging.join("key.new"), dir.join(KEY_FILE)), (staging.join(DATABASE_FILE), dir.join(DATABASE_FILE))]
     {
         File::open(&from)?.sync_all()?;
         std::fs::rename(&from, &to)?;

@@ -104,7 +104,7 @@ impl Renewal {
     async fn run(mut self) {
         let app = self.app.clone();
         loop {
-            supervisor::activate(&app, TASK, self.order_if_due()).await;
+            supervisor::run_supervised(&app, TASK, self.order_if_due()).await;
             public_certificate::report(&app, self.state());
             let now = super::now();
             let seconds = self.record.next_order(now).seconds_since(now);

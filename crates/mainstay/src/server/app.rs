@@ -47,7 +47,7 @@ pub(super) async fn open_app(
                 .map_or(data_dir.into(), |(dir, _)| dir),
         ),
         plans_file: Some(data_dir.join(plans_file::NAME)),
-        self_backup_dir: Some(data_dir.join(mainstay_agent::COPIES)),
+        self_backup_dir: Some(data_dir.join(mainstay_agent::SELF_BACKUP_DIR)),
         copy_retry_seconds: config.copy_again_after.into(),
         storage_roots: config.storage_roots.clone(),
         lease_ms: config.lease_ms,
@@ -80,7 +80,7 @@ pub(super) async fn open_app(
         config.host_listen_address,
     )
     .await?;
-    hosts::claims::open(&app, served_agent.claims.clone()).await?;
+    hosts::claims::enforce_stored_claim(&app, served_agent.claims.clone()).await?;
     Ok(app)
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn settle(
     // A host decides once for each connection whether the caller is a control plane. A former
     // standby has only a host's certificate.
     network::renew_certificate(data_dir, &first);
-    claims::start(app).await?;
+    claims::claim_or_step_down(app).await?;
     if missing.is_some() {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_first_host(
             app.clone(),

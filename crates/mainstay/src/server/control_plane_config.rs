@@ -2,7 +2,7 @@
 //! in PostgreSQL. The first host creates them and gives them to its standbys.
 
 use super::{config::Config, data_dir, membership, now, tls};
-use mainstay_agent::{DATABASE, STANDBY};
+use mainstay_agent::{DATABASE_FILE, STANDBY_FILE};
 use mainstay_control::requests::hosts::become_first;
 use mainstay_gateway::Authority;
 use mainstay_model::{
@@ -58,7 +58,7 @@ fn ca_files(data_dir: &Path) -> [PathBuf; 2] {
 
 impl ControlPlaneConfig {
     pub fn read(data_dir: &Path) -> Result<Option<ControlPlaneConfig>> {
-        let file = data_dir.join(STANDBY);
+        let file = data_dir.join(STANDBY_FILE);
         let damaged = |_| {
             Error::integrity(format!(
                 "{} is damaged; if another host leads, delete the file",
@@ -122,11 +122,11 @@ impl ControlPlaneConfig {
             }
         };
         data_dir::write_secret(
-            &data_dir.join(STANDBY),
+            &data_dir.join(STANDBY_FILE),
             &serde_json::to_vec(&control_plane.own).map_err(Error::internal)?,
         )?;
-        if data_dir.join(DATABASE).exists() {
-            std::fs::rename(data_dir.join(DATABASE), data_dir.join(format!("{DATABASE}.moved")))?;
+        if data_dir.join(DATABASE_FILE).exists() {
+            std::fs::rename(data_dir.join(DATABASE_FILE), data_dir.join(format!("{DATABASE_FILE}.moved")))?;
         }
         Ok(Some(control_plane))
     }
@@ -270,8 +270,8 @@ async fn move_to_postgres(
     let key = Secret::new(hex::encode(sealer.reveal_key()));
     let postgres = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
     let sqlite =
-        Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE))?, sealer).await?;
-    let first = become_first::share(&sqlite, &postgres, config.host_address, now()).await;
+        Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE_FILE))?, sealer).await?;
+    let first = become_first::copy_to_shared_store(&sqlite, &postgres, config.host_address, now()).await;
     tokio::join!(sqlite.close(), postgres.close());
     let first = first?;
     Authority::open(&tls::authority_dir(data_dir), now())?;

@@ -216,7 +216,7 @@ pub fn sealer(data_dir: &Path) -> Result<Sealer> {
 }
 
 fn new_key(data_dir: &Path, path: &Path) -> Result<Sealer> {
-    if data_dir.join("mainstay.db").exists() || data_dir.join(mainstay_agent::STANDBY).exists() {
+    if data_dir.join("mainstay.db").exists() || data_dir.join(mainstay_agent::STANDBY_FILE).exists() {
         let message = format!(
             "{} is missing; without this key, the stored secrets cannot be read; restore the file from your backup",
             path.display()
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn the_command_line_knows_the_file_of_a_standby() {
-        assert_eq!(mainstay_cli::data_dir::STANDBY, mainstay_agent::STANDBY);
+        assert_eq!(mainstay_cli::data_dir::STANDBY, mainstay_agent::STANDBY_FILE);
     }
 
     #[test]

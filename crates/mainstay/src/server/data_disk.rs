@@ -6,7 +6,7 @@
 //! behind.
 
 use super::{data_dir, membership};
-use mainstay_agent::{DATABASE, STANDBY};
+use mainstay_agent::{DATABASE_FILE, STANDBY_FILE};
 use mainstay_cli::{
     output,
     service_marker::{Marker, marker_file, marker_of_service, read_marker},
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Whether the directory has an installation. An unreadable one counts, so that opening it reports
 /// the real error.
 pub fn has_installation(dir: &Path) -> bool {
-    [DATABASE, STANDBY].iter().any(|file| dir.join(file).try_exists().unwrap_or(true))
+    [DATABASE_FILE, STANDBY_FILE].iter().any(|file| dir.join(file).try_exists().unwrap_or(true))
         || membership::has_joined(dir)
 }
 
@@ -113,7 +113,7 @@ fn describe(missing: &MissingData, dir: &Path) -> String {
             point.display()
         ),
         MissingData::Installation => format!(
-            "the data directory {dir} had an installation of Mainstay, and its {DATABASE} is missing now. Mount the right disk, or use \
+            "the data directory {dir} had an installation of Mainstay, and its {DATABASE_FILE} is missing now. Mount the right disk, or use \
              `mainstay recover --control-plane`; to start an empty installation, delete {marker}"
         ),
     }

@@ -120,7 +120,7 @@ pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
     let is_infrastructure = |instance: &&InstanceStatus| {
         mainstay_agent::is_gateway(&instance.id)
             || instance.id.0 == "etcd"
-            || instance.id.0.starts_with(mainstay_agent::POOLER)
+            || instance.id.0.starts_with(mainstay_agent::POOLER_ID_PREFIX)
     };
     let (gateways, engines): (Vec<_>, Vec<_>) = instances.iter().partition(is_infrastructure);
     // A process that cannot be stopped does not keep the others running. etcd passes its leadership

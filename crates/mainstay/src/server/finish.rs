@@ -118,7 +118,7 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     tracing::info!(
         "clients are waiting and Mainstay is not running; finishing the operation that holds them"
     );
-    let finished = keep_running::until_let_in(&app, &shutdown).await;
+    let finished = keep_running::run_until_endpoints_open(&app, &shutdown).await;
     agent.shut_down().await;
     store.close().await;
     finished
@@ -185,7 +185,7 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
 /// may use the agent's runtime.
 async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Result<()> {
     // The control plane is on another host, or may have moved there.
-    if super::membership::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY).exists() {
+    if super::membership::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY_FILE).exists() {
         return Ok(());
     }
     let last_start = read_last_start(data_dir)?;

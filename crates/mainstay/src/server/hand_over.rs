@@ -51,10 +51,10 @@ async fn request_hand_over(data_dir: &Path) -> Result<Vec<String>> {
     let timed_out = |_| {
         Error::timed_out(format!(
             "the control plane has not finished within {} s",
-            shutdown::LONGEST.as_secs()
+            shutdown::MAX_HANDOVER_DURATION.as_secs()
         ))
     };
-    timeout(shutdown::LONGEST, control.call(&HandOverPrimaries {})).await.map_err(timed_out)?
+    timeout(shutdown::MAX_HANDOVER_DURATION, control.call(&HandOverPrimaries {})).await.map_err(timed_out)?
 }
 
 /// Handles [`HandOverPrimaries`] from `host`, where `None` is the first host.

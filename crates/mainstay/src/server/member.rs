@@ -15,7 +15,7 @@ use mainstay_cli::{
     output::{self, note},
 };
 use mainstay_drivers::progress::Progress;
-use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
+use mainstay_gateway::{Identity, Peer, Role, TlsSettings};
 use mainstay_model::{
     Error, ErrorCode, HostId, Result,
     fleet::{self, AGENT_PORT, JoinToken},
@@ -69,8 +69,8 @@ pub(crate) async fn join(args: Join, data_dir: &Path) -> Result<()> {
             .await?;
     identity.install(&joined.chain)?;
     // These files may belong to another installation. A standby gets them again.
-    let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY));
-    let _ = std::fs::remove_file(data_dir.join(mainstay_agent::CLAIM));
+    let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY_FILE));
+    let _ = std::fs::remove_file(data_dir.join(mainstay_agent::CLAIM_FILE));
     let membership = Membership {
         host: joined.host,
         name: joined.name,
@@ -116,7 +116,7 @@ async fn resolve(server: &str) -> Result<SocketAddr> {
 /// on every machine, may become an agent.
 async fn refuse_installation(data_dir: &Path) -> Result<()> {
     let database = data_dir.join("mainstay.db");
-    let mut is_used = data_dir.join(mainstay_agent::STANDBY).exists();
+    let mut is_used = data_dir.join(mainstay_agent::STANDBY_FILE).exists();
     if has_joined(data_dir) {
         return Ok(());
     }
@@ -174,7 +174,7 @@ pub(super) async fn run(
         network::listen(local, hint).await?
     };
     let [chain, key, _] = Identity::of(&data_dir).files();
-    TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::client_tls() }
+    TlsSettings { names: vec![], given: Some((chain, key)), clients: tls::client_tls() }
         .write(&tls::authority_dir(&data_dir))?;
     let unreachable = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
     let first = mainstay_rpc::AgentClient::remote(

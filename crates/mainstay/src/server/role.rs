@@ -135,7 +135,7 @@ async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<T
     {
         return Ok((Some(control_plane), Some(passed)));
     }
-    let term = match timeout(CALL_TIMEOUT, lease.look()).await {
+    let term = match timeout(CALL_TIMEOUT, lease.read()).await {
         Ok(Ok(heartbeat)) if heartbeat.term() == last_term => {
             take_lease(&lease, &heartbeat, &dir).await
         }
@@ -182,7 +182,7 @@ async fn stand_by(data_dir: &Path) -> TermStart {
             known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
         let heartbeat = timeout(call_timeout(last_heartbeat.is_some()), async {
-            lease.watch(&own.host).await.and(lease.look().await)
+            lease.report_standby(&own.host).await.and(lease.read().await)
         })
         .await;
         let heartbeat = heartbeat

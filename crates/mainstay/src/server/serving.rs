@@ -80,14 +80,14 @@ pub(super) async fn serve_agent_with(
     let local_storages = mainstay_storages::OpenStorages::new()
         .with_read_only(config.read_only.clone())
         .with_borg(borg)
-        .with_nodes(data_dir.join("nodes"));
+        .with_nodes_dir(data_dir.join("nodes"));
     let local_storages =
-        local_storages.with_elsewhere(control_plane.and_then(ControlPlaneConfig::remote_origin));
+        local_storages.with_other_host_dir(control_plane.and_then(ControlPlaneConfig::remote_origin));
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {
             let guard = Arc::new(ClaimGuard::new(
                 local_storages
-                    .with_uploads(data_dir.join("agent/uploads"))
+                    .with_state_dir(data_dir.join("agent/uploads"))
                     .with_scratch(data_dir.join("agent")),
             ));
             (guard.clone(), Some(guard))

@@ -7,7 +7,7 @@
 //! certificate instead.
 
 use super::{config::Config, now};
-use mainstay_gateway::{Authority, TlsNotes};
+use mainstay_gateway::{Authority, TlsSettings};
 use mainstay_identity::acme::{CHALLENGE_PROTOCOL, Certificates};
 use mainstay_model::{Error, Result, Time, route::ClientTls};
 use rustls::{
@@ -86,7 +86,7 @@ pub fn prepare_for_gateway(config: &Config, data_dir: &Path, host_name: &str) ->
         .transpose()?;
     let names =
         server_names(config, host_name).into_iter().filter(|name| name.is_ascii()).collect();
-    TlsNotes { names, given, clients: client_tls() }.write(&authority_dir(data_dir))
+    TlsSettings { names, given, clients: client_tls() }.write(&authority_dir(data_dir))
 }
 
 /// Returns the ways in which the clients of all engines ask for TLS.

@@ -255,7 +255,7 @@ async fn lead(
 }
 
 async fn note_endpoints_elsewhere(app: &App) -> Result<()> {
-    for cluster in clusters::elsewhere(app).await? {
+    for cluster in clusters::with_endpoint_elsewhere(app).await? {
         let name = &cluster.name;
         note(format!(
             "the endpoint of {name} is still {}; to move it: mainstay cluster move-endpoint {name}",

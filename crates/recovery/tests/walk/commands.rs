@@ -49,7 +49,7 @@ pub async fn submit(
     let cluster = resolve(app, target).await;
     let operation = match change {
         Change::Create { has_pitr } => {
-            let pitr = pitr::Wanted { on: *has_pitr, ..pitr::Wanted::default() };
+            let pitr = pitr::PitrRequest { on: *has_pitr, ..pitr::PitrRequest::default() };
             create::create(
                 app,
                 by,
@@ -85,7 +85,7 @@ pub async fn submit(
         Change::Delete => {
             deletion::delete(app, by, &cluster?, Deletion { confirm, ..Default::default() }).await?
         }
-        Change::RotatePassword => clusters::rotate(app, by, &cluster?).await?,
+        Change::RotatePassword => clusters::rotate_credentials(app, by, &cluster?).await?,
         Change::CreateUser { name } => {
             let cluster = cluster?;
             let user = DbUser::new(name.clone(), DbAccess::ReadOnly, app.now());

@@ -2,7 +2,7 @@
 //! program does.
 
 use crate::storages::{Buckets, MachineStorages};
-use mainstay_agent::{COPIES, DATABASE, INSTALLATION};
+use mainstay_agent::{SELF_BACKUP_DIR, DATABASE_FILE, INSTALLATION_FILE};
 use mainstay_control::{
     App,
     requests::{
@@ -102,11 +102,11 @@ impl Machine {
             prepare::retire_lost_storages(&staged.store, local_storage, now()).await?;
         }
         staged.store.close().await;
-        std::fs::rename(dir.join(DATABASE), fakes.scratch().join(DATABASE))?;
+        std::fs::rename(dir.join(DATABASE_FILE), fakes.scratch().join(DATABASE_FILE))?;
         if !is_rehearsal {
             let agent = fakes.data_dir().join("agent");
             std::fs::create_dir_all(&agent)?;
-            std::fs::rename(dir.join(INSTALLATION), agent.join(INSTALLATION))?;
+            std::fs::rename(dir.join(INSTALLATION_FILE), agent.join(INSTALLATION_FILE))?;
         }
         Machine::on(fakes, storages).await
     }
@@ -120,7 +120,7 @@ impl Machine {
         machine.open().await?;
         let app = machine.app().clone();
         let mut report = Report::default();
-        for cluster in restore::all(&app, options, &[], &[], &Silent).await? {
+        for cluster in restore::recover_all(&app, options, &[], &[], &Silent).await? {
             match cluster.result {
                 RecoveryOutcome::Failed => {
                     report.failed.extend(cluster.reason.map(|why| (cluster.cluster, why)))
@@ -138,7 +138,7 @@ impl Machine {
         let machine = Machine::staged(buckets, kit, options, true).await?;
         let control = machine.world.start_control().await?;
         let mut report = Report::default();
-        for cluster in rehearse::all(&control.app, options, now(), &Silent).await? {
+        for cluster in rehearse::rehearse_all(&control.app, options, now(), &Silent).await? {
             match cluster.result.known() {
                 Some(RehearsalResult::Failed) => {
                     report.failed.extend(cluster.reason.map(|why| (cluster.cluster, why)))
@@ -164,8 +164,8 @@ impl Machine {
         self.storages.forget_replacement();
         self.seen = None;
         self.control = Some(self.world.start_control().await?);
-        claims::open(self.app(), Some(self.storages.clone())).await?;
-        claims::start(self.app()).await
+        claims::enforce_stored_claim(self.app(), Some(self.storages.clone())).await?;
+        claims::claim_or_step_down(self.app()).await
     }
 
     /// As `mainstay up`, and `host take-over` if it was replaced.
@@ -198,7 +198,7 @@ impl Machine {
     }
 
     pub async fn back_itself_up(&mut self, is_asked: bool) -> Result<()> {
-        let dir = self.world.fakes.data_dir().join(COPIES);
+        let dir = self.world.fakes.data_dir().join(SELF_BACKUP_DIR);
         self_backup::check(&self.app().clone(), &dir, &mut self.seen, is_asked).await
     }
 

@@ -213,7 +213,7 @@ impl Installation for FakeSite {
             let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
             let mut all = vec![];
             for cluster in clusters {
-                let view = clusters::as_last_seen(app, cluster).await?;
+                let view = clusters::view_from_last_probes(app, cluster).await?;
                 all.push(Status {
                     name: view.cluster.name.to_string(),
                     is_stopped: view.cluster.desired_state == DesiredState::Stopped,

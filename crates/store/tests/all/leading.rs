@@ -28,7 +28,7 @@ async fn one_leads_and_only_its_writes_succeed() {
     assert!(inspect(&format!("{url}-missing")).await.unwrap_err().contains("does not exist"));
     let store = open(&url).await;
     let lease = Lease::at(&url).unwrap();
-    let empty = lease.look().await.unwrap();
+    let empty = lease.read().await.unwrap();
     assert_eq!([lease.take(&empty).await, lease.take(&empty).await], [Ok(Some(1)), Ok(None)]);
     assert_eq!(inspect(&url).await, Ok(DatabaseStatus::InUse));
     store.lead_in(1);
@@ -40,13 +40,13 @@ async fn one_leads_and_only_its_writes_succeed() {
         let _ = begun.now_or_never();
         put(&store, &micros.to_string()).await.unwrap();
     }
-    let before = lease.look().await.unwrap();
+    let before = lease.read().await.unwrap();
     assert_eq!(
         (lease.renew(1, 7).await, lease.take(&before).await),
         (Ok(true), Ok(None)),
         "it was renewed since"
     );
-    assert_eq!(lease.take(&lease.look().await.unwrap()).await, Ok(Some(2)));
+    assert_eq!(lease.take(&lease.read().await.unwrap()).await, Ok(Some(2)));
     assert_eq!(
         (lease.renew(1, 8).await, put(&store, "late").await.map_err(|e| e.code.to_string())),
         (Ok(false), Err("not_leading".into()))
@@ -64,5 +64,5 @@ async fn one_leads_and_only_its_writes_succeed() {
         (projects::list(&mut conn).await, kv::get(&mut conn, "a").await),
         (Ok(vec![default]), Ok(Some("199".into())))
     );
-    assert_eq!(Lease::at(&back_url).unwrap().look().await.unwrap().term(), 0);
+    assert_eq!(Lease::at(&back_url).unwrap().read().await.unwrap().term(), 0);
 }

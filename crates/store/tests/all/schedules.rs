@@ -104,13 +104,13 @@ async fn what_they_made(store: &Store, shop: &Cluster, early: &Schedule) {
         backups::insert(&mut tx, one).await.unwrap();
     }
     assert_eq!(
-        backups::last_whole_of_schedules(&mut tx).await.unwrap(),
+        backups::last_complete_of_schedules(&mut tx).await.unwrap(),
         [(early.id.clone(), at(1))]
     );
     later.status = mainstay_model::backup::BackupStatus::Completed;
     backups::update(&mut tx, &later).await.unwrap();
     assert_eq!(
-        backups::last_whole_of_schedules(&mut tx).await.unwrap(),
+        backups::last_complete_of_schedules(&mut tx).await.unwrap(),
         [(early.id.clone(), at(2))]
     );
     commit(tx).await.unwrap();

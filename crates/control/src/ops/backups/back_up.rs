@@ -6,7 +6,7 @@
 //! The backup's row is written together with the operation. It ends as completed if every copy was
 //! verified, as partial if some were, else as failed.
 
-pub(crate) use crate::services::backups::settle;
+pub(crate) use crate::services::backups::update_status_from_copies;
 
 use crate::{
     App,
@@ -16,7 +16,7 @@ use crate::{
         nodes::shard_steps,
     },
     plan::{
-        backups::{base_backup, damage, histories::number_of, preflight, suspicious},
+        backups::{base_backup, damage, histories::history_number_of, preflight, suspicious},
         nodes::candidate,
     },
     services::{
@@ -189,7 +189,7 @@ impl Operation for BackUp {
 
 pub(super) async fn check_clock(cx: &StepContext<App>, state: &State) -> Result<()> {
     let last_good = cx.app.last_good_backup(&state.cluster).await?;
-    preflight::clock_is_sane(cx.app.now(), last_good.as_ref())
+    preflight::require_sane_clock(cx.app.now(), last_good.as_ref())
 }
 
 async fn choose_source(cx: &StepContext<App>, state: &mut State) -> Result<()> {
@@ -227,7 +227,7 @@ async fn choose_source(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         return Ok(());
     };
     let candidates = topology.replicas().filter(|n| n.is_verified()).filter(|n| {
-        n.phase.is_none() && candidate::may_capture(&cx.app.observed(&n.id), &observation)
+        n.phase.is_none() && candidate::can_be_backup_source(&cx.app.observed(&n.id), &observation)
     });
     for replica in candidates {
         if reaches_position(cx, &topology, replica, &position).await {
@@ -262,7 +262,7 @@ pub(super) async fn capture(cx: &StepContext<App>, state: &mut State) -> Result<
     let missing: Vec<StorageId> =
         backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
     let is_scheduled = backup.schedule.is_some();
-    let turn = write_queue::take(
+    let turn = write_queue::acquire_permit(
         cx,
         is_scheduled,
         state.barrier.as_ref().map(|p| p.id.as_str()),
@@ -277,7 +277,7 @@ pub(super) async fn capture(cx: &StepContext<App>, state: &mut State) -> Result<
         // The node chosen before the wait may no longer be suitable.
         choose_source(cx, state).await?;
         topology = topology::load(&cx.app, &state.cluster).await?;
-        topology.cluster = shards::as_seen(&cx.app, topology.cluster);
+        topology.cluster = shards::with_probed_primaries(&cx.app, topology.cluster);
     }
     let source = state.source.clone().unwrap_or(topology.primary()?.id.clone());
     let plan = topology.plan_of(&source)?;
@@ -310,22 +310,22 @@ async fn capture_to_all(
     }
     let mut earlier_backups = cx.app.cluster_backups(&state.cluster).await?;
     let expected =
-        storages.iter().map(|storage| preflight::expected(&earlier_backups, storage)).collect();
+        storages.iter().map(|storage| preflight::expected_added_bytes(&earlier_backups, storage)).collect();
     let provenance =
         histories::provenance(&mut *cx.app.store.read().await?, &state.cluster).await?;
     // Two restores of one backup reach the same positions with other data.
     let lineage = &provenance.lineage;
-    earlier_backups.retain(|earlier| number_of(lineage, earlier) == Some(lineage.live_number()));
+    earlier_backups.retain(|earlier| history_number_of(lineage, earlier) == Some(lineage.live_number()));
     let shards = shard_steps::sources(topology)?;
     let lag_limits = if shards.is_empty() { throttle_limits(cx, topology, &plan)? } else { None };
     let is_full = state.full || state.cold.is_some();
     let base =
         if is_full { None } else { base_backup::choose(&earlier_backups, storages, &plan.name) };
     let base = base.map(|c| IncrementalBase { backup: c.backup, snapshots: c.snapshots });
-    let label = backups::label(backup);
+    let label = backups::snapshot_label(backup);
     let barrier = state.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
-    let cold = state.cold.map(|capture_mode| cold::sources(topology, capture_mode)).transpose()?;
+    let cold = state.cold.map(|capture_mode| cold::build_sources(topology, capture_mode)).transpose()?;
     let verb = CaptureBackup {
         plan,
         repositories,
@@ -406,10 +406,10 @@ async fn copy_from(
     snapshot: &str,
     storages: &[StorageId],
 ) -> Result<Vec<Result<StoredSnapshot>>> {
-    let from = repositories::repository_of(&cx.app, backup, good).await?;
+    let from = repositories::repository_of_backup(&cx.app, backup, good).await?;
     let mut results = vec![];
     for storage in storages {
-        let to = repositories::repository_of(&cx.app, backup, storage).await?;
+        let to = repositories::repository_of_backup(&cx.app, backup, storage).await?;
         let verb = CopySnapshot {
             from: from.clone(),
             snapshot: snapshot.into(),
@@ -478,8 +478,8 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
     let is_restoring =
         store::clusters::get(tx, &state.cluster).await?.phase == Some(ClusterStatus::Restoring);
     let is_new_data = is_restoring && backup.kind != BackupKind::PreRestore;
-    let previous = backups::compared_with(tx, last_good, &restores).await?.filter(|_| !is_new_data);
-    let source_doubt = unverified::doubt(tx, state.source.as_ref()).await?;
+    let previous = backups::comparison_baseline(tx, last_good, &restores).await?.filter(|_| !is_new_data);
+    let source_doubt = unverified::distrust_reason(tx, state.source.as_ref()).await?;
     for (storage, result) in &state.results {
         if let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) {
             record_copy(copy, result);
@@ -489,16 +489,16 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
         backup.data_bytes = Some(stored.data_bytes);
         backup.engine_version = stored.facts.pinned_version();
         backup.checks.clone_from(&stored.checks);
-        let doubt = suspicious::suspicious(stored.data_bytes, &stored.facts, previous.as_ref());
+        let doubt = suspicious::suspicion_reason(stored.data_bytes, &stored.facts, previous.as_ref());
         let doubt = source_doubt.or(doubt);
-        let damage = damage::damaged(&stored.facts);
+        let damage = damage::describe_damage(&stored.facts);
         backup.verification = if doubt.is_some() || damage.is_some() {
             Verification::Suspicious
         } else {
             Verification::Verified
         };
         if let Some(damage) = damage {
-            backup.checks.push(mainstay_model::backup::Check::new(damage::PAGES, false, damage));
+            backup.checks.push(mainstay_model::backup::Check::new(damage::PAGE_CHECKSUMS_CHECK, false, damage));
         } else if let Some(reason) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
             cx.app.signals.restore_test_ended.notify_one();
@@ -510,7 +510,7 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
         }
         backup.metadata = Some(stored.facts.clone());
     }
-    settle(&mut backup);
+    update_status_from_copies(&mut backup);
     backup.finished_at = Some(cx.app.now());
     store::backups::update(tx, &backup).await?;
     release_schedule(cx, tx, &backup).await

@@ -9,7 +9,7 @@ use crate::{
     ops::{backups::child_backup, restores::group_barrier},
     services::backups::{
         copies, group_backups,
-        groups::{self, HOLD_MS},
+        groups::{self, MAX_WRITE_PAUSE_MS},
         schedules,
     },
 };
@@ -38,7 +38,7 @@ pub(crate) async fn begin_parts(
     let id = format!("{}/{}", group_backup.id, group_backup.round);
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
     let barrier =
-        GroupBarrier { id, members, gather_ms: app.options.group_barrier_ms, hold_ms: HOLD_MS };
+        GroupBarrier { id, members, gather_ms: app.options.group_barrier_ms, hold_ms: MAX_WRITE_PAUSE_MS };
     group_backup.parts.clear();
     for (cluster, mut backup) in rows {
         backup.part_of = Some(group_backup.id.clone());
@@ -63,7 +63,7 @@ pub(crate) async fn begin_next_round(
     requested_by: &str,
 ) -> Result<GroupBackup> {
     let group = store::groups::get(&mut *app.store.read().await?, &group_backup.group).await?;
-    let mut rows = groups::rows(app, &group, group_backup).await?;
+    let mut rows = groups::build_member_backups(app, &group, group_backup).await?;
     let by_storage = group_backup
         .copy_retention
         .iter()

@@ -56,7 +56,7 @@ impl Operation for BackUpWithStop {
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, state: &State) -> Result<()> {
-        clusters::running(&topology::load(app, &state.cluster).await?.cluster)?;
+        clusters::require_running(&topology::load(app, &state.cluster).await?.cluster)?;
         preconditions::require_all_hosts(app, &state.cluster).await
     }
 
@@ -66,7 +66,7 @@ impl Operation for BackUpWithStop {
             Effect::Prepare => {
                 back_up::check_clock(cx, state).await?;
                 remove_copies(cx, &topology).await?;
-                cold::check(&cx.app, &topology, true).await.map(drop)
+                cold::validate_and_measure(&cx.app, &topology, true).await.map(drop)
             }
             Effect::Hold => routes::set_mode(cx, &topology, &RoutingMode::HoldAndCut).await,
             Effect::Stop => node_steps::stop_nodes(cx, topology.replicas_first()).await,

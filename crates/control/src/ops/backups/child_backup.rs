@@ -8,8 +8,8 @@ use crate::{
     },
     services::{
         backups::{
-            DEFAULT_RETENTION_DAYS, cluster_storages, cold::ColdCapture, copies, copies_in,
-            copy_queue, get, row,
+            DEFAULT_RETENTION_DAYS, cluster_storages, cold::ColdCapture, copies, new_copy_records,
+            copy_queue, get, new_backup_record,
         },
         storages,
     },
@@ -35,9 +35,9 @@ pub(crate) async fn begin_for_pitr(
     cluster: &Cluster,
     pitr_config: &PitrConfig,
 ) -> Result<BackupId> {
-    let copies = copies_in(tx, &pitr_config.storages).await?;
+    let copies = new_copy_records(tx, &pitr_config.storages).await?;
     let days = pitr_config.keep_days.max(DEFAULT_RETENTION_DAYS);
-    let backup = row(app, cluster, BackupKind::Scheduled, BEGINS_WINDOW.into(), Some(days), copies);
+    let backup = new_backup_record(app, cluster, BackupKind::Scheduled, BEGINS_WINDOW.into(), Some(days), copies);
     begin(app, tx, cluster, &backup, "mainstay").await?;
     Ok(backup.id)
 }
@@ -50,8 +50,8 @@ pub(crate) async fn begin_for_new_primary(
     storages: &[StorageId],
     description: &str,
 ) -> Result<()> {
-    let copies = copies_in(tx, storages).await?;
-    let backup = row(
+    let copies = new_copy_records(tx, storages).await?;
+    let backup = new_backup_record(
         app,
         cluster,
         BackupKind::Promotion,
@@ -75,7 +75,7 @@ pub(crate) async fn begin_for_new_primary(
 /// The cluster's off-site storages get a copy of the backup afterwards, if it does not go there
 /// anyway.
 async fn queue_offsite_copies(tx: &mut Tx, cluster: &Cluster, backup: &Backup) -> Result<()> {
-    let mut storages = cluster_storages::offsite(tx, cluster).await?;
+    let mut storages = cluster_storages::load_offsite_ids(tx, cluster).await?;
     storages.retain(|storage| backup.copies.iter().all(|copy| copy.storage != *storage));
     copy_queue::push(tx, &backup.id, &storages).await
 }
@@ -186,7 +186,7 @@ async fn require_healthy_storage(
     if storage_count < 2 {
         return Ok(());
     }
-    let storage = storages::spec(&cx.app.store, row).await?;
+    let storage = storages::spec_with_credentials(&cx.app.store, row).await?;
     let report = cx.app.agent.call(&CheckStorage { storage }).await?;
     match report.rows.iter().find(|r| r.failed()) {
         None => Ok(()),
@@ -285,8 +285,8 @@ async fn reserve_child(
         return Ok(id);
     }
     let cluster = store::clusters::get(&mut tx, cluster).await?;
-    let copies = copies_in(&mut tx, &new.storages).await?;
-    let backup = row(app, &cluster, new.kind, new.description, new.days, copies);
+    let copies = new_copy_records(&mut tx, &new.storages).await?;
+    let backup = new_backup_record(app, &cluster, new.kind, new.description, new.days, copies);
     store::backups::insert(&mut tx, &backup).await?;
     queue_offsite_copies(&mut tx, &cluster, &backup).await?;
     store::kv::put(&mut tx, &owner, backup.id.as_str()).await?;

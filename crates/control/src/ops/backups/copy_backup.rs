@@ -7,7 +7,7 @@ use crate::{
     Actor, App,
     app::call_agent,
     ops::backups::{
-        back_up::{self, record_copy, settle},
+        back_up::{self, record_copy, update_status_from_copies},
         delete_snapshots::delete_unfinished,
         shared_damage::{self, means_damage},
     },
@@ -128,7 +128,7 @@ impl Operation for CopyBackup {
                     backup.copies[index].status = BackupStatus::Failed;
                     backup.copies[index].error = end.failure();
                     backup.copies[index].error_actions = end.failure_actions();
-                    settle(&mut backup);
+                    update_status_from_copies(&mut backup);
                 }
                 None => drop(backup.copies.remove(index)),
             }
@@ -144,8 +144,8 @@ impl Operation for CopyBackup {
 async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
     let row = store::storages::get(tx, &state.storage).await?;
-    copies::may_add(&backup, &row)?;
-    let mut running = backups::copy(&row);
+    copies::require_can_copy_to(&backup, &row)?;
+    let mut running = backups::new_copy_record(&row);
     // The replacement of a failed copy expires when that one would have. A copy that had expired
     // and is requested again is kept as long as its backup.
     let failed = backup
@@ -162,7 +162,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Resul
 
 async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     // Automatic retries wait for copies that a user requested.
-    let _turn = write_queue::take(
+    let _turn = write_queue::acquire_permit(
         cx,
         cx.requested_by == Actor::mainstay().name,
         None,
@@ -170,7 +170,7 @@ async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     )
     .await?;
     let backup = backups::get(&cx.app, &state.backup).await?;
-    let to = repositories::repository_of(&cx.app, &backup, &state.storage).await?;
+    let to = repositories::repository_of_backup(&cx.app, &backup, &state.storage).await?;
     let damaged = state.before.as_ref().and_then(|b| b.snapshot.clone());
     if let Some(old) = &damaged {
         delete_damaged_copy(cx, &to, old).await?;
@@ -225,11 +225,11 @@ async fn copy_from_any_good(
     backup: &Backup,
     to: &RepositoryRef,
 ) -> Result<StoredSnapshot> {
-    let mut last = backups::not_restorable(backup);
+    let mut last = backups::not_restorable_error(backup);
     for (good, snapshot) in
         backup.copies.iter().filter(|c| c.is_good()).filter_map(|c| Some((c, c.snapshot.clone()?)))
     {
-        let from = repositories::repository_of(&cx.app, backup, &good.storage).await?;
+        let from = repositories::repository_of_backup(&cx.app, backup, &good.storage).await?;
         let verb = CopySnapshot { from, snapshot, to: to.clone(), backup: backup.id.clone() };
         let copied = tokio::select! {
             copied = call_agent(cx, verb) => copied,
@@ -270,7 +270,7 @@ async fn record(tx: &mut Tx, state: &State) -> Result<()> {
         backup.status,
         BackupStatus::Completed | BackupStatus::Partial | BackupStatus::Failed
     ) {
-        settle(&mut backup);
+        update_status_from_copies(&mut backup);
     }
     backups::update(tx, &backup).await?;
     damage::record(tx, &state.siblings).await?;

@@ -66,7 +66,7 @@ impl Operation for DeleteBackup {
     ) -> Result<()> {
         match step {
             Db::Mark => {
-                backups::unread(tx, &state.backup).await?;
+                backups::require_not_being_restored(tx, &state.backup).await?;
                 let before = store::backups::get(tx, &state.backup).await?;
                 state.status_before = before.status;
                 state.deleting_before = before.deleting;
@@ -76,7 +76,7 @@ impl Operation for DeleteBackup {
                 let Some(backup) = store::backups::get(tx, &state.backup).await.optional()? else {
                     return Ok(());
                 };
-                undeletable::forget(tx, &backup, &state.stays, cx.app.now()).await
+                undeletable::forget_backup(tx, &backup, &state.stays, cx.app.now()).await
             }
         }
     }

@@ -7,7 +7,7 @@
 
 use crate::{
     App,
-    ops::backups::{back_up::settle, delete_snapshots},
+    ops::backups::{back_up::update_status_from_copies, delete_snapshots},
     services::{
         backups,
         storages::undeletable::{self, Refusals},
@@ -138,7 +138,7 @@ async fn select_backups(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -
 async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     state.copies_taken.clear();
     let now = cx.app.now();
-    let in_use = store::restores::in_use(tx).await?;
+    let in_use = store::restores::backups_in_use(tx).await?;
     for (id, storage) in &state.copies {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         let is_being_read = in_use.contains(id)
@@ -211,13 +211,13 @@ async fn delete_selected(cx: &StepContext<App>, state: &mut State) -> Result<()>
 async fn delete_rows(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     for (id, _) in &state.taken {
         if let Some(backup) = store::backups::get(tx, id).await.optional()? {
-            undeletable::forget(tx, &backup, &state.stays, cx.app.now()).await?;
+            undeletable::forget_backup(tx, &backup, &state.stays, cx.app.now()).await?;
         }
     }
     for (id, storage, _) in &state.copies_taken {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         undeletable::forget_copy(tx, &mut backup, storage, &state.stays, cx.app.now()).await?;
-        settle(&mut backup);
+        update_status_from_copies(&mut backup);
         backups::update(tx, &backup).await?;
     }
     Ok(())

@@ -38,7 +38,7 @@ pub(crate) async fn delete_copies(
         }
     }
     for (storage, (backup, snapshots)) in by_storage {
-        let repository = repositories::repository_of_there(&cx.app, backup, storage).await?;
+        let repository = repositories::find_repository_of_backup(&cx.app, backup, storage).await?;
         delete(cx, storage, repository, snapshots, refusals).await?;
     }
     Ok(())
@@ -70,7 +70,7 @@ pub(crate) async fn delete_all_but(
     }
     by_storage.retain(|_, snapshots| !snapshots.is_empty());
     for (storage, snapshots) in by_storage {
-        let repository = repositories::repository_there(&cx.app, &row, &storage).await?;
+        let repository = repositories::find_repository(&cx.app, &row, &storage).await?;
         delete(cx, &storage, repository, snapshots, refusals).await?;
     }
     Ok(())
@@ -85,11 +85,11 @@ pub(crate) async fn delete_repositories(
 ) -> Result<()> {
     let row = cx.app.cluster(cluster).await?;
     for storage in backups::storages_used(&cx.app, cluster).await? {
-        let Some(repository) = repositories::repository_there(&cx.app, &row, &storage).await?
+        let Some(repository) = repositories::find_repository(&cx.app, &row, &storage).await?
         else {
             continue;
         };
-        undeletable::note(
+        undeletable::track_refusal(
             refusals,
             &storage,
             call_agent(cx, RemoveRepository { repository }).await?,
@@ -106,7 +106,7 @@ async fn delete(
     refusals: &mut Refusals,
 ) -> Result<()> {
     if let Some(repository) = repository {
-        undeletable::note(
+        undeletable::track_refusal(
             refusals,
             storage,
             call_agent(cx, DeleteSnapshots { repository, snapshots, prune: true }).await?,
@@ -123,7 +123,7 @@ pub(crate) async fn delete_unfinished(
     storage: &StorageId,
     stored: bool,
 ) -> Result<()> {
-    let repository = repositories::repository_of(&cx.app, backup, storage).await?;
+    let repository = repositories::repository_of_backup(&cx.app, backup, storage).await?;
     let published = match call_agent(cx, ListSnapshots { repository: repository.clone() }).await {
         Ok(snapshots) => snapshots
             .into_iter()
@@ -139,5 +139,5 @@ pub(crate) async fn delete_unfinished(
     let deleted =
         call_agent(cx, DeleteSnapshots { repository, snapshots: published.clone(), prune: false })
             .await?;
-    undeletable::note_published(&cx.app, backup, storage, &published, deleted).await
+    undeletable::record_unfinished_snapshots(&cx.app, backup, storage, &published, deleted).await
 }

@@ -9,7 +9,7 @@ use crate::{
         backups::{
             cluster_storages,
             last_writes::{LastWrites, WalEnd},
-            offsite::needs_stored_time,
+            offsite::needs_idle_uploads,
             wal_archiver,
         },
         clusters::topology::Topology,
@@ -137,7 +137,7 @@ async fn store_end(
         archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
     };
     let end = End { app, topology, line: &end.chain, position: &end.position, until: end.until };
-    let offsite = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
+    let offsite = cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?;
     let deadline_of = |storage| {
         if offsite.contains(storage) {
             deadline.min(Instant::now() + offsite_limit)
@@ -194,7 +194,7 @@ impl End<'_> {
             .into_iter()
             .filter(|part| part.storage == *storage && part.chain_id == self.line.id)
             .max_by_key(|part| (part.to, part.until));
-        let needs_time = needs_stored_time(self.app, &self.topology.cluster, storage).await?;
+        let needs_time = needs_idle_uploads(self.app, &self.topology.cluster, storage).await?;
         let (part, end) = match last {
             // A part has at least one piece.
             Some(last) if last.to >= self.position.bytes && needs_time => {

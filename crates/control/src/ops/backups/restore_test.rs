@@ -138,7 +138,7 @@ async fn mark_failed(
     backup.restore_test =
         Some(Outcome { at: cx.app.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
     backup.error = Some(message);
-    back_up::settle(&mut backup);
+    back_up::update_status_from_copies(&mut backup);
     backups::update(tx, &backup).await?;
     mark_dependents_suspicious(tx, &backup).await?;
     Ok(backup)
@@ -178,7 +178,7 @@ pub(crate) async fn record_refused_restore(
             .await?;
     let copy = backup.copies.iter().find(|c| c.storage == refused.storage);
     let storage = copy.map(|c| (c.storage.clone(), c.storage_name.clone()));
-    let record = restore_tests::record(
+    let record = restore_tests::new_test_record(
         &cx.app,
         &backup,
         RestoreTestOutcome::Failed,
@@ -221,7 +221,7 @@ pub(crate) async fn record_good_restore(
     } else {
         Verification::Verified
     };
-    back_up::settle(&mut backup);
+    back_up::update_status_from_copies(&mut backup);
     backups::update(tx, &backup).await
 }
 
@@ -262,7 +262,7 @@ async fn fail_other_copies(
 /// restore test of them passes.
 async fn mark_dependents_suspicious(tx: &mut Tx, failed: &Backup) -> Result<()> {
     let cluster_backups = store::backups::of_cluster(tx, &failed.cluster).await?;
-    let dependents = base_backup::built_on(&cluster_backups, &failed.id);
+    let dependents = base_backup::dependents_of(&cluster_backups, &failed.id);
     for mut backup in cluster_backups
         .into_iter()
         .filter(|b| b.verification == Verification::Verified && dependents.contains(&b.id))
@@ -288,7 +288,7 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     .await?
     .items;
     if state.storage.is_none() {
-        state.storage = test_schedule::turn(&backup, &history)
+        state.storage = test_schedule::choose_copy(&backup, &history)
             .map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
     }
     let storage = state.storage.as_ref().map(|(id, _)| id);
@@ -305,7 +305,7 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
     let (restore_test, label) =
         (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
-    let replay = restore_tests::replay(&cx.app, &backup, storage, state.until).await?;
+    let replay = restore_tests::plan_wal_replay(&cx.app, &backup, storage, state.until).await?;
     let verb = StageRestore {
         plan,
         repository,
@@ -342,10 +342,10 @@ async fn restore_shards(
             StageRestore { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() },
         )
         .await?;
-        destroy::drop_own(cx, &verb.plan.id, label).await?;
+        destroy::delete_own_directory(cx, &verb.plan.id, label).await?;
         results.push((shard.number, [staged.checks, staged.test_checks].concat(), staged.answers));
     }
-    Ok(test_schedule::of_shards(results, assertions))
+    Ok(test_schedule::merge_shard_results(results, assertions))
 }
 
 /// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is
@@ -407,7 +407,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
         Some(Outcome { at: cx.app.now(), ok: true, seconds: state.seconds.unwrap_or(0.0) });
     backup.verification = Verification::Drilled;
     put_checks(&mut backup, state);
-    back_up::settle(&mut backup);
+    back_up::update_status_from_copies(&mut backup);
     backups::update(tx, &backup).await
 }
 
@@ -441,7 +441,7 @@ async fn add_to_history(
         return Ok(());
     };
     let seconds = state.seconds.filter(|_| result == RestoreTestOutcome::Passed);
-    let record = restore_tests::record(&cx.app, &backup, result, seconds, end.failure());
+    let record = restore_tests::new_test_record(&cx.app, &backup, result, seconds, end.failure());
     store::restore_test_results::insert(
         tx,
         &RestoreTestRecord {

@@ -153,7 +153,7 @@ async fn verify_copy(
     copy: &StoredCopy,
     snapshot: String,
 ) -> Result<u64> {
-    let repository = repositories::repository_of(&cx.app, backup, &copy.storage)
+    let repository = repositories::repository_of_backup(&cx.app, backup, &copy.storage)
         .await
         .map_err(|e| explain_removed_storage(copy, e))?;
     Ok(call_agent(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
@@ -255,7 +255,7 @@ async fn record(tx: &mut Tx, state: &State) -> Result<()> {
             .checks
             .push(Check::new("verify", result.is_ok(), detail).with_storage(&copy.storage_name));
     }
-    back_up::settle(&mut backup);
+    back_up::update_status_from_copies(&mut backup);
     let is_all_read = state.results.iter().all(|(_, result, _)| result.is_ok());
     if backup.verification == Verification::None
         && backup.status == BackupStatus::Completed

@@ -235,7 +235,7 @@ pub async fn extra_port(
 pub async fn node_endpoints(app: &App, cluster: &ClusterId) -> Result<bool> {
     let Topology { cluster, nodes, .. } = topology::load(app, cluster).await?;
     if !cluster.is_sharded()
-        && engines::clients(app, &cluster.engine).await? != ClientRouting::EveryNode
+        && engines::client_routing(app, &cluster.engine).await? != ClientRouting::EveryNode
     {
         return Ok(false);
     }
@@ -438,9 +438,9 @@ mod tests {
     fn every_number_has_an_address_of_its_own() {
         let block = IpAddr::from([127, 70, 255, 0]);
         let some =
-            [2, 254, 255, store::addresses::LAST].map(|number| in_block(block, number).unwrap());
+            [2, 254, 255, store::addresses::MAX_HOST_NUMBER].map(|number| in_block(block, number).unwrap());
         assert_eq!(some, ["127.70.255.2", "127.70.255.254", "127.134.0.1", "127.134.254.254"]);
-        for number in 1..=store::addresses::LAST {
+        for number in 1..=store::addresses::MAX_HOST_NUMBER {
             assert_eq!(number_in(block, &in_block(block, number).unwrap()), Some(number));
         }
         assert!(

@@ -190,6 +190,6 @@ async fn update_alert(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Resu
     };
     let cluster = store::clusters::get(tx, &state.cluster).await?;
     let condition =
-        AlertCondition::for_cluster(&cluster, kind, settings::refusal(&cluster, refused));
+        AlertCondition::for_cluster(&cluster, kind, settings::refusal_message(&cluster, refused));
     alerts::raise(tx, now, &condition).await
 }

@@ -168,7 +168,7 @@ impl Operation for Migrate {
 
     async fn check(&self, app: &App, state: &State) -> Result<()> {
         let topology = topology::load(app, &state.cluster).await?;
-        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_not_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, topology.primaries()).await
     }
 
@@ -354,7 +354,7 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
     let source = if state.source.is_some() { Some(source(cx, state).await?) } else { None };
     let survey = call_agent(cx, CheckMigration { plan, source }).await?;
-    migration::may_start(&migration::apply_source_trust(survey.checks, state.trusts_source))?;
+    migration::require_no_blockers(&migration::apply_source_trust(survey.checks, state.trusts_source))?;
     state.before = survey.source_state;
     Ok(())
 }
@@ -555,6 +555,6 @@ async fn clean_source(cx: &StepContext<App>, state: &mut State, topology: &Topol
 }
 
 async fn drop_dump(cx: &StepContext<App>, state: &State) -> Result<()> {
-    let host = crate::services::hosts::of_primary(&cx.app, &state.cluster).await?;
+    let host = crate::services::hosts::host_of_primary(&cx.app, &state.cluster).await?;
     call_agent_on(cx, host.as_ref(), DropDump { cluster: state.cluster.clone() }).await.map(drop)
 }

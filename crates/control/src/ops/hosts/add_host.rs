@@ -198,14 +198,14 @@ async fn check_and_install(cx: &StepContext<App>, state: &State) -> Result<()> {
 
 pub(crate) async fn check_etcd(app: &App, remote: &dyn RemoteMachine) -> Result<()> {
     let has_build =
-        builds::known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
-    plan::hosts::machines::check_etcd(&remote.inspect_etcd().await?, has_build)
+        builds::list_known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
+    plan::hosts::machines::require_usable_etcd(&remote.inspect_etcd().await?, has_build)
 }
 
 /// The build of the first host if it has one, so that all members have one version, and else the
 /// machine's package.
 async fn install_etcd(cx: &StepContext<App>, host: Option<&HostId>) -> Result<()> {
-    let build = builds::known(&cx.app)
+    let build = builds::list_known(&cx.app)
         .await?
         .into_iter()
         .find(|build| build.installed && build.name == "etcd");
@@ -235,7 +235,7 @@ pub(crate) async fn install(
     remote: &dyn RemoteMachine,
     name: &str,
 ) -> Result<()> {
-    plan::hosts::machines::check(&remote.inspect().await?, plan::hosts::machines::ARCH)
+    plan::hosts::machines::require_installable(&remote.inspect().await?, plan::hosts::machines::ARCH)
         .map_err(|e| e.context(name))?;
     let progress = Progress::default();
     progress.start_phase(&format!("copying Mainstay to {name}"));

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    plan::hosts::machines::{SSH_PORT, USER, cloud_config},
+    plan::hosts::machines::{SSH_PORT, SSH_USER, cloud_config},
     services::hosts::{firewalls, providers, ssh},
 };
 use mainstay_drivers::provider::{AcceptedOrder, FoundMachine, NewMachine, Provider};
@@ -215,7 +215,7 @@ async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin>
         machine.address.ok_or_else(|| Error::internal("the machine has no address"))?.to_string();
     let fingerprint =
         Some(app.ssh.public_key(&load_key(app, &machine.id, host_key).await?)?.fingerprint);
-    Ok(SshLogin { user: USER.into(), host, port: SSH_PORT, fingerprint })
+    Ok(SshLogin { user: SSH_USER.into(), host, port: SSH_PORT, fingerprint })
 }
 
 /// A provider may fail to create or start a machine after it has accepted the order.

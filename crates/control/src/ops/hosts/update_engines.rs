@@ -104,10 +104,10 @@ fn refuse_failed(searches: &[BuildSearch]) -> Result<()> {
 async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
     let found_builds = found_builds::all(&cx.app).await?;
     let ids: Vec<&str> = found_builds.iter().map(|build| build.id.as_str()).collect();
-    let known = builds::known(&cx.app).await?;
+    let known = builds::list_known(&cx.app).await?;
     let mut removed = vec![];
-    for id in plan::hosts::build_updates::outdated(&known, &ids) {
-        if builds::users(&cx.app, id).await?.is_empty() {
+    for id in plan::hosts::build_updates::removable_builds(&known, &ids) {
+        if builds::describe_dependents(&cx.app, id).await?.is_empty() {
             match remove_everywhere(cx, id).await {
                 Ok(()) => removed.push(id.to_string()),
                 Err(e) if e.code == ErrorCode::Cancelled => return Err(e),

@@ -14,7 +14,7 @@ use crate::{
     plan::hosts::destruction,
     services::hosts::{
         self,
-        duties::{Votes, duties},
+        duties::{Votes, remaining_duties},
         providers, ssh,
     },
 };
@@ -196,7 +196,7 @@ impl<O: RemovesNodes> Operation for WithMachines<O> {
 async fn remove_hosts(app: &App, machines: &mut Machines, votes: Votes) -> Result<()> {
     for machine in machines.destroyed.clone() {
         if let Some(obstacle) = remove_host(app, &machine, votes).await? {
-            machines.keep(&machine, destruction::stays(&machine, &obstacle));
+            machines.keep(&machine, destruction::describe_kept_machine(&machine, &obstacle));
         }
     }
     Ok(())
@@ -208,7 +208,7 @@ async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Optio
     let Some(host) = all_hosts.into_iter().find(|host| host.id == machine.host) else {
         return Ok(None);
     };
-    let host_duties = duties(app, &host, &[], votes).await?;
+    let host_duties = remaining_duties(app, &host, &[], votes).await?;
     if let Some(obstacle) = destruction::obstacle(&host_duties) {
         return Ok(Some(obstacle));
     }

@@ -49,7 +49,7 @@ async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()
     let Some(draft) = draft_notice(ended, tx).await? else { return Ok(()) };
     let is_restored = draft.good && draft.kind == NotificationKind::RestoreDone;
     let notice =
-        services::monitoring::notices::notice(&project, with_emptied(draft, ended), app.now());
+        services::monitoring::notices::build_notification(&project, with_emptied(draft, ended), app.now());
     // Staging copies are created for each pull request and refreshed as often as every hour.
     if is_restored && is_about_staging_copy(ended, tx).await? {
         return services::monitoring::notices::post_routine(tx, &notice).await;
@@ -93,7 +93,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
             None
         }
         back_up::BackUp::KIND | back_up_with_stop::BackUpWithStop::KIND => {
-            plan::monitoring::notices::backup(&load_backup(ended, tx).await?, end)
+            plan::monitoring::notices::backup_draft(&load_backup(ended, tx).await?, end)
         }
         restore_in_place::RestoreInPlace::KIND
         | restore_delta::DeltaRestore::KIND
@@ -113,7 +113,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
         }
         undelete_cluster::UndeleteCluster::KIND => {
             let action = "restore from the recycle bin";
-            plan::monitoring::notices::verb(NotificationKind::RestoreDone, cluster, id, action, end)
+            plan::monitoring::notices::operation_draft(NotificationKind::RestoreDone, cluster, id, action, end)
         }
         back_up_group::BackUpGroup::KIND => {
             let group_backup = store::groups::backup(
@@ -121,13 +121,13 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
                 &id_from_state(ended.state, "backup", ended, GroupBackupId::parse)?,
             )
             .await?;
-            plan::monitoring::notices::group_backup(cluster, id, &group_backup, end)
+            plan::monitoring::notices::group_backup_draft(cluster, id, &group_backup, end)
         }
         verify::Verify::KIND => {
-            plan::monitoring::notices::verification(&load_backup(ended, tx).await?, end)
+            plan::monitoring::notices::verification_draft(&load_backup(ended, tx).await?, end)
         }
         restore_test::Drill::KIND => {
-            plan::monitoring::notices::drill(&load_backup(ended, tx).await?, end)
+            plan::monitoring::notices::restore_test_draft(&load_backup(ended, tx).await?, end)
         }
         // The alert about the failover is enough.
         forced::ForcePromote::KIND
@@ -137,7 +137,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
         }
         promote::Promote::KIND
         | forced::ForcePromote::KIND
-        | shards::promote::PromoteInShard::KIND => plan::monitoring::notices::verb(
+        | shards::promote::PromoteInShard::KIND => plan::monitoring::notices::operation_draft(
             NotificationKind::PromotionDone,
             cluster,
             id,
@@ -151,7 +151,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
                     .as_str()
                     .map_or("a database".into(), mainstay_model::error::sanitize)
             );
-            plan::monitoring::notices::verb(
+            plan::monitoring::notices::operation_draft(
                 NotificationKind::RestoreDone,
                 cluster,
                 id,
@@ -159,7 +159,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
                 end,
             )
         }
-        resize::Resize::KIND => plan::monitoring::notices::verb(
+        resize::Resize::KIND => plan::monitoring::notices::operation_draft(
             NotificationKind::UpgradeDone,
             cluster,
             id,
@@ -167,7 +167,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
             end,
         ),
         shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
-            plan::monitoring::notices::verb(
+            plan::monitoring::notices::operation_draft(
                 NotificationKind::UpgradeDone,
                 cluster,
                 id,
@@ -175,21 +175,21 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
                 end,
             )
         }
-        migrate::Migrate::KIND => plan::monitoring::notices::verb(
+        migrate::Migrate::KIND => plan::monitoring::notices::operation_draft(
             NotificationKind::MigrationDone,
             cluster,
             id,
             "migration",
             end,
         ),
-        resync::Resync::KIND | resync_node::ResyncNode::KIND => plan::monitoring::notices::verb(
+        resync::Resync::KIND | resync_node::ResyncNode::KIND => plan::monitoring::notices::operation_draft(
             NotificationKind::ResyncDone,
             cluster,
             id,
             "resync",
             end,
         ),
-        major::UpgradeCluster::KIND => plan::monitoring::notices::verb(
+        major::UpgradeCluster::KIND => plan::monitoring::notices::operation_draft(
             NotificationKind::UpgradeDone,
             cluster,
             id,
@@ -204,7 +204,7 @@ async fn draft_restore_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result
     let id = id_from_state(ended.state, "restore", ended, RestoreId::parse)?;
     let restore = store::restores::get(tx, &id).await?;
     if ended.kind == fresh_backup::CopyLatest::KIND || ended.state["is_copy"] == true {
-        return Ok(plan::monitoring::notices::cluster_copy(&restore, ended.outcome));
+        return Ok(plan::monitoring::notices::cluster_copy_draft(&restore, ended.outcome));
     }
     let is_undo = ended.kind == undo_restore::UndoRestore::KIND;
     Ok(plan::monitoring::notices::restore(&restore, is_undo, ended.outcome))

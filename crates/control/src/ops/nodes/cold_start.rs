@@ -217,7 +217,7 @@ pub async fn hand_over_jobs(
     }
     let staying = topology
         .primary_first()
-        .find(|other| &other.id != node && services::nodes::multi_primary::serves(&cx.app, other));
+        .find(|other| &other.id != node && services::nodes::multi_primary::is_serving(&cx.app, other));
     let Some(staying) = staying else { return Ok(()) };
     let verb = TakeOverJobs { plan: topology.plan(staying)?, leaving: topology.peer_of(node)? };
     if let Err(e) = call_agent(cx, verb).await {
@@ -257,7 +257,7 @@ async fn is_served(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
                 && matches!(observation.state, EngineState::Starting | EngineState::Unknown)
         });
         if !may_still_serve || since.elapsed() > discovery_timeout || cx.is_cancelled() {
-            return services::nodes::multi_primary::refuse_silent(&cx.app, topology)
+            return services::nodes::multi_primary::require_all_answering(&cx.app, topology)
                 .map(|()| false);
         }
         cx.progress(None, "waiting until the nodes find each other");
@@ -277,5 +277,5 @@ async fn node_with_newest_data<'a>(
         positions
             .push((node, cx.app.agent.call(&GetLastPosition { plan: topology.plan(node)? }).await));
     }
-    multi_primary::newest(topology.cluster.name.as_str(), &positions)
+    multi_primary::node_with_newest_data(topology.cluster.name.as_str(), &positions)
 }

@@ -96,7 +96,7 @@ impl Operation for MoveNode {
             }
             (Effect::Promote, Some(new)) if topology.cluster.is_multi_primary() => {
                 let mut tx = cx.app.store.begin_write().await?;
-                multi_primary::send_to(&mut tx, &state.cluster, new).await?;
+                multi_primary::direct_clients_to(&mut tx, &state.cluster, new).await?;
                 store::commit(tx).await
             }
             (Effect::Check, Some(new)) => promote::is_ready_for(&cx.app, &topology, new).await,
@@ -155,7 +155,7 @@ async fn require_removable(
         return shard_steps::wait_until_settled(cx, &state.cluster).await.map(drop);
     }
     for node_move in &state.moves {
-        multi_primary::may_leave(&cx.app, topology, topology.node(&node_move.old)?).await?;
+        multi_primary::require_can_leave(&cx.app, topology, topology.node(&node_move.old)?).await?;
     }
     Ok(())
 }

@@ -130,7 +130,7 @@ async fn not_running(
 ) -> Result<Vec<AwaitedNode>> {
     let mut topology = topology::load(&cx.app, cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
-    topology.cluster = shards::as_seen(&cx.app, topology.cluster);
+    topology.cluster = shards::with_probed_primaries(&cx.app, topology.cluster);
     let now = cx.app.now();
     let mut missing = Vec::new();
     let is_lost = |n: &Node| {
@@ -168,7 +168,7 @@ async fn not_running(
     }
     if topology.cluster.is_sharded() && missing.is_empty() {
         missing.extend(
-            plan::nodes::shards::unsettled(
+            plan::nodes::shards::describe_unsettled(
                 &topology.cluster,
                 &shards::latest_probes(&cx.app, &topology.nodes),
             )
@@ -189,7 +189,7 @@ pub async fn set_phase(
     phase: Option<(ClusterStatus, &str)>,
 ) -> Result<()> {
     let mut row = store::clusters::get(tx, cluster).await?;
-    let interruption = row.setup.interrupted_by.as_deref().map(preconditions::interruption);
+    let interruption = row.setup.interrupted_by.as_deref().map(preconditions::interruption_reason);
     let phase = phase.or(interruption.as_deref().map(|reason| (ClusterStatus::Failed, reason)));
     row.phase = phase.map(|p| p.0);
     row.phase_reason = phase.map(|p| p.1.to_string());

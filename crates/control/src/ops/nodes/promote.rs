@@ -212,7 +212,7 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     prepare_stop(cx, PrepareStop { plan: topology.plan_of(&state.old)? }).await;
     state.emptied = unlogged::warning(&cx.app, &topology).await?;
     slots::wait_for_copies(&cx.app, &topology, &state.node).await?;
-    state.lost_slots = slots::lost_by_promotion(&cx.app, &topology).await;
+    state.lost_slots = slots::promotion_warning(&cx.app, &topology).await;
     Ok(())
 }
 
@@ -245,12 +245,12 @@ pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) 
 pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Result<u64> {
     probe::probe_cluster(app, topology).await?;
     let candidate = topology.node(node)?;
-    shutdowns::refuse_promotion(app, candidate)?;
+    shutdowns::require_host_not_shutting_down(app, candidate)?;
     let primary = topology.primary()?;
     if app.observed(&primary.id).is_serving() && !app.observed(&candidate.id).is_ahead {
-        candidate::refuse_unverified(candidate, primary)?;
+        candidate::require_equal_trust(candidate, primary)?;
     }
-    candidate::may_promote(
+    candidate::require_promotable(
         &candidate.name,
         &app.observed(&candidate.id),
         &app.observed(&primary.id),
@@ -275,7 +275,7 @@ async fn stop_writes(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await?;
     // An engine may stop its server for this, which then starts with the cluster's version.
-    rolling_update::note_start(&cx.app, &state.cluster, &state.old).await?;
+    rolling_update::record_new_version_starting(&cx.app, &state.cluster, &state.old).await?;
     let stopped = call_agent(cx, StopWrites { plan: topology.plan_of(&state.old)? }).await?;
     state.position = Some(stopped.position);
     Ok(())
@@ -302,12 +302,12 @@ async fn promote(cx: &StepContext<App>, state: &State) -> Result<()> {
 async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
     let Err(e) = new_primary::follow(cx, &state.cluster).await else { return Ok(()) };
     let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);
-    if !did_not_start || !rolling_update::turn_back(&cx.app, &state.cluster, &state.old).await? {
+    if !did_not_start || !rolling_update::roll_back_version(&cx.app, &state.cluster, &state.old).await? {
         return Err(e);
     }
     tracing::warn!(node = %state.old, "the old primary gets its old version again: {e}");
     call_agent(cx, StopNode { node: state.old.clone() }).await?;
-    rolling_update::note_return(&cx.app, &state.cluster, &state.old).await?;
+    rolling_update::record_node_rolled_back(&cx.app, &state.cluster, &state.old).await?;
     new_primary::follow(cx, &state.cluster).await
 }
 

@@ -56,9 +56,9 @@ impl Operation for RemoveNode {
 
     async fn check(&self, app: &App, state: &State) -> Result<()> {
         let topology = shards::load(app, &state.cluster).await?;
-        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_not_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, topology.node(&state.node).ok()).await?;
-        destroy::allow_removal(app, &topology, &state.node, state.accepts_loss).await
+        destroy::require_removable(app, &topology, &state.node, state.accepts_loss).await
     }
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {

@@ -138,7 +138,7 @@ impl Operation for ResyncNode {
             Effect::OpenEndpoint => routes::route_by_role(cx, &state.cluster).await,
             Effect::DropOld => {
                 let topology = topology::load(&cx.app, &state.cluster).await?;
-                destroy::dispose(
+                destroy::delete_or_keep_old_data(
                     cx,
                     topology.node(&state.node)?,
                     label("old", &cx.operation),
@@ -163,7 +163,7 @@ impl Operation for ResyncNode {
         }
         if state.rebuild.method == RebuildMethod::Copy {
             let cluster = store::clusters::get(tx, &state.cluster).await?;
-            let doubt = unverified::doubt(tx, cluster.primary_of(&state.node)).await?;
+            let doubt = unverified::distrust_reason(tx, cluster.primary_of(&state.node)).await?;
             state.was_unverified = node.unverified.take();
             node.unverified = doubt.map(|_| Box::new(UnverifiedData::new(cx.app.now())));
         }
@@ -196,7 +196,7 @@ impl Operation for ResyncNode {
             UndoEffect::Stop if topology.node(&state.node)?.is_fenced() => Ok(()),
             UndoEffect::Stop => call_agent(cx, StartNode { plan }).await.map(drop),
             UndoEffect::PutAside => {
-                destroy::drop_own_copy(cx, plan, label("old", &cx.operation)).await
+                destroy::delete_own_copy(cx, plan, label("old", &cx.operation)).await
             }
             UndoEffect::Seed => undo_seed(cx, &topology, state).await,
         }
@@ -211,7 +211,7 @@ impl Operation for ResyncNode {
     ) -> Result<()> {
         if end == OperationOutcome::Abandoned && cx.may_have_run(Steps::PutAside) {
             let node = store::nodes::get(tx, &state.node).await?;
-            destroy::keep_aside(
+            destroy::record_replaced_data(
                 &cx.app,
                 tx,
                 &node,
@@ -220,7 +220,7 @@ impl Operation for ResyncNode {
             )
             .await?;
             if state.rewinds {
-                destroy::keep_aside(
+                destroy::record_replaced_data(
                     &cx.app,
                     tx,
                     &node,
@@ -245,7 +245,7 @@ impl Operation for ResyncNode {
 /// A rebuild needs the hosts of the nodes and of those that they copy.
 pub(super) async fn require_hosts(app: &App, cluster: &ClusterId, nodes: &[NodeId]) -> Result<()> {
     let topology = shards::load(app, cluster).await?;
-    preconditions::refuse_interrupted(&topology.cluster)?;
+    preconditions::require_not_interrupted(&topology.cluster)?;
     let mut needed = vec![];
     for node in nodes {
         needed.push(topology.node(node)?);
@@ -373,9 +373,9 @@ async fn allow_rewind(
 async fn undo_seed(cx: &StepContext<App>, topology: &Topology, state: &State) -> Result<()> {
     call_agent(cx, StopNode { node: state.node.clone() }).await?;
     if state.rewinds && topology.node(&state.node)?.is_fenced() {
-        destroy::drop_own(cx, &state.node, label("rewind", &cx.operation)).await?;
+        destroy::delete_own_directory(cx, &state.node, label("rewind", &cx.operation)).await?;
         // A complete rewind is not taken back, so what it has kept aside must expire.
-        destroy::dispose(
+        destroy::delete_or_keep_old_data(
             cx,
             topology.node(&state.node)?,
             label("old", &cx.operation),

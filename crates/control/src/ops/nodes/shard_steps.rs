@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::call_agent,
-    plan::nodes::shards::{self, Looks},
+    plan::nodes::shards::{self, NodeProbes},
     services::{self, clusters::topology::Topology},
 };
 use futures::future::{join_all, try_join_all};
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn wait_until(
     cx: &StepContext<App>,
     cluster: &ClusterId,
-    find_obstacle: fn(&Cluster, &Looks) -> Option<String>,
+    find_obstacle: fn(&Cluster, &NodeProbes) -> Option<String>,
 ) -> Result<Topology> {
     let deadline = Instant::now() + TIMEOUT;
     let mut pause = Duration::from_millis(10);
@@ -51,7 +51,7 @@ pub async fn wait_until(
 
 /// Waits until all shards serve, and all running nodes agree.
 pub async fn wait_until_settled(cx: &StepContext<App>, cluster: &ClusterId) -> Result<Topology> {
-    wait_until(cx, cluster, shards::unsettled).await
+    wait_until(cx, cluster, shards::describe_unsettled).await
 }
 
 /// Starts primaries that know no other node, assigns their slots, and joins them into a cluster.
@@ -113,7 +113,7 @@ pub async fn wait_until_readable(cx: &StepContext<App>, topology: &Topology) -> 
         ));
     }
     let Topology { cluster, nodes, .. } =
-        wait_until(cx, &topology.cluster.id, shards::down).await?;
+        wait_until(cx, &topology.cluster.id, shards::describe_outage).await?;
     shards::unfinished_move(&cluster, &services::nodes::shards::latest_probes(&cx.app, &nodes))
         .map_or(Ok(()), |reason| Err(Error::conflict(ErrorCode::SlotsMoving, reason)))
 }

@@ -48,7 +48,7 @@ pub(super) async fn prepare(
     has_safety_backup: bool,
 ) -> Result<Option<Staged>> {
     // What an interrupted attempt has left would count as used space.
-    destroy::drop_own(cx, &state.node, staged_label(cx)).await?;
+    destroy::delete_own_directory(cx, &state.node, staged_label(cx)).await?;
     discard_comparisons(cx, topology).await;
     let backup = backups::get(&cx.app, &state.backup).await?;
     let primary = topology.node(&state.node)?;

@@ -115,7 +115,7 @@ impl Operation for RecoverCluster {
         state: &mut State,
     ) -> Result<()> {
         if !matches!(end, OperationOutcome::Stuck(_)) {
-            store::secrets::delete_owner(tx, &recovery_keys::key_owner(&state.new.restore)).await?;
+            store::secrets::delete_owner(tx, &recovery_keys::restore_key_owner(&state.new.restore)).await?;
         }
         RestoreNew.finished(end, cx, tx, &mut state.new).await
     }
@@ -135,14 +135,14 @@ impl Operation for RecoverCluster {
 }
 
 async fn adopt(cx: &StepContext<App>, state: &mut State) -> Result<()> {
-    let key = recovery_keys::key(&cx.app, &state.new.restore).await?;
+    let key = recovery_keys::load_restore_key(&cx.app, &state.new.restore).await?;
     let discovered = call_agent(
         cx,
         AdoptRepository { repository: repository(cx, state).await?, recovery: key.clone() },
     )
     .await?;
     if !discovered.takes_keys {
-        repositories::keep_only_key(&cx.app, &state.cluster, &state.storage, &key).await?;
+        repositories::save_fallback_key(&cx.app, &state.cluster, &state.storage, &key).await?;
     }
     if let Some(reason) = &discovered.error {
         let reason =
@@ -166,7 +166,7 @@ async fn repository(cx: &StepContext<App>, state: &State) -> Result<RepositoryRe
         recovery: recovery_keys::recovery_keys(app, &row.project).await?,
     };
     Ok(RepositoryRef {
-        storage: storages::spec(&app.store, &row).await?,
+        storage: storages::spec_with_credentials(&app.store, &row).await?,
         project: state.project.clone(),
         cluster: state.cluster.clone(),
         // Ignored: an existing repository keeps the chunking that it was made with.
@@ -181,7 +181,7 @@ fn choose<'a>(discovered: &'a DiscoveredRepository, state: &State) -> Result<&'a
     if !state.exactly {
         let none =
             || Error::integrity("the repository has no complete backup; try another storage");
-        return suspicious::chosen(&discovered.backups, &discovered.name)?.ok_or_else(none);
+        return suspicious::require_default_backup(&discovered.backups, &discovered.name)?.ok_or_else(none);
     }
     let named = discovered.backups.iter().find(|backup| backup.backup == state.new.backup);
     let named = named.ok_or_else(|| Error::not_found("backup", state.new.backup.as_str()))?;
@@ -202,12 +202,12 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Res
         state.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
     let source =
         Cluster { id: state.cluster.clone(), name: ClusterName::parse(&discovered.name)?, ..new };
-    let mut doubts = suspicious::doubts(&discovered.backups);
+    let mut doubts = suspicious::find_suspicious(&discovered.backups);
     for backup in discovered.backups.iter().filter(|backup| backup.error.is_none()) {
         let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else {
             continue;
         };
-        let mut row = backups::adopted(cx.app.now(), &source, kind, backup, &storage);
+        let mut row = backups::adopted_backup_record(cx.app.now(), &source, kind, backup, &storage);
         if let Some(reason) = doubts.remove(&row.id) {
             row.verification = Verification::Suspicious;
             row.checks.push(Check::new(suspicious::SIZE_CHECK, false, reason));
@@ -223,19 +223,19 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Res
             Some(mut known) => {
                 known.copies.retain(|c| c.storage != storage.id);
                 known.copies.extend(row.copies);
-                back_up::settle(&mut known);
+                back_up::update_status_from_copies(&mut known);
                 store::backups::update(tx, &known).await?;
             }
         }
     }
     wal_catalogue::sync_parts(tx, &state.cluster, &state.storage, discovered.wal_parts.clone())
         .await?;
-    store::kv::put(tx, &repositories::path_of(&state.cluster), state.project.as_str()).await?;
+    store::kv::put(tx, &repositories::path_project_entry(&state.cluster), state.project.as_str()).await?;
     let mut new = store::clusters::get(tx, &state.new.create.cluster).await?;
     new.setup.recovered_from = Some(state.cluster.clone());
     store::clusters::update(tx, &new).await?;
     if !state.exactly || state.replays_wal {
-        let mut inventory = offsite::inventory(tx, &state.cluster)
+        let mut inventory = offsite::load_inventory(tx, &state.cluster)
             .await?
             .within(std::slice::from_ref(&state.storage));
         inventory.backups.iter_mut().for_each(wal_catalogue::accept_unverified);
@@ -256,7 +256,7 @@ fn end_of_replay(inventory: &Inventory, state: &State) -> Result<Option<Time>> {
     let chosen = &state.new.backup;
     let choice_required = |reason: String| Err(Error::conflict(ErrorCode::ChooseBackup, reason));
     if let Some((recovery, rival)) =
-        inventory.left_out(RIVAL_SECONDS).first().filter(|_| !state.exactly)
+        inventory.rivals_of_recoveries(RIVAL_SECONDS).first().filter(|_| !state.exactly)
     {
         return choice_required(format!(
             "two histories compete: {} may have been a trial, and left out the data until {}. Choose \

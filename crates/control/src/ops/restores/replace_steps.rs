@@ -43,7 +43,7 @@ pub async fn unmark(
     cluster: &ClusterId,
     returning: &[DbUser],
 ) -> Result<()> {
-    db_users::take_back(&cx.app, tx, cluster, returning).await?;
+    db_users::undo_add(&cx.app, tx, cluster, returning).await?;
     set_phase(tx, cluster, None).await
 }
 

@@ -57,7 +57,7 @@ impl Coverages {
             for replica in topology.replicas() {
                 self.0.insert(
                     replica.id.clone(),
-                    destroy::coverage_as_seen(&cx.app, topology, replica).await?,
+                    destroy::coverage_from_last_probes(&cx.app, topology, replica).await?,
                 );
             }
         }
@@ -100,7 +100,7 @@ impl Coverages {
         for node in
             nodes.into_iter().filter(|node| Some(&node.id) != primary.as_ref() && !node.is_fenced())
         {
-            destroy::keep_aside(&cx.app, tx, &node, label("old", &cx.operation), &self.get(&node))
+            destroy::record_replaced_data(&cx.app, tx, &node, label("old", &cx.operation), &self.get(&node))
                 .await?;
             node_steps::record_fence(cx, tx, node).await?;
         }
@@ -243,5 +243,5 @@ async fn put_aside(cx: &StepContext<App>, topology: &Topology, node: &Node) -> R
 }
 
 async fn drop_old(cx: &StepContext<App>, node: &Node, coverage: &Coverage) -> Result<()> {
-    destroy::dispose(cx, node, label("old", &cx.operation), coverage).await
+    destroy::delete_or_keep_old_data(cx, node, label("old", &cx.operation), coverage).await
 }

@@ -152,7 +152,7 @@ impl Operation for DeltaRestore {
                 return Ok(());
             }
             Effect::Start => {
-                destroy::drop_own(cx, &base.node, aside).await?;
+                destroy::delete_own_directory(cx, &base.node, aside).await?;
                 in_place::Effect::Start
             }
             Effect::Hold => in_place::Effect::Hold,
@@ -195,7 +195,7 @@ impl Operation for DeltaRestore {
             UndoEffect::Prepare => {
                 let topology = topology::load(&cx.app, &state.base.cluster).await?;
                 let label = delta_ahead::staged_label(cx);
-                let dropped = destroy::drop_own(cx, &state.base.node, label).await;
+                let dropped = destroy::delete_own_directory(cx, &state.base.node, label).await;
                 delta_ahead::discard_comparisons(cx, &topology).await;
                 // A silent host holds up the rollback only if it is known to have such data.
                 return if state.staged.is_some() { dropped } else { Ok(()) };
@@ -242,7 +242,7 @@ impl Operation for DeltaRestore {
         {
             let node = store::nodes::get(tx, &state.base.node).await?;
             for label in [delta_ahead::staged_label(cx), label("empty", &cx.operation)] {
-                destroy::keep_aside(&cx.app, tx, &node, label, &Coverage::Covered).await?;
+                destroy::record_replaced_data(&cx.app, tx, &node, label, &Coverage::Covered).await?;
             }
         }
         in_place::record_outcome(end, cx, tx, &state.base).await?;
@@ -351,7 +351,7 @@ async fn safety_backup(
     let safety = backups::get(&cx.app, &id).await?;
     let damage = match read_copy(cx, &safety, None, ScrubDepth::DataNotRecentlyRead).await {
         Err(e) if e.kind == ErrorKind::Integrity => Some(e.message),
-        read => read.map(|()| safety.metadata.as_ref().and_then(damage::damaged))?,
+        read => read.map(|()| safety.metadata.as_ref().and_then(damage::describe_damage))?,
     };
     if let Some(damage) = damage {
         let message = format!(

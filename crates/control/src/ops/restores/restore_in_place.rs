@@ -196,7 +196,7 @@ impl Operation for RestoreInPlace {
                 state.away_from.get_or_insert(cx.app.now());
                 replace_steps::hold(cx, &topology).await?;
                 state.coverages.judge_members(cx, &topology).await?;
-                routes::check_address(cx, &state.cluster).await
+                routes::require_endpoint_listening(cx, &state.cluster).await
             }
             Effect::Stop => {
                 state.voters = voters(cx, &topology, std::slice::from_ref(&state.node)).await?;
@@ -282,7 +282,7 @@ impl Operation for RestoreInPlace {
                     call_agent(cx, ReclaimNode { plan }).await?;
                 }
                 for node in state.receivers() {
-                    destroy::drop_own(cx, &node, new.clone()).await?;
+                    destroy::delete_own_directory(cx, &node, new.clone()).await?;
                 }
                 Ok(())
             }
@@ -294,7 +294,7 @@ impl Operation for RestoreInPlace {
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
                 for voter in voters(cx, &topology, &state.receivers()).await? {
-                    destroy::drop_own_copy(cx, topology.plan_of(&voter)?, old.clone()).await?;
+                    destroy::delete_own_copy(cx, topology.plan_of(&voter)?, old.clone()).await?;
                 }
                 for node in state.receivers() {
                     call_agent(
@@ -384,7 +384,7 @@ async fn abandon(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Resul
     if cx.may_have_run(Steps::Restore) && !cx.has_passed(Steps::Swap) {
         for id in state.receivers() {
             let node = store::nodes::get(tx, &id).await?;
-            destroy::keep_aside(
+            destroy::record_replaced_data(
                 &cx.app,
                 tx,
                 &node,
@@ -413,9 +413,9 @@ async fn safety_backup(
     topology: &Topology,
 ) -> Result<()> {
     probe::probe_cluster(&cx.app, topology).await?;
-    let cluster = shards::as_seen(&cx.app, topology.cluster.clone());
+    let cluster = shards::with_probed_primaries(&cx.app, topology.cluster.clone());
     let is_readable = match cluster.is_sharded() {
-        true => plan::nodes::shards::unreadable(
+        true => plan::nodes::shards::backup_obstacle(
             &cluster,
             &shards::latest_probes(&cx.app, &topology.nodes),
         )
@@ -454,11 +454,11 @@ pub(super) async fn restore(
 ) -> Result<()> {
     let plan = restored_plan(state, topology, &state.node)?;
     let backup = backups::get(&cx.app, &state.backup).await?;
-    masking::require_host_for(&cx.app, topology, &backup.cluster)?;
+    masking::require_masking_support_for(&cx.app, topology, &backup.cluster)?;
     cold::require_host_for(&cx.app, topology, &backup)?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
     let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
-    state.emptied = cold::emptied_by_restore(&cx.app, &backup).await?;
+    state.emptied = cold::data_loss_warning(&cx.app, &backup).await?;
     let restored = if overwrites.is_some() {
         OVERWRITE_LABEL.into()
     } else {
@@ -466,7 +466,7 @@ pub(super) async fn restore(
     };
     let accept_differences = state.accepted.is_some();
     let mut checks = vec![];
-    let source_node = copy_basis::beside(&cx.app, topology, &backup).await?;
+    let source_node = copy_basis::find_on_same_host(&cx.app, topology, &backup).await?;
     let verb = StageRestore {
         plan: plan.clone(),
         repository,
@@ -495,8 +495,8 @@ pub(super) async fn restore(
     }
     state.notes = restore_new::findings(checks, &mut state.accepted);
     state.returning =
-        db_users::returning(&cx.app, &backup, state.until, &topology.accounts).await?;
-    state.notes.extend(plan::restores::db_users::returning(
+        db_users::users_added_by_restore(&cx.app, &backup, state.until, &topology.accounts).await?;
+    state.notes.extend(plan::restores::db_users::returning_users_warning(
         topology.cluster.name.as_str(),
         &state.returning,
     ));

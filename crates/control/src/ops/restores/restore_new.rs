@@ -285,13 +285,13 @@ async fn inherit_users(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
     let cluster = store::clusters::get(tx, &state.create.cluster).await?;
     let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
     let until = if state.cloned_node.is_some() { Some(app.now()) } else { state.until };
-    let users = db_users::of_backup(app, tx, &backup, until, &accounts).await?;
+    let users = db_users::users_in_backup(app, tx, &backup, until, &accounts).await?;
     let is_masked = cluster.is_masked();
     db_users::add(
         app,
         tx,
         &cluster.id,
-        &mut if is_masked { db_users::disabled(users) } else { users },
+        &mut if is_masked { db_users::mark_disabled(users) } else { users },
     )
     .await
 }
@@ -316,18 +316,18 @@ pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<
     if let Some(node) = &state.cloned_node {
         let staging = clones::stage(cx, topology.primary_plan()?, LABEL, &state.backup, node);
         let staged = Box::pin(staging).await?;
-        state.emptied = damage::emptied_by_restore(&staged.facts);
+        state.emptied = damage::describe_restore_losses(&staged.facts);
         state.delta = staged.delta;
         state.notes = findings(staged.checks, &mut state.accepted);
         state.notes.push(VERIFIED_LATER.into());
         return Ok(());
     }
     let backup = backups::get(&cx.app, &state.backup).await?;
-    masking::require_host_for(&cx.app, &topology, &backup.cluster)?;
+    masking::require_masking_support_for(&cx.app, &topology, &backup.cluster)?;
     cold::require_host_for(&cx.app, &topology, &backup)?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, Some(&state.storage)).await?;
     let replay = wal_catalogue::resolve_replay(&cx.app, &backup, state.until).await?;
-    state.emptied = cold::emptied_by_restore(&cx.app, &backup).await?;
+    state.emptied = cold::data_loss_warning(&cx.app, &backup).await?;
     state.shards = slot_map::for_restore(&topology.cluster, backup.metadata.as_ref());
     let plan = topology.primary_plan()?;
     let accept_differences = state.accepted.is_some();
@@ -342,7 +342,7 @@ pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<
         accept_differences,
         slots: None,
     };
-    let source_node = copy_basis::beside(&cx.app, &topology, &backup).await?;
+    let source_node = copy_basis::find_on_same_host(&cx.app, &topology, &backup).await?;
     for (node, slots) in shard_steps::receivers(&state.node, &state.shards) {
         let restore = StageRestore { plan: topology.plan_of(&node)?, slots, ..verb.clone() };
         let restored = match &source_node {
@@ -443,7 +443,7 @@ pub(crate) async fn swap_in(cx: &StepContext<App>, state: &State) -> Result<()> 
 pub(crate) async fn start(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.create.cluster).await?;
     for node in topology.primaries() {
-        destroy::drop_own(cx, &node.id, EMPTY.into()).await?;
+        destroy::delete_own_directory(cx, &node.id, EMPTY.into()).await?;
     }
     if state.shards.is_empty() {
         replace_steps::start_restored(cx, topology.primary_plan()?).await

@@ -64,7 +64,7 @@ impl Operation for SetRecoveryKeys {
 }
 
 async fn apply_keys(cx: &StepContext<App>, state: &mut State) -> Result<()> {
-    state.mark = recovery_keys::current_mark(&cx.app, &state.project).await?;
+    state.mark = recovery_keys::current_fingerprint(&cx.app, &state.project).await?;
     state.repositories = 0;
     let wanted = recovery_keys::recovery_keys(&cx.app, &state.project).await?;
     let mut failed: Vec<(String, Error)> = Vec::new();
@@ -120,7 +120,7 @@ pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<R
     }
     let mut references = Vec::new();
     for (backup, storage) in backup_by_repository.into_values() {
-        references.push(repositories::repository_of(app, &backup, &storage).await?);
+        references.push(repositories::repository_of_backup(app, &backup, &storage).await?);
     }
     Ok(references)
 }

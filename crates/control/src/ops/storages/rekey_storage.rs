@@ -8,7 +8,7 @@ use crate::{
     app::call_agent,
     services::{
         backups::own_history,
-        storages::{self, EDITION, SECRET},
+        storages::{self, REKEYED_NAME_SUFFIX, CREDENTIALS_SECRET},
     },
 };
 use mainstay_model::{
@@ -105,7 +105,7 @@ async fn check_storage(cx: &StepContext<App>, state: &State) -> Result<()> {
 
 /// An error if the key was already changed, or if the storage is not encrypted.
 pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
-    storages::takes_backups(row)?;
+    storages::require_writable(row)?;
     if row.kind == mainstay_drivers::storage::REFLINK_KIND {
         return Err(Error::invalid(
             "storage",
@@ -129,7 +129,7 @@ pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
 /// The new name of the old storage, for example `cloud-edition-1`. Long names are shortened.
 pub(crate) fn old_name(row: &StorageRow) -> Result<Name> {
     const MAX_NAME_LENGTH: usize = 40;
-    let suffix = format!("{EDITION}{}", row.edition);
+    let suffix = format!("{REKEYED_NAME_SUFFIX}{}", row.edition);
     let name = row.name.as_str();
     let stem = &name[..name.len().min(MAX_NAME_LENGTH - suffix.len())];
     Name::parse(&format!("{}{suffix}", stem.trim_end_matches('-')))
@@ -155,8 +155,8 @@ pub(crate) async fn switch(
         ..row.clone()
     };
     store::storages::insert(tx, &after).await?;
-    if let Some(secret) = store::secrets::get(tx, app.store.sealer(), old.as_str(), SECRET).await? {
-        store::secrets::put(tx, app.store.sealer(), new.as_str(), SECRET, &secret).await?;
+    if let Some(secret) = store::secrets::get(tx, app.store.sealer(), old.as_str(), CREDENTIALS_SECRET).await? {
+        store::secrets::put(tx, app.store.sealer(), new.as_str(), CREDENTIALS_SECRET, &secret).await?;
     }
     rename_copies(tx, old, &before).await?;
     crate::services::backups::cluster_storages::substitute(tx, old, new).await?;
@@ -214,6 +214,6 @@ pub(crate) async fn new_spec(
     Ok(mainstay_drivers::storage::StorageSpec {
         edition: state.edition,
         holds_backups: false,
-        ..storages::spec(&app.store, &row).await?
+        ..storages::spec_with_credentials(&app.store, &row).await?
     })
 }

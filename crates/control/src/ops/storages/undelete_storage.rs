@@ -72,7 +72,7 @@ async fn undelete(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let row = cx.app.storage(&state.storage).await?;
     state.done = call_agent(
         cx,
-        UndeleteObjects { storage: storages::spec(&cx.app.store, &row).await?, as_of: state.as_of },
+        UndeleteObjects { storage: storages::spec_with_credentials(&cx.app.store, &row).await?, as_of: state.as_of },
     )
     .await?;
     if let Err(e) = recheck(cx, &row).await {
@@ -104,7 +104,7 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
     clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
     for cluster in clusters.iter().filter(|cluster| cluster.project == row.project) {
         let filter = SnapshotFilter::Damaged;
-        if damage::in_storage(app, &cluster.id, &row.id, filter).await?.is_empty() {
+        if damage::snapshots_in_storage(app, &cluster.id, &row.id, filter).await?.is_empty() {
             continue;
         }
         let scrub = Scrub::new(app, &cluster.id, &row.id, filter, ScrubDepth::Data).await?;
@@ -118,7 +118,7 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
 /// is due at once.
 async fn reopen(tx: &mut Tx, state: &State) -> Result<()> {
     let row = store::storages::get(tx, &state.storage).await?;
-    let place = serde_json::to_value(location::place_of(&row)?.with_as_of(None)?)
+    let place = serde_json::to_value(location::location_of(&row)?.with_as_of(None)?)
         .map_err(Error::internal)?;
     for other in store::storages::list(tx, &row.project)
         .await?

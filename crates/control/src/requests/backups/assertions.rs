@@ -77,7 +77,7 @@ pub async fn parse_all(
 
 /// Replaces the cluster's assertions. New ones are checked by the server, if it runs.
 pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Result<()> {
-    clusters::alive(cluster)?;
+    clusters::require_not_deleted(cluster)?;
     let current = list(app, cluster).await?;
     let new: Vec<Assertion> = assertions
         .iter()
@@ -85,7 +85,7 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
         .cloned()
         .collect();
     if !new.is_empty()
-        && clusters::running(cluster).is_ok()
+        && clusters::require_running(cluster).is_ok()
         && let Ok(plan) = topology::load(app, &cluster.id).await?.primary_plan()
         && let Err(e) = app.agent.call(&CheckAssertions { plan, assertions: new }).await
         && e.field.as_deref() == Some("query")
@@ -103,7 +103,7 @@ pub async fn run_on_live_data(
     cluster: &Cluster,
     assertions: Vec<Assertion>,
 ) -> Result<Vec<Check>> {
-    clusters::running(cluster)?;
+    clusters::require_running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(topology.primary()?)?;
     app.agent.call(&RunAssertions { plan, assertions }).await

@@ -83,7 +83,7 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     if is_running || awaits_base || !is_retry_due(&progress, &offsite, app.now()) {
         return Ok(false);
     }
-    let mut storages = cluster_storages::ids(tx, cluster).await?;
+    let mut storages = cluster_storages::load_ids(tx, cluster).await?;
     for row in offsite {
         if !storages.contains(&row.id) {
             storages.push(row.id);
@@ -94,10 +94,10 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
         Some(_) => "first backup after the data was replaced",
         None => "first backup after a take-over",
     };
-    let copies = backups::copies_in(tx, &storages).await?;
+    let copies = backups::new_copy_records(tx, &storages).await?;
     let days = Some(DEFAULT_RETENTION_DAYS);
     let backup =
-        backups::row(app, cluster, BackupKind::Scheduled, description.into(), days, copies);
+        backups::new_backup_record(app, cluster, BackupKind::Scheduled, description.into(), days, copies);
     let operation = child_backup::begin(app, tx, cluster, &backup, &Actor::mainstay().name).await?;
     let next_progress =
         FirstBackup { attempts: progress.attempts + 1, last: Some((operation, app.now())) };
@@ -128,8 +128,8 @@ async fn offsite_storages(
     newest_first: &[Backup],
 ) -> Result<Vec<StorageRow>> {
     let mut rows = store::storages::list(conn, &cluster.project).await?;
-    rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
-    let mut configured = cluster_storages::ids(conn, cluster).await?;
+    rows.retain(|row| location::is_offsite(row) && location::accepts_new_backups(row));
+    let mut configured = cluster_storages::load_ids(conn, cluster).await?;
     for schedule in store::schedules::of_cluster(conn, &cluster.id).await? {
         configured.extend(schedule.storages.into_iter().filter(|_| schedule.enabled));
     }

@@ -16,7 +16,7 @@ use crate::{
         backups::{
             copies,
             group_backups::{self, GroupBackupView},
-            groups::{self, LOOKS_BACK},
+            groups::{self, GROUP_BACKUPS_SEARCHED},
             new_backup::NewBackup,
         },
     },
@@ -90,7 +90,7 @@ async fn resolve_members(
         let cluster = requests::clusters::resolve(app, project, member)
             .await
             .map_err(|e| e.with_field("members"))?;
-        services::clusters::alive(&cluster).map_err(|e| e.with_field("members"))?;
+        services::clusters::require_not_deleted(&cluster).map_err(|e| e.with_field("members"))?;
         if ids.contains(&cluster.id) {
             return Err(Error::invalid(
                 "members",
@@ -129,7 +129,7 @@ async fn view(app: &App, group: Group) -> Result<GroupView> {
             store::clusters::get(&mut conn, id)
                 .await
                 .ok()
-                .filter(|c| services::clusters::alive(c).is_ok()),
+                .filter(|c| services::clusters::require_not_deleted(c).is_ok()),
         );
     }
     let paging = Paging { limit: 1, ..Paging::default() };
@@ -182,15 +182,15 @@ pub async fn back_up(
     group: &Group,
     new: NewBackup,
 ) -> Result<(GroupBackup, OperationId)> {
-    let mut group_backup = group_backups::row(app, group, new.description);
+    let mut group_backup = group_backups::new_group_backup_record(app, group, new.description);
     group_backup.retention_days = new.retention_days;
     group_backup.storages = new.storages;
     group_backup.copy_retention = new.copy_retention;
     if new.dual_region {
         group_backup.storages =
-            copies::in_two_regions(app, &group.project, &group_backup.storages).await?;
+            copies::storages_in_two_regions(app, &group.project, &group_backup.storages).await?;
     }
-    let rows = groups::rows(app, group, &group_backup).await?;
+    let rows = groups::build_member_backups(app, group, &group_backup).await?;
     let mut tx = app.store.begin_write().await?;
     let operation = begin(app, &mut tx, &mut group_backup, rows, &by.name).await?;
     store::commit(tx).await?;
@@ -206,7 +206,7 @@ pub(crate) async fn begin_scheduled(
     schedule: &Schedule,
 ) -> Result<GroupBackupId> {
     let group = store::groups::get(tx, group).await?;
-    let mut group_backup = group_backups::row(app, &group, format!("schedule {}", schedule.name));
+    let mut group_backup = group_backups::new_group_backup_record(app, &group, format!("schedule {}", schedule.name));
     group_backup.schedule = Some(schedule.id.clone());
     group_backup.retention = Some(schedule.retention.clone());
     group_backup.retention_days = schedule.retention.days;
@@ -214,7 +214,7 @@ pub(crate) async fn begin_scheduled(
     group_backup.copy_retention =
         schedule.copy_retention.iter().map(|(id, days)| (id.to_string(), *days)).collect();
     let mut rows = vec![];
-    for cluster in groups::members(tx, &group).await? {
+    for cluster in groups::load_running_members(tx, &group).await? {
         let backup = requests::backups::build_scheduled_row(app, tx, &cluster, schedule).await?;
         rows.push((cluster, backup));
     }
@@ -264,7 +264,7 @@ async fn backup_view(app: &App, group_backup: GroupBackup) -> Result<GroupBackup
 
 /// Summarizes the group's latest backups, for alerts.
 pub(crate) async fn summarize_backups(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
-    let paging = Paging { limit: LOOKS_BACK, ..Paging::default() };
+    let paging = Paging { limit: GROUP_BACKUPS_SEARCHED, ..Paging::default() };
     let mut summary = GroupSummary::default();
     let mut is_newest = true;
     for group_backup in
@@ -294,7 +294,7 @@ pub async fn set_pinned(
     let mut tx = app.store.begin_write().await?;
     for (part, _) in &group_backup.parts {
         match store::backups::get(&mut tx, &part.backup).await {
-            Ok(backup) => services::backups::pin_in(&mut tx, backup, pinned).await.map(drop)?,
+            Ok(backup) => services::backups::set_pinned(&mut tx, backup, pinned).await.map(drop)?,
             Err(e) if e.kind == ErrorKind::NotFound && !pinned => {}
             Err(e) => return Err(e),
         }

@@ -64,7 +64,7 @@ impl View {
 pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
     let view = view_by_id(app, &cluster.id, cluster.pitr.clone()).await?;
     // Nothing is archived while the cluster is stopped or deleted.
-    let pending_reason = view.pending_reason.filter(|_| clusters::running(cluster).is_ok());
+    let pending_reason = view.pending_reason.filter(|_| clusters::require_running(cluster).is_ok());
     Ok(View { pending_reason, ..view })
 }
 
@@ -90,10 +90,10 @@ pub(crate) async fn view_by_id(
     }
     let pending_reason = config
         .as_ref()
-        .and_then(|_| pitr::awaited(&catalogue.bases, &catalogue.parts, archive.chain.as_ref()));
+        .and_then(|_| pitr::describe_pending_window(&catalogue.bases, &catalogue.parts, archive.chain.as_ref()));
     let error = archive.last_error.filter(|_| config.is_some()).map(|t| t.sentence);
     Ok(View {
-        spans: pitr::spans(&catalogue.bases, &catalogue.parts),
+        spans: pitr::recovery_windows(&catalogue.bases, &catalogue.parts),
         config,
         storages,
         pending_reason,
@@ -117,7 +117,7 @@ pub async fn resolve_config(
     cluster: &Cluster,
     request: &PitrRequest,
 ) -> Result<Option<PitrConfig>> {
-    clusters::running(cluster)?;
+    clusters::require_running(cluster)?;
     if cluster.pitr.is_none() {
         wal_catalogue::require_pitr(app, &cluster.engine).await?;
     }
@@ -143,11 +143,11 @@ pub async fn resolve_config(
     if let (true, Some(before)) = (request.storages.is_empty(), before) {
         chosen.clone_from(&before.storages);
     } else {
-        for name in &copies::named_or_usual(app, cluster, &request.storages).await? {
+        for name in &copies::named_or_default_storages(app, cluster, &request.storages).await? {
             let row = storages::resolve(app, &cluster.project, name)
                 .await
                 .map_err(|e| e.with_field("storage"))?;
-            storages::takes_backups(&row)?;
+            storages::require_writable(&row)?;
             if chosen.contains(&row.id) {
                 return Err(Error::invalid(
                     "storage",
@@ -169,7 +169,7 @@ pub async fn set(
     let config = resolve_config(app, cluster, request).await?;
     let uses_default_storages = request.storages.is_empty();
     let optional = if uses_default_storages {
-        cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?
+        cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?
     } else {
         vec![]
     };
@@ -202,7 +202,7 @@ pub async fn delete_expired_wal(app: &App, cluster: &Cluster) -> Result<usize> {
     let mut count = 0;
     for (storage, parts) in expired {
         let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
-        let deleted = match repositories::repository_there(app, cluster, &storage).await? {
+        let deleted = match repositories::find_repository(app, cluster, &storage).await? {
             Some(repository) => {
                 app.agent.call(&DeleteSnapshots { repository, snapshots, prune: true }).await?
             }
@@ -213,7 +213,7 @@ pub async fn delete_expired_wal(app: &App, cluster: &Cluster) -> Result<usize> {
             if let Some(why) = &deleted.refusal {
                 store::undeletable_objects::put(
                     &mut tx,
-                    &undeletable::of_part(part, cluster.name.as_str(), why, app.now()),
+                    &undeletable::wal_part_record(part, cluster.name.as_str(), why, app.now()),
                 )
                 .await?;
             }

@@ -88,7 +88,7 @@ pub async fn explain(app: &App, listed: &[Backup]) -> Result<Vec<RetentionExplan
         }
     }
     let without_cluster = |backup: &Backup| {
-        let is_adopted = backup.checks.iter().any(|c| c.name == backups::ADOPTED);
+        let is_adopted = backup.checks.iter().any(|c| c.name == backups::ADOPTED_CHECK);
         let keep_reason = if is_adopted {
             "kept until deleted: found in a storage, its cluster is not here"
         } else {
@@ -166,7 +166,7 @@ fn keep_text(catalogue: &Catalogue, id: &BackupId, why: &KeepReason) -> String {
     let Some(backup) = catalogue.get(id) else { return why.to_string() };
     match &backup.deleting {
         Some(_) if why == &KeepReason::Leaving => deletion_text(backup),
-        _ => why.words(catalogue.schedule_of(backup)),
+        _ => why.describe(catalogue.schedule_of(backup)),
     }
 }
 

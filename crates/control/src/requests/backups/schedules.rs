@@ -86,7 +86,7 @@ pub(crate) fn timing_rules(app: &App) -> schedule::Rules {
 /// The time zone of the server's machine; UTC if it has none.
 pub fn machine_zone() -> String {
     let zone = TimeZone::try_system().ok();
-    let name = zone.as_ref().and_then(TimeZone::iana_name).filter(|n| schedule::zone(n).is_ok());
+    let name = zone.as_ref().and_then(TimeZone::iana_name).filter(|n| schedule::find_time_zone(n).is_ok());
     // Debian's name for UTC.
     name.filter(|n| *n != "Etc/UTC").unwrap_or("UTC").into()
 }
@@ -110,7 +110,7 @@ pub(crate) async fn describe_first_schedule(
     // This transaction is never committed.
     let mut tx = app.store.begin_write().await?;
     let usual =
-        cluster_storages::ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
+        cluster_storages::load_ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
     let request = SetSchedule { storages: request.storages.or(Some(usual)), ..request };
     let (schedule, _) =
         apply_request(app, &mut tx, &cluster.project, cluster.into(), request).await?;
@@ -150,7 +150,7 @@ async fn assign_storages(
     if row.setup.copy.is_some() {
         row.setup.storages.clear();
     } else if row.setup.storages.is_empty() {
-        row.setup.storages = cluster_storages::for_new(tx, &row.project, of_schedule).await?;
+        row.setup.storages = cluster_storages::defaults_for_new_cluster(tx, &row.project, of_schedule).await?;
     }
     store::clusters::update(tx, &row).await
 }
@@ -242,7 +242,7 @@ async fn project_of(tx: &mut Tx, owner: &ScheduleOwner) -> Result<ProjectId> {
     match owner {
         ScheduleOwner::Cluster { cluster, .. } => {
             let cluster = store::clusters::get(tx, cluster).await?;
-            clusters::alive(&cluster)?;
+            clusters::require_not_deleted(&cluster)?;
             Ok(cluster.project)
         }
         ScheduleOwner::Group { group, .. } => Ok(store::groups::get(tx, group).await?.project),
@@ -271,7 +271,7 @@ pub async fn preview(
 
 async fn require_cold_backup_support(app: &App, tx: &mut Tx, owner: &ScheduleOwner) -> Result<()> {
     let ScheduleOwner::Cluster { cluster, .. } = owner else {
-        return Err(Error::invalid("stop_nodes", cold::NOT_IN_GROUPS));
+        return Err(Error::invalid("stop_nodes", cold::GROUP_REFUSAL));
     };
     // The summary of a cluster's creation comes before its row.
     let Some(cluster) = store::clusters::get(tx, cluster).await.optional()? else { return Ok(()) };
@@ -330,7 +330,7 @@ async fn apply_request(
     validate_retention(&schedule.retention)?;
     schedule.copy_retention = shorter_copy_retention(tx, &schedule, request.copy_retention).await?;
     // Always checked, as a time zone may have been removed from the database.
-    schedule::zone(&schedule.timing.time_zone)?;
+    schedule::find_time_zone(&schedule.timing.time_zone)?;
     if is_new || schedule.timing != before {
         schedule::reset_due_times(&mut schedule, app.now(), timing_rules(app))?;
     }
@@ -351,7 +351,7 @@ async fn shorter_copy_retention(
         // Values that no longer apply after a change of storages or retention are dropped.
         let still_applies = |(id, days): &(&StorageId, &i64)| {
             schedule.storages.contains(id)
-                && copies::at_most(&schedule.retention).is_none_or(|most| **days < most)
+                && copies::max_retention_days(&schedule.retention).is_none_or(|most| **days < most)
         };
         schedule
             .copy_retention
@@ -377,11 +377,11 @@ async fn usual_storages(
     match owner {
         ScheduleOwner::Cluster { cluster, .. } => {
             let cluster = store::clusters::get(tx, cluster).await?;
-            cluster_storages::ids(tx, &cluster).await
+            cluster_storages::load_ids(tx, &cluster).await
         }
         ScheduleOwner::Group { group, .. } => {
             let group = store::groups::get(tx, group).await?;
-            let members = cluster_storages::members(tx, &group).await?;
+            let members = cluster_storages::existing_group_members(tx, &group).await?;
             cluster_storages::shared_by(tx, project, &members).await
         }
     }

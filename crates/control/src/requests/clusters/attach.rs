@@ -62,7 +62,7 @@ pub async fn plan_attach(
     let mut topology = match &existing {
         None => new_rows(app, project, name, &entry, version).await?,
         Some(cluster) if cluster.engine == entry.name => {
-            clusters::alive(cluster).and(topology::load(app, &cluster.id).await)?
+            clusters::require_not_deleted(cluster).and(topology::load(app, &cluster.id).await)?
         }
         Some(_) => {
             return Err(Error::conflict(
@@ -72,7 +72,7 @@ pub async fn plan_attach(
         }
     };
     let cluster = &mut topology.cluster;
-    cluster.settings.extend(plan::clusters::settings::read(&entry, &attachment.settings)?);
+    cluster.settings.extend(plan::clusters::settings::validate_and_normalize(&entry, &attachment.settings)?);
     cluster.settings.retain(|_, value| !value.is_empty());
     cluster.read_write = validate_addresses(app, &entry, &cluster.settings).await?;
     if let Some((user, password)) = attachment.login.clone() {
@@ -101,10 +101,10 @@ async fn new_rows(
         hosts: vec![],
         warnings: vec![],
     };
-    let mut cluster = clusters::cluster_row(app, project, &deployment);
+    let mut cluster = clusters::new_cluster_record(app, project, &deployment);
     cluster.setup.attached = true;
     cluster.auto_failover = false;
-    let mut nodes = clusters::node_rows(app, &mut cluster, None, 1, &[]).await?;
+    let mut nodes = clusters::new_node_records(app, &mut cluster, None, 1, &[]).await?;
     // Its directories are those of the first host, and it listens nowhere.
     nodes.iter_mut().for_each(|node| (node.host, node.address.host) = (None, "0.0.0.0".into()));
     let mut accounts = clusters::new_accounts(app, &cluster).await?;
@@ -154,7 +154,7 @@ pub async fn attach(
     let Topology { cluster, nodes, accounts, .. } = &topology;
     let mut schedule = attachment.schedule;
     let keep_last =
-        engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.retention_count);
+        engines::properties(app, &cluster.engine).await?.and_then(|facts| facts.retention_count);
     let state =
         attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
     let submit = submit::submission::<attach::AttachCluster>(
@@ -177,7 +177,7 @@ pub async fn attach(
         }
         schedules::insert_first(app, &mut tx, cluster, schedule).await?;
     } else {
-        clusters::unchanged(&mut tx, cluster).await?;
+        clusters::require_unchanged(&mut tx, cluster).await?;
         let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
         row.settings = cluster.settings.clone();
         row.read_write = cluster.read_write.clone();

@@ -3,15 +3,15 @@
 use crate::{
     App,
     ops::clusters::delete::cluster::DeleteCluster,
-    services::clusters::{alive, change_copy, copy_of},
+    services::clusters::{require_not_deleted, change_copy, require_copy_config},
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster};
 use mainstay_operations::Operation;
 
 /// Lets the copy expire so many seconds from now, or never.
 pub async fn set(app: &App, cluster: &Cluster, seconds: Option<i64>) -> Result<Cluster> {
-    alive(cluster)?;
-    copy_of(cluster)?;
+    require_not_deleted(cluster)?;
+    require_copy_config(cluster)?;
     let expires_at = seconds.map(|seconds| app.now().plus_seconds(seconds));
     change_copy(app, cluster, |copy| copy.expires_at = expires_at).await?;
     reload_unless_deleted(app, cluster).await
@@ -42,6 +42,6 @@ async fn reload_unless_deleted(app: &App, cluster: &Cluster) -> Result<Cluster> 
         return Err(Error::conflict(ErrorCode::ClusterDeleted, sentence));
     }
     let row = app.cluster(&cluster.id).await?;
-    alive(&row)?;
+    require_not_deleted(&row)?;
     Ok(row)
 }

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     requests::clusters::test_copies::{self, NewCopy},
-    services::clusters::{alive, managed, plans},
+    services::clusters::{require_not_deleted, require_managed, plans},
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, amount,
@@ -33,8 +33,8 @@ pub async fn new_scope(
     source: &Cluster,
     new: NewScope,
 ) -> Result<CopyScope> {
-    alive(source)?;
-    managed(source)?;
+    require_not_deleted(source)?;
+    require_managed(source)?;
     test_copies::require_script_support(app, source).await?;
     if test_copies::is_empty_script(&new.script) {
         return Err(Error::invalid(
@@ -87,7 +87,7 @@ pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> R
     if id_or_name != source.id.as_str() && id_or_name != source.name.as_str() {
         return Err(scope.out_of_scope_error());
     }
-    alive(&source)?;
+    require_not_deleted(&source)?;
     Ok(source)
 }
 

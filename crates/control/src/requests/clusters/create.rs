@@ -151,7 +151,7 @@ pub async fn plan_create(
         ));
     }
     new.locale.as_deref().map(locale::parse).transpose()?;
-    let settings = plan::clusters::settings::read(&entry, &new.settings)?;
+    let settings = plan::clusters::settings::validate_and_normalize(&entry, &new.settings)?;
     if app.cluster_by_name(&project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict(
             ErrorCode::NameTaken,
@@ -159,7 +159,7 @@ pub async fn plan_create(
         ));
     }
     if new.require_tls {
-        gateways::check_can_require_tls(app, &ClusterId::new()).await?;
+        gateways::require_tls_support(app, &ClusterId::new()).await?;
     }
     maintenance_window::for_new_cluster(app, &entry.name, &new.maintenance_window).await?;
     let plan = plans::choose(app, new.plan.as_deref()).await?;
@@ -173,7 +173,7 @@ pub async fn plan_create(
         mode,
         replicas,
         shards: (mode == ClusterMode::Sharded)
-            .then(|| new.shards.unwrap_or(plan::nodes::shards::LEAST_FOR_FAILOVER as u32)),
+            .then(|| new.shards.unwrap_or(plan::nodes::shards::MIN_SHARDS_FOR_FAILOVER as u32)),
         port: entry.default_port,
         plan,
         hosts: vec![],
@@ -189,7 +189,7 @@ pub async fn plan_create(
     warnings.extend(rental.iter().flat_map(|rental| rental.warnings.clone()));
     warnings.extend(install_warning(app, new, mode, download).await?);
     if mode == ClusterMode::MultiPrimary {
-        warnings.extend(multi_primary::too_few(replicas + 1));
+        warnings.extend(multi_primary::node_count_warning(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
     let mut warnings: Vec<Message> = warnings.into_iter().map(Message::from).collect();
@@ -229,7 +229,7 @@ async fn place_on_hosts(
             deployment
                 .plan
                 .as_ref()
-                .and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)),
+                .and_then(|p| sizes::total_memory_warning(p, deployment.hosts.len() as u32, &host)),
         );
         warnings.extend(
             (deployment.mode != ClusterMode::Single)
@@ -251,7 +251,7 @@ async fn place_on_new_machines(
             "new machines take the place of hosts and plan; leave those out",
         ));
     }
-    deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
+    deployment.shards.map_or(Ok(()), |shards| clusters::validate_shard_count(app, shards))?;
     let copies = deployment.replicas as usize + 1;
     let count = deployment.shards.unwrap_or(1) as usize * copies;
     let rental =
@@ -296,8 +296,8 @@ pub async fn choose_hosts(
     deployment: &Deployment,
     new: &NewCluster,
 ) -> Result<Placement> {
-    let cluster = clusters::cluster_row(app, project, deployment);
-    clusters::place(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await
+    let cluster = clusters::new_cluster_record(app, project, deployment);
+    clusters::choose_hosts(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await
 }
 
 pub async fn create(
@@ -317,14 +317,14 @@ pub async fn submit_planned(
     new: NewCluster,
     (deployment, rental): (Deployment, Option<PlannedRental>),
 ) -> Result<(Cluster, OperationId)> {
-    let mut cluster = clusters::cluster_row(app, project, &deployment);
+    let mut cluster = clusters::new_cluster_record(app, project, &deployment);
     cluster.auto_failover = new.auto_failover.unwrap_or(true);
     cluster.setup.locale = new.locale.as_deref().map(locale::parse).transpose()?;
     for recommendation in recommended_settings(app, &deployment, &new).await? {
         cluster.settings.insert(recommendation.name.clone(), recommendation.value);
         cluster.setup.reasons.insert(recommendation.name, recommendation.reason);
     }
-    cluster.settings.extend(plan::clusters::settings::read(
+    cluster.settings.extend(plan::clusters::settings::validate_and_normalize(
         &engines::get(app, &deployment.engine).await?,
         &new.settings,
     )?);
@@ -341,14 +341,14 @@ pub async fn submit_planned(
     let nodes = match &rental {
         // Until the machines are ready, the nodes are on hosts that never exist: a machine that
         // fails must not seem to have a node.
-        Some(rental) => clusters::node_rows_on(
+        Some(rental) => clusters::new_node_records_on(
             app,
             &mut cluster,
             shards,
             count,
             rental.hosts.iter().map(|_| Some(HostId::new())).collect(),
         ),
-        None => clusters::node_rows(app, &mut cluster, shards, count, &new.hosts).await?,
+        None => clusters::new_node_records(app, &mut cluster, shards, count, &new.hosts).await?,
     };
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let state = create_cluster::State {
@@ -391,7 +391,7 @@ async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Resu
     match &new.storages {
         Some(named) => cluster_storages::resolve(&mut conn, &project.id, named).await,
         None => {
-            cluster_storages::for_new(&mut conn, &project.id, new.schedule.storages.as_deref())
+            cluster_storages::defaults_for_new_cluster(&mut conn, &project.id, new.schedule.storages.as_deref())
                 .await
         }
     }
@@ -421,7 +421,7 @@ pub async fn plan_backups(
     deployment: &Deployment,
     new: &NewCluster,
 ) -> Result<Vec<String>> {
-    let mut cluster = clusters::cluster_row(app, project, deployment);
+    let mut cluster = clusters::new_cluster_record(app, project, deployment);
     cluster.setup.storages = choose_storages(app, project, new).await?;
     let mut sentences =
         vec![schedules::describe_first_schedule(app, &cluster, new.schedule.clone()).await?];

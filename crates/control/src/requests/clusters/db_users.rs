@@ -9,10 +9,10 @@ use crate::{
     requests::submit::submit,
     services::{
         clusters::{
-            managed, serving, slots,
+            require_managed, load_serving_topology, slots,
             topology::{self, Topology},
         },
-        hosts::{engines, placement::KNOWS_USER_OPTIONS},
+        hosts::{engines, placement::USER_OPTIONS_PROTOCOL},
     },
 };
 use mainstay_model::{
@@ -30,7 +30,7 @@ use mainstay_rpc::verbs::{
 };
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
-    managed(cluster)?;
+    require_managed(cluster)?;
     Ok(topology::load(app, &cluster.id)
         .await?
         .accounts
@@ -76,7 +76,7 @@ pub(crate) fn find<'a>(
 
 /// Returns the cluster's topology. Each node has access rules of its own, so all hosts must answer.
 async fn load_if_all_hosts_answer(app: &App, cluster: &Cluster) -> Result<Topology> {
-    let topology = serving(app, cluster).await?;
+    let topology = load_serving_topology(app, cluster).await?;
     crate::services::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
     for node in topology.primary_first() {
         app.agent.require_protocol(
@@ -117,7 +117,7 @@ fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
     topology
         .nodes
         .iter()
-        .try_for_each(|node| app.agent.require_protocol(node.host.as_ref(), KNOWS_USER_OPTIONS))
+        .try_for_each(|node| app.agent.require_protocol(node.host.as_ref(), USER_OPTIONS_PROTOCOL))
 }
 
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
@@ -149,7 +149,7 @@ async fn with_replication_settings(
     cluster: &Cluster,
     state: set_db_user::State,
 ) -> Result<set_db_user::State> {
-    let needed = engines::facts(app, &cluster.engine)
+    let needed = engines::properties(app, &cluster.engine)
         .await?
         .map(|facts| facts.replication_settings)
         .filter(|_| state.user.is_replication_user());
@@ -272,7 +272,7 @@ pub async fn set(
 }
 
 pub async fn list_databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
-    app.agent.call(&ListDatabases { plan: serving(app, cluster).await?.primary_plan()? }).await
+    app.agent.call(&ListDatabases { plan: load_serving_topology(app, cluster).await?.primary_plan()? }).await
 }
 
 pub async fn validate_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {
@@ -283,7 +283,7 @@ pub async fn validate_new_database(app: &App, cluster: &Cluster, name: &str) -> 
     }
     app.agent
         .call(&CheckDatabase {
-            plan: serving(app, cluster).await?.primary_plan()?,
+            plan: load_serving_topology(app, cluster).await?.primary_plan()?,
             name: name.into(),
         })
         .await
@@ -351,7 +351,7 @@ pub async fn delete_database(
 }
 
 pub async fn list_slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {
-    slots::list(app, &serving(app, cluster).await?).await
+    slots::list(app, &load_serving_topology(app, cluster).await?).await
 }
 
 pub async fn remove_slot(
@@ -367,7 +367,7 @@ pub async fn remove_slot(
     app::require_confirmation(confirm, name)?;
     app.agent
         .call(&DropReplicationSlot {
-            plan: serving(app, cluster).await?.primary_plan()?,
+            plan: load_serving_topology(app, cluster).await?.primary_plan()?,
             name: name.into(),
         })
         .await?;

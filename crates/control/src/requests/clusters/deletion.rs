@@ -9,7 +9,7 @@ use crate::{
     requests::{hosts::machines, submit::submit},
     services::{
         backups,
-        clusters::{alive, unprotected},
+        clusters::{require_not_deleted, require_unprotected},
     },
 };
 use mainstay_model::{
@@ -34,8 +34,8 @@ pub struct Deletion {
 
 /// Fails if the cluster cannot be deleted now, or not in this way.
 pub async fn require_deletable(app: &App, cluster: &Cluster, deletion: &Deletion) -> Result<()> {
-    alive(cluster)?;
-    unprotected(cluster, "deleted")?;
+    require_not_deleted(cluster)?;
+    require_unprotected(cluster, "deleted")?;
     if deletion.delete_backups && deletion.keep_backups {
         return Err(Error::invalid(
             "delete_backups",

@@ -5,7 +5,7 @@ use crate::{
     Actor, App,
     ops::clusters::move_endpoint,
     requests::submit::submit,
-    services::clusters::{alive, managed},
+    services::clusters::{require_not_deleted, require_managed},
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result,
@@ -36,9 +36,9 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
 }
 
 pub fn require_movable_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
-    alive(cluster).and_then(|()| managed(cluster))?;
+    require_not_deleted(cluster).and_then(|()| require_managed(cluster))?;
     if cluster.is_sharded() {
-        crate::services::nodes::shards::check_endpoint_address(app.options.endpoint_address)?;
+        crate::services::nodes::shards::validate_endpoint_address(app.options.endpoint_address)?;
     }
     match has_current_endpoint_address(app, cluster) {
         false

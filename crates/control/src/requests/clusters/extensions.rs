@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::clusters::set_extension,
     requests::submit::submit,
-    services::clusters::{running, topology},
+    services::clusters::{require_running, topology},
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::sanitize,
@@ -20,7 +20,7 @@ pub struct ExtensionChange<'a> {
 }
 
 pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Result<Vec<Extension>> {
-    running(cluster)?;
+    require_running(cluster)?;
     let not_yet = |_| {
         Error::conflict(
             ErrorCode::ClusterCreating,

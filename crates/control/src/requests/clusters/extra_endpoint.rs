@@ -5,7 +5,7 @@ use crate::{
     ops::clusters::set_extra_endpoint,
     requests::submit::submit,
     services::{
-        clusters::{alive, managed},
+        clusters::{require_not_deleted, require_managed},
         hosts::engines,
     },
 };
@@ -16,12 +16,12 @@ use mainstay_rpc::verbs::FindPort;
 
 /// Returns the port that the endpoint should get, or `None` if it is to be off.
 pub async fn plan_port(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
-    alive(cluster)?;
-    managed(cluster)?;
+    require_not_deleted(cluster)?;
+    require_managed(cluster)?;
     if !enabled {
         return Ok(None);
     }
-    let facts = engines::facts(app, &cluster.engine).await?;
+    let facts = engines::properties(app, &cluster.engine).await?;
     let Some(extra) = facts.and_then(|facts| facts.extra_endpoint) else {
         let sentence = format!("the engine {} has no extra endpoint", cluster.engine);
         return Err(Error::conflict(ErrorCode::NotSupported, sentence));

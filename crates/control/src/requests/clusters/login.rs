@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    plan::clusters::urls::{UrlForm, UrlForms, encoded},
+    plan::clusters::urls::{UrlForm, UrlForms, percent_encode},
     requests::clusters::impact,
     services::{
         clusters::{certificates, routes},
@@ -52,7 +52,7 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
 
 /// Like [`credentials`], for the database user `name` if there is one.
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
-    crate::services::clusters::managed(cluster)?;
+    crate::services::clusters::require_managed(cluster)?;
     let mut accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id)
             .await?;
@@ -81,7 +81,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let forms = UrlForms::new(cluster, properties, app.options.ca_certificate.as_deref());
     let account = &accounts.user;
     let path = forms.usual.database_path(account.database.as_deref());
-    let login = format!("{}:{}", encoded(&account.user), account.password.reveal());
+    let login = format!("{}:{}", percent_encode(&account.user), account.password.reveal());
     let url_at = |form: &UrlForm, address: String| form.with(format!("{login}@{address}{path}"));
     let shared = &app.options.shared_address;
     let endpoint = shared.apply_to(&cluster.read_write);

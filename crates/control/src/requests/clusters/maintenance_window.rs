@@ -26,11 +26,11 @@ pub struct WindowChange {
 }
 
 pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<Cluster> {
-    clusters::managed(cluster)?;
+    clusters::require_managed(cluster)?;
     require_auto_upgrade_support(app, &cluster.engine, change).await?;
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-    clusters::alive(&row)?;
+    clusters::require_not_deleted(&row)?;
     let wanted = apply_change(app, row.setup.maintenance_window.as_deref(), change)?;
     if let Some(log) = &mut row.setup.maintenance_log {
         log.last.iter_mut().for_each(|last| last.alert_for = None);
@@ -108,7 +108,7 @@ fn apply_change(
     }
     let zone = change.time_zone.clone().or_else(|| Some(before?.window.begins.time_zone.clone()));
     let zone = zone.unwrap_or_else(|| schedules::default_timing().time_zone);
-    schedule::zone(&zone)?;
+    schedule::find_time_zone(&zone)?;
     let typed = change.window.clone().or_else(|| Some(before?.window.to_string()));
     let window = RecurringWindow::parse(typed.as_deref().unwrap_or(DEFAULT_WINDOW), &zone)?;
     if window.minutes < SHORTEST_MINUTES {

@@ -11,9 +11,9 @@ use crate::{
     requests::clusters,
     services::{
         clusters::{
-            running,
+            require_running,
             topology::{self, Topology},
-            unchanged,
+            require_unchanged,
         },
         hosts::engines,
     },
@@ -87,12 +87,12 @@ pub async fn check(
     request: &MigrationRequest,
 ) -> Result<CheckedMigration> {
     let cluster = clusters::resolve(app, project, &request.cluster).await?;
-    running(&cluster)?;
-    crate::services::clusters::masking::accepts_unmasked(app, &cluster, None)
+    require_running(&cluster)?;
+    crate::services::clusters::masking::require_unmasked_data_allowed(app, &cluster, None)
         .await
         .map_err(|e| e.with_field("cluster"))?;
-    crate::services::clusters::accepts_other_data(&cluster).map_err(|e| e.with_field("cluster"))?;
-    crate::services::nodes::shards::refuse(
+    crate::services::clusters::require_no_expiry(&cluster).map_err(|e| e.with_field("cluster"))?;
+    crate::services::nodes::shards::require_unsharded(
         &cluster,
         "it cannot import data",
         "import into a cluster without shards, and shard that one afterwards",
@@ -110,7 +110,7 @@ pub async fn check(
     let method = verb
         .source
         .as_ref()
-        .map(|_| migration::method(request.method, survey.supports_live, &mut checks));
+        .map(|_| migration::choose_method(request.method, survey.supports_live, &mut checks));
     let survey = MigrationPreflight { checks, ..survey };
     let from = verb.source.as_ref().map(|s| {
         format!("{}@{}:{}/{} {:?} {:?}", s.user, s.host, s.port, s.database, s.tls, s.options)
@@ -153,7 +153,7 @@ pub async fn start(
         let sentence = "the result of a check has just changed, for example because a session began or ended at the source; start again";
         return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, sentence));
     }
-    migration::may_start(&survey.checks)?;
+    migration::require_no_blockers(&survey.checks)?;
     let password = source.as_ref().map(|s| s.password.clone());
     let source = source.map(|s| SourceDatabase { password: Secret::new(""), ..s });
     let state = State {
@@ -173,7 +173,7 @@ pub async fn start(
     )?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submission).await?;
-    unchanged(&mut tx, &cluster).await?;
+    require_unchanged(&mut tx, &cluster).await?;
     if let Some(password) = password {
         store::secrets::put(&mut tx, app.store.sealer(), cluster.id.as_str(), PASSWORD, &password)
             .await?;
@@ -204,7 +204,7 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
 
 /// Keeps a part of a dump until a migration loads it. It cannot be changed while one does.
 pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>) -> Result<()> {
-    running(cluster)?;
+    require_running(cluster)?;
     if let Some(holder) = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await? {
         let why = format!(
             "operation {} is running on cluster {}; upload the dump when it has ended",
@@ -212,7 +212,7 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
         );
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
-    let host = crate::services::hosts::of_primary(app, &cluster.id).await?;
+    let host = crate::services::hosts::host_of_primary(app, &cluster.id).await?;
     app.agent
         .on(host.as_ref())
         .call(&StoreDump { cluster: cluster.id.clone(), offset, data })

@@ -6,7 +6,7 @@ use crate::{
     requests::submit::submit,
     services::{
         clusters::{
-            running,
+            require_running,
             topology::{self, Topology},
         },
         hosts::{builds, engines},
@@ -63,7 +63,7 @@ fn require_rolled_out(cluster: &Cluster) -> Result<()> {
 /// Says what finalizing will change, or why it is not possible. The engine is asked also if no
 /// upgrade is pending: a package or an earlier release of Mainstay may have changed the version.
 pub async fn plan_finalize(app: &App, cluster: &Cluster) -> Result<String> {
-    running(cluster)?;
+    require_running(cluster)?;
     require_rolled_out(cluster)?;
     let plan = topology::load(app, &cluster.id).await?.primary_plan()?;
     match app.agent.call(&CheckFeatureLevel { plan }).await? {
@@ -88,7 +88,7 @@ pub async fn finalize(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operat
 /// the pending one cannot be undone.
 pub async fn plan_undo(app: &App, cluster: &Cluster) -> Result<Option<String>> {
     let Some(pending) = cluster.pending_upgrade() else { return Ok(None) };
-    running(cluster)?;
+    require_running(cluster)?;
     let old = plain_version(&pending.from);
     if !pending.can_return {
         let sentence = format!(
@@ -101,7 +101,7 @@ pub async fn plan_undo(app: &App, cluster: &Cluster) -> Result<Option<String>> {
     if is_pinned(&pending.from) {
         let topology = topology::load(app, &cluster.id).await?;
         let hosts = Vec::from_iter(topology.primary_first().map(|node| node.host.clone()));
-        builds::require(app, &pending.from, &hosts).await?;
+        builds::require_installed(app, &pending.from, &hosts).await?;
         return Ok(Some(pending.from.clone()));
     }
     // The agent would take a newer package in place of one that is gone.

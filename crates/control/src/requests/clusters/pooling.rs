@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::clusters::set_pooling,
     requests::submit::submit,
-    services::clusters::{alive, pooling::on_host},
+    services::clusters::{require_not_deleted, pooling::with_host_context},
 };
 use mainstay_model::{
     Error, OperationId, Result,
@@ -21,7 +21,7 @@ pub async fn plan_change(
     mode: Option<PoolMode>,
     size: Option<u32>,
 ) -> Result<Option<(PoolMode, u32)>> {
-    alive(cluster)?;
+    require_not_deleted(cluster)?;
     let Some(mode) = mode else {
         return size.map_or(Ok(None), |_| {
             Err(Error::invalid("size", "a pool size needs a mode: transaction or session"))
@@ -39,7 +39,7 @@ pub async fn plan_change(
             .on(host.as_ref())
             .call(&CheckPooler { engine: cluster.engine.clone() })
             .await
-            .map_err(|e| on_host(app, &host, e))?;
+            .map_err(|e| with_host_context(app, &host, e))?;
     }
     Ok(Some((mode, size)))
 }

@@ -20,7 +20,7 @@ use crate::{
         },
     },
     plan::{
-        clusters::remedies::{self, Holder, NodeFacts, RemedyFacts, RestorePoint, SilentHost},
+        clusters::remedies::{self, LockingOperation, NodeFacts, RemedyFacts, RestorePoint, UnreachableHost},
         nodes::safe_to_destroy::Coverage,
     },
     requests::{
@@ -240,7 +240,7 @@ async fn restore(
     Ok(restores::start(app, by, &cluster.project, planned).await?.1)
 }
 
-async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
+async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<LockingOperation>> {
     let exclusive = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
     let is_exclusive = exclusive.is_some();
     let operation = match exclusive {
@@ -248,7 +248,7 @@ async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
         None => app.runner.lock_holder(cluster.id.as_str()).await?,
     };
     let Some(operation) = operation else { return Ok(None) };
-    Ok(Some(Holder {
+    Ok(Some(LockingOperation {
         choices: app.runner.allowed_actions(&operation.id).await?,
         is_stuck: operation.status == ExecutionStatus::Stuck,
         is_rolling_back: operation.status == ExecutionStatus::RollingBack,
@@ -265,7 +265,7 @@ async fn gather_cluster_state<'a>(
     app: &App,
     view: &'a ClusterView,
     topology: &'a Topology,
-    holder: Option<Holder>,
+    holder: Option<LockingOperation>,
 ) -> Result<RemedyFacts<'a>> {
     let nodes =
         join_all(topology.nodes.iter().map(|node| gather_node_state(app, view, topology, node)))
@@ -317,7 +317,7 @@ async fn gather_node_state<'a>(
         view.nodes.iter().any(|seen| seen.node.id == node.id && seen.status == NodeStatus::Running);
     let coverage = match is_running && !topology.cluster.is_sole_primary(&node.id) {
         true => Coverage::Covered,
-        false => destroy::coverage_as_seen(app, topology, node)
+        false => destroy::coverage_from_last_probes(app, topology, node)
             .await
             .unwrap_or_else(|e| Coverage::Unknown(e.message)),
     };
@@ -331,7 +331,7 @@ async fn gather_node_state<'a>(
     })
 }
 
-async fn silent_host(app: &App, node: &Node) -> Result<Option<SilentHost>> {
+async fn silent_host(app: &App, node: &Node) -> Result<Option<UnreachableHost>> {
     let entry = node.host.as_ref().and_then(|id| app.agent.joined_host(id));
     let Some(entry) = entry.filter(|entry| entry.last_seen.health_error.is_some()) else {
         return Ok(None);
@@ -339,14 +339,14 @@ async fn silent_host(app: &App, node: &Node) -> Result<Option<SilentHost>> {
     let is_neighbour = |other: &Node| other.host == node.host && other.cluster != node.cluster;
     let has_other_clusters =
         cached_clusters(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
-    Ok(Some(SilentHost { name: entry.host.name, has_other_clusters }))
+    Ok(Some(UnreachableHost { name: entry.host.name, has_other_clusters }))
 }
 
 /// The end of the WAL archive and the newest backups. Replaced data is offered only if there is no
 /// other.
 async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoint>> {
     let conn = &mut *app.store.read().await?;
-    let live = offsite::inventory(conn, &view.cluster.id).await?;
+    let live = offsite::load_inventory(conn, &view.cluster.id).await?;
     let mut inventory = live.with_replaced_data();
     let is_replaced = inventory.lineage != live.lineage;
     let replayed = inventory.newest().filter(|point| point.replays_wal);

@@ -10,7 +10,7 @@ use crate::{
     requests::{clusters::settings, submit::submit},
     services::{
         clusters::{
-            plans, running,
+            plans, require_running,
             topology::{self, Topology},
         },
         hosts::{self, engines},
@@ -38,14 +38,14 @@ pub struct PlannedResize {
 }
 
 pub async fn choose_size(app: &App, cluster: &Cluster, request: &SizeRequest) -> Result<SizePlan> {
-    running(cluster)?;
+    require_running(cluster)?;
     request.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
 }
 
 /// Plans a resize. Fails unless the hosts have room for the size, and the size has room for the
 /// data.
 pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<PlannedResize> {
-    running(cluster)?;
+    require_running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let node_hosts: Vec<Option<HostId>> =
         topology.nodes.iter().map(|node| node.host.clone()).collect();
@@ -66,14 +66,14 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
             .await?
             .host;
         let Some(resources) = resources else { continue };
-        if let Some(why) = sizes::lacks(&size, &resources) {
+        if let Some(why) = sizes::describe_shortage(&size, &resources) {
             let sentence = format!(
                 "host {} is too small: a node of this size {why}; choose a smaller size",
                 host.name
             );
             return Err(Error::invalid("plan", sentence).with_code(ErrorCode::MachineTooSmall));
         }
-        warnings.extend(sizes::together(
+        warnings.extend(sizes::total_memory_warning(
             &size,
             node_hosts.iter().filter(|other| **other == host.id_unless_first()).count() as u32,
             &resources,
@@ -155,7 +155,7 @@ async fn setting_changes(
         settings::Nodes::Existing,
     )
     .await?;
-    Ok(plan::clusters::resize::changes(cluster, &old, &new))
+    Ok(plan::clusters::resize::setting_changes(cluster, &old, &new))
 }
 
 async fn require_data_fits(
@@ -218,7 +218,7 @@ pub(crate) async fn source_with_plan(app: &App, source: &Cluster, plan: &str) ->
             sized.setup.reasons.insert(name, reason);
         }
     }
-    if let Some(size) = size.as_ref().filter(|_| running(source).is_ok()) {
+    if let Some(size) = size.as_ref().filter(|_| require_running(source).is_ok()) {
         // A source that does not answer can still be copied from its backup.
         let checked =
             require_data_fits(app, &topology::load(app, &source.id).await?, size, &sized.settings)
@@ -249,7 +249,7 @@ pub(crate) async fn plan_node_size(
     size: SizePlan,
 ) -> Result<NodeSize> {
     let topology = topology::load(app, &cluster.id).await?;
-    let shared = engines::facts(app, &cluster.engine)
+    let shared = engines::properties(app, &cluster.engine)
         .await?
         .map(|facts| facts.shared_settings)
         .unwrap_or_default();
@@ -276,7 +276,7 @@ pub async fn plan_maintenance(
     window: RecurringWindow,
     size: Option<SizePlan>,
 ) -> Result<()> {
-    running(cluster)?;
+    require_running(cluster)?;
     set_maintenance(
         app,
         cluster,

@@ -6,7 +6,7 @@ use crate::{
     plan,
     services::{
         self,
-        clusters::{running, topology, unchanged, unlogged},
+        clusters::{require_running, topology, require_unchanged, unlogged},
         hosts::engines,
         monitoring::probe,
     },
@@ -52,7 +52,7 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
         probe::probe_cluster(app, &topology).await?;
         if let Ok(plan) = topology.primary_plan() {
             let reply =
-                tokio::time::timeout(unlogged::ANSWERS, app.agent.call(&ShowSettings { plan }))
+                tokio::time::timeout(unlogged::REPLY_TIMEOUT, app.agent.call(&ShowSettings { plan }))
                     .await;
             in_force = reply.ok().and_then(Result::ok).unwrap_or_default();
         }
@@ -83,7 +83,7 @@ pub async fn recommend_for_hosts(
     hosts: &[Option<HostId>],
     planned_nodes: Nodes,
 ) -> Result<Vec<RecommendedSetting>> {
-    let host = crate::services::hosts::smallest(app, hosts).await?;
+    let host = crate::services::hosts::host_with_least_memory(app, hosts).await?;
     let existing_nodes = {
         let mut conn = app.store.read().await?;
         let alive: BTreeSet<_> =
@@ -140,7 +140,7 @@ pub async fn validate_on_hosts(
         changed,
     };
     app.agent
-        .on(crate::services::hosts::smallest(app, hosts).await?.as_ref())
+        .on(crate::services::hosts::host_with_least_memory(app, hosts).await?.as_ref())
         .call(&verb)
         .await
         .map(drop)
@@ -170,7 +170,7 @@ pub async fn plan_change(
     cluster: &Cluster,
     change: &SettingsChange,
 ) -> Result<configure::State> {
-    running(cluster)?;
+    require_running(cluster)?;
     let engine = engines::get(app, &cluster.engine).await?;
     let mut reasons = cluster.setup.reasons.clone();
     let mut changes = change.settings.clone();
@@ -186,7 +186,7 @@ pub async fn plan_change(
     let mut settings = cluster.settings.clone();
     settings.retain(|name, _| !changes.contains_key(name));
     let set = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let set = plan::clusters::settings::read(&engine, &set)?;
+    let set = plan::clusters::settings::validate_and_normalize(&engine, &set)?;
     settings.extend(set.clone());
     validate_on_hosts(
         app,
@@ -212,7 +212,7 @@ pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String>
         services::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
     let timed_out = |_| Err(Error::timed_out("the primary does not answer"));
     let warnings =
-        tokio::time::timeout(unlogged::ANSWERS, check_call).await.unwrap_or_else(timed_out);
+        tokio::time::timeout(unlogged::REPLY_TIMEOUT, check_call).await.unwrap_or_else(timed_out);
     warnings.unwrap_or_else(|e| {
         vec![format!("what these settings do to the data could not be checked: {e}")]
     })
@@ -233,7 +233,7 @@ pub async fn change(
     )?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submission).await?;
-    unchanged(&mut tx, cluster).await?;
+    require_unchanged(&mut tx, cluster).await?;
     store::commit(tx).await?;
     app.runner.wake();
     Ok(operation)
@@ -260,6 +260,6 @@ pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<Message> {
         .setup
         .refused
         .as_ref()
-        .map(|refused| services::clusters::settings::refusal(cluster, refused).into());
+        .map(|refused| services::clusters::settings::refusal_message(cluster, refused).into());
     refused.into_iter().chain(waiting.iter().map(pending_note)).collect()
 }

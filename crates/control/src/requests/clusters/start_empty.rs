@@ -10,8 +10,8 @@ use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster};
 
 /// Fails unless the hosts of all nodes confirm that they have no data.
 pub async fn require_no_data(app: &App, cluster: &Cluster) -> Result<()> {
-    clusters::alive(cluster)?;
-    clusters::managed(cluster)?;
+    clusters::require_not_deleted(cluster)?;
+    clusters::require_managed(cluster)?;
     start_empty::refuse_with_data(app, &topology::load(app, &cluster.id).await?).await
 }
 

@@ -6,7 +6,7 @@ use crate::{
     requests::backups::{self, copy_to_storage},
     services::{
         self,
-        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, copies_in, row},
+        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, new_copy_records, new_backup_record},
         clusters,
     },
 };
@@ -22,7 +22,7 @@ use mainstay_store::{self as store, storages::StorageRow};
 /// Replaces the list. Schedules and the WAL archive that had the same storages as the list follow
 /// it.
 pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Cluster> {
-    clusters::alive(cluster)?;
+    clusters::require_not_deleted(cluster)?;
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, &cluster.id).await?;
     let list = cluster_storages::resolve(&mut tx, &cluster.project, named).await?;
@@ -33,11 +33,11 @@ pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Clust
 
 /// Finds a storage that the cluster can use.
 pub async fn resolve(app: &App, cluster: &Cluster, storage: &str) -> Result<StorageRow> {
-    clusters::alive(cluster)?;
+    clusters::require_not_deleted(cluster)?;
     let row = services::storages::resolve(app, &cluster.project, storage)
         .await
         .map_err(|e| e.with_field("storage"))?;
-    services::storages::takes_backups(&row).map(|()| row)
+    services::storages::require_writable(&row).map(|()| row)
 }
 
 /// Adds the storage to the list, to the WAL archive and to a schedule, and starts the first backup
@@ -57,7 +57,7 @@ pub async fn add(
     add_everywhere(&mut tx, &mut cluster, &storage.id).await?;
     let started = match existing {
         Some(backup) => {
-            services::backups::copies::may_add(&backup, storage)?;
+            services::backups::copies::require_can_copy_to(&backup, storage)?;
             let submit = copy_to_storage::required_submission(&backup, &storage.id, &by.name)?;
             (backup.id, app.runner.submit_in(&mut tx, submit).await?)
         }
@@ -85,13 +85,13 @@ async fn first_backup(
     cluster: &Cluster,
     description: String,
 ) -> Result<Backup> {
-    let storages = cluster_storages::ids(tx, cluster).await?;
-    let copies = copies_in(tx, &storages).await?;
-    Ok(row(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies))
+    let storages = cluster_storages::load_ids(tx, cluster).await?;
+    let copies = new_copy_records(tx, &storages).await?;
+    Ok(new_backup_record(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies))
 }
 
 async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId) -> Result<()> {
-    let list = with_storage(cluster_storages::ids(tx, cluster).await?, storage);
+    let list = with_storage(cluster_storages::load_ids(tx, cluster).await?, storage);
     cluster_storages::replace(tx, cluster, list).await?;
     if let Some(pitr) = &mut cluster.pitr {
         pitr.storages = with_storage(pitr.storages.clone(), storage);
@@ -104,7 +104,7 @@ async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId)
         .iter()
         .filter(|group| group.members.contains(&cluster.id))
     {
-        let members = cluster_storages::members(tx, group).await?;
+        let members = cluster_storages::existing_group_members(tx, group).await?;
         if cluster_storages::shared_by(tx, &cluster.project, &members).await?.contains(storage) {
             let schedules = store::schedules::of_owner(tx, group.id.as_str()).await?;
             add_to_a_schedule(tx, schedules, storage).await?;
@@ -131,7 +131,7 @@ async fn add_to_a_schedule(
         return Ok(());
     };
     let storages = with_storage(schedule.storages.clone(), storage);
-    cluster_storages::store_in(tx, schedule, storages).await
+    cluster_storages::set_schedule_storages(tx, schedule, storages).await
 }
 
 fn with_storage(mut list: Vec<StorageId>, storage: &StorageId) -> Vec<StorageId> {

@@ -47,7 +47,7 @@ pub struct TerminalInput {
 pub async fn resolve_node(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology, Node)> {
     let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?.clone();
-    clusters::running(cluster)?;
+    clusters::require_running(cluster)?;
     let engine = engines::get(app, &cluster.engine).await?;
     if !engine.capabilities.iter().any(|c| c == "terminal") {
         return Err(Error::conflict(

@@ -15,7 +15,7 @@ use crate::{
     },
     services::{
         backups::{self, copies},
-        clusters::{change_copy, copy_of, running},
+        clusters::{change_copy, require_copy_config, require_running},
         storages,
     },
 };
@@ -113,7 +113,7 @@ async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
     );
     let usable = rows
         .into_iter()
-        .filter(|row| storages::takes_backups(row).is_ok())
+        .filter(|row| storages::require_writable(row).is_ok())
         .min_by_key(|row| (is_down(row), !has_last(row)));
     usable.ok_or_else(|| {
         let add = ActionKind::AddStorage.action();
@@ -136,8 +136,8 @@ async fn plan_restore(
         return restores::plan(app, &source.project, &RestoreRequest { backup, ..request }).await;
     }
     require_can_back_up(app, source).await?;
-    let copies = vec![backups::copy(&storage_for_latest(app, source).await?)];
-    let backup = backups::row(
+    let copies = vec![backups::new_copy_record(&storage_for_latest(app, source).await?)];
+    let backup = backups::new_backup_record(
         app,
         source,
         BackupKind::Scheduled,
@@ -272,7 +272,7 @@ pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result
             == (&source.id, &new.script, &new.keep_databases, &new.token, new.latest)
     });
     if has_same_data {
-        running(&cluster)?;
+        require_running(&cluster)?;
         return Ok(Some(cluster));
     }
     let sentence = format!(
@@ -347,13 +347,13 @@ async fn create_new_copy(
 
 /// The cluster that this one is a copy of.
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
-    let copy = copy_of(cluster)?;
+    let copy = require_copy_config(cluster)?;
     app.cluster(&copy.source).await
 }
 
 /// Gives the copy the newest data of its source, and the version that this data needs.
 pub async fn refresh(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
-    running(cluster)?;
+    require_running(cluster)?;
     let source = source(app, cluster).await?;
     let latest = cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest);
     let request = RestoreRequest {
@@ -388,7 +388,7 @@ pub(crate) async fn set_refresh_problem(
 
 /// Changes when the copy is refreshed.
 pub async fn set_refresh(app: &App, cluster: &Cluster, wanted: &str) -> Result<Cluster> {
-    copy_of(cluster)?;
+    require_copy_config(cluster)?;
     let refresh = parse_timing(Some(wanted))?;
     let next_at = next_refresh(refresh.as_ref(), app.now())?;
     change_copy(app, cluster, |copy| (copy.refresh, copy.next_at) = (refresh, next_at)).await

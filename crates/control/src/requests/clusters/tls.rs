@@ -5,7 +5,7 @@ use crate::{
     ops::clusters::set_tls,
     plan::monitoring::connections::plain_text_clients,
     requests::submit::submit,
-    services::clusters::{alive, gateways},
+    services::clusters::{require_not_deleted, gateways},
 };
 use mainstay_model::{
     Error, ErrorCode, Message, OperationId, Result, cluster::Cluster, connection::PlainTextClient,
@@ -23,14 +23,14 @@ pub struct TlsView {
 pub async fn show(app: &App, cluster: &Cluster) -> Result<TlsView> {
     require_endpoints(cluster)?;
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
-    let gaps = gateways::tls_gaps(app, cluster).await?;
+    let gaps = gateways::tls_warnings(app, cluster).await?;
     Ok(TlsView { gaps, plain_text_clients: plain_text_clients(&reports, app.now()), left_out })
 }
 
 pub async fn validate_change(app: &App, cluster: &Cluster, require_tls: bool) -> Result<()> {
-    alive(cluster)?;
+    require_not_deleted(cluster)?;
     require_endpoints(cluster)?;
-    if require_tls { gateways::check_can_require_tls(app, &cluster.id).await } else { Ok(()) }
+    if require_tls { gateways::require_tls_support(app, &cluster.id).await } else { Ok(()) }
 }
 
 pub async fn set(

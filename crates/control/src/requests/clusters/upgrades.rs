@@ -13,7 +13,7 @@ use crate::{
     },
     services::{
         clusters::{
-            running,
+            require_running,
             topology::{self, Topology},
         },
         hosts::{builds, engines},
@@ -66,7 +66,7 @@ pub enum UpgradeMethod {
 /// Plans an upgrade. `version` may be only the beginning of one. `None` is the newest version that
 /// serves the same data.
 pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<CheckedUpgrade> {
-    running(cluster)?;
+    require_running(cluster)?;
     // An upgrade that stopped halfway continues with the version that it has recorded.
     if cluster.pending_upgrade().is_some_and(|pending| !pending.is_rolled_out)
         && version.is_none_or(|requested| {
@@ -141,7 +141,7 @@ async fn plan_target(
         Some(requested) => requested == patch,
         None => chosen.as_ref().is_none_or(|chosen| compare_versions(chosen, patch).is_le()),
     };
-    let patch = builds::newest(app, cluster).await?.filter(matches_request);
+    let patch = builds::newest_patch_version(app, cluster).await?.filter(matches_request);
     let Some(version) = patch.or(chosen) else {
         if requested.is_some_and(|requested| requested.contains('+')) {
             return Err(missing_build_error(&entry, cluster, requested));
@@ -163,13 +163,13 @@ async fn plan_target(
         return Err(downgrade_error(plain_version(&version), cluster));
     }
     // Checked before the download that it would waste.
-    if engines::facts(app, &cluster.engine)
+    if engines::properties(app, &cluster.engine)
         .await?
         .is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers))
     {
         require_good_backup(app, cluster).await?;
     }
-    builds::require(
+    builds::require_installed(
         app,
         &version,
         &Vec::from_iter(topology.primary_first().map(|node| node.host.clone())),
@@ -412,7 +412,7 @@ pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// Returns the version that an undo would return to, or why there is none.
 pub async fn plan_undo(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
-    running(cluster)?;
+    require_running(cluster)?;
     let missing = || nothing_to_undo(cluster.name.as_str(), app.options.replaced_data_days);
     let previous = cluster.setup.previous_version.clone().ok_or_else(missing)?;
     if cluster.primary.as_ref() != Some(&previous.node) && !cluster.is_multi_primary() {
@@ -449,11 +449,11 @@ fn nothing_to_undo(cluster: &str, undo_days: i64) -> Error {
 /// Refuses a version that was removed from the host, as clients would wait for it in vain.
 async fn require_version_installed(app: &App, engine: &str, version: &str) -> Result<()> {
     if is_pinned(version) {
-        return builds::require(app, version, &[]).await;
+        return builds::require_installed(app, version, &[]).await;
     }
     let entry = engines::get(app, engine).await?;
     let needs_same =
-        engines::facts(app, engine).await?.is_some_and(|facts| facts.needs_exact_version);
+        engines::properties(app, engine).await?.is_some_and(|facts| facts.needs_exact_version);
     let is_usable = |installed: &String| {
         installed == version
             || !needs_same
@@ -473,7 +473,7 @@ async fn require_version_installed(app: &App, engine: &str, version: &str) -> Re
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let old = plan_undo(app, cluster).await?;
     let new = release_of(cluster);
-    let returning = crate::services::restores::db_users::returning_from(
+    let returning = crate::services::restores::db_users::users_added_by_undo(
         app,
         &cluster.id,
         &cluster.engine,

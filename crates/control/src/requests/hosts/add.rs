@@ -137,7 +137,7 @@ pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<Planne
         (local_address, remote_address),
         given_address,
     )?;
-    plan::hosts::machines::check(&reached.inspection, plan::hosts::machines::ARCH)?;
+    plan::hosts::machines::require_installable(&reached.inspection, plan::hosts::machines::ARCH)?;
     let first_host_address = all.first().and_then(|first| first.address);
     if first_host_address.is_none()
         && (fleet::check_reachable("ssh", local_address).is_err()
@@ -146,7 +146,7 @@ pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<Planne
         let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
         return Err(Error::conflict(ErrorCode::NoHostAddress, why));
     }
-    let address = given_address.or(plan::hosts::machines::announced(
+    let address = given_address.or(plan::hosts::machines::announced_address(
         first_host_address.unwrap_or(local_address),
         remote_address,
     ));

@@ -16,11 +16,11 @@ use mainstay_rpc::verbs::SearchBuilds;
 /// The IDs of the builds to start from. `engine` is a name with an optional version; without it,
 /// all engines are meant.
 pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
-    let known = builds::known(app).await?;
+    let known = builds::list_known(app).await?;
     let clusters = app.live_clusters().await?;
     let in_use: Vec<&str> =
         clusters.iter().flat_map(|cluster| build::build_ids(&cluster.version)).collect();
-    plan::hosts::build_updates::to_search(&known, &in_use, engine)
+    plan::hosts::build_updates::ids_to_search(&known, &in_use, engine)
 }
 
 /// What the search would find. Only the channel's index is read, and no package.

@@ -48,7 +48,7 @@ pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
         app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await
     }))
     .await;
-    let mut known = builds::known(app).await?;
+    let mut known = builds::list_known(app).await?;
     for other in lists.iter().flatten().flatten().filter(|build| build.installed) {
         if known.iter().all(|build| build.id != other.id) {
             known.push(EngineBuild { installed: false, ..other.clone() });
@@ -108,7 +108,7 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
             "name an engine to install; `mainstay engine list --available` shows the builds",
         ));
     }
-    let known = builds::known(app).await?;
+    let known = builds::list_known(app).await?;
     let mut install = Install { builds: vec![], hosts: vec![] };
     for name in host_names {
         let host = requests::hosts::resolve(app, name).await?;
@@ -214,7 +214,7 @@ pub async fn verify(
 
 /// Fails while a cluster, the undo of an upgrade, a planned upgrade or a backup needs the build.
 pub async fn require_unused(app: &App, build: &EngineBuild) -> Result<()> {
-    let users = builds::users(app, &build.id).await?;
+    let users = builds::describe_dependents(app, &build.id).await?;
     if users.is_empty() {
         return Ok(());
     }

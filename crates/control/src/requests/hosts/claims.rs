@@ -7,7 +7,7 @@
 
 use crate::{
     App, app,
-    plan::hosts::claims::{Start, decide, outrank},
+    plan::hosts::claims::{Start, decide, claim_above},
     requests::{people::tokens, restores::reconcile::RECOVERED_AT},
     services::{
         backups::{histories::FirstBackup, own_history},
@@ -165,7 +165,7 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
     if let ReplacementCause::By { claim, .. } = replaced {
         highest = highest.max(claim);
     }
-    let claim = outrank(&highest, app.now(), &app.first_host_description().await?.host_name);
+    let claim = claim_above(&highest, app.now(), &app.first_host_description().await?.host_name);
     let mut tx = app.store.begin_write().await?;
     own_history::note_take_over(&mut tx, record.claim.number, claim.number, app.now()).await?;
     for cluster in store::clusters::all_alive(&mut tx).await? {

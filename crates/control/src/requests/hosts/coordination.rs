@@ -25,7 +25,7 @@ pub struct CoordinationView {
 }
 
 pub async fn show(app: &App) -> Result<CoordinationView> {
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     let all = hosts::all(app).await?;
     let name = |id: &mainstay_model::HostId| {
         all.iter()
@@ -122,7 +122,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
 
 /// Has etcd rebuilt in the background. Databases go on meanwhile.
 pub async fn rebuild(app: &App) -> Result<()> {
-    if !leaders::stored(app).await?.coordination.has_etcd() {
+    if !leaders::load_state(app).await?.coordination.has_etcd() {
         return Err(Error::conflict(ErrorCode::NoEtcd, show(app).await?.sentence));
     }
     require_all_hosts(app)?;
@@ -138,7 +138,7 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
             "the lease must be between 4.5 and 60 seconds",
         ));
     }
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     if stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms()) == lease_ms {
         return Ok(());
     }
@@ -156,7 +156,7 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
 
 /// Fails if a host of this protocol would take over before the primary's lease has ended.
 pub(crate) async fn require_lease_support(app: &App, protocol: u32) -> Result<()> {
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     if protocol < MIN_PROTOCOL_FOR_LEASE
         && [stored.next_lease_ms, stored.coordination.lease_ms]
             .iter()

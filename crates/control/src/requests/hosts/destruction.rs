@@ -7,11 +7,11 @@ use crate::{
         hosts::with_machines::{Machines, RemovesNodes},
         nodes::remove_node::RemoveNode,
     },
-    plan::hosts::destruction::{obstacle, stays},
+    plan::hosts::destruction::{obstacle, describe_kept_machine},
     requests::hosts::{machines::require_destroyable, remove},
     services::hosts::{
         self,
-        duties::{Votes, duties},
+        duties::{Votes, remaining_duties},
         providers,
     },
 };
@@ -61,9 +61,9 @@ async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Mac
         if !nodes.iter().any(|node| node.host == host.id_unless_first()) {
             continue;
         }
-        let host_duties = duties(app, host, &leaving, votes).await?;
+        let host_duties = remaining_duties(app, host, &leaving, votes).await?;
         match obstacle(&host_duties) {
-            Some(why) => machines.kept.push(stays(&machine, &why)),
+            Some(why) => machines.kept.push(describe_kept_machine(&machine, &why)),
             None => {
                 require_destroyable(app, &machine).await?;
                 machines.destroyed.push(machine);

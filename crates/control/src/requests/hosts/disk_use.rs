@@ -2,11 +2,11 @@
 
 use crate::{
     App, app,
-    plan::monitoring::disk_alerts::Tenant,
+    plan::monitoring::disk_alerts::ProjectOnDisk,
     services::{
         self,
         clusters::{
-            managed,
+            require_managed,
             topology::{self, Topology, cached_clusters},
         },
         restores::replaced_data,
@@ -37,7 +37,7 @@ pub struct DiskUse {
 pub async fn on_disk(
     app: &App,
     disk: &DiskStatus,
-    tenant: &Tenant,
+    tenant: &ProjectOnDisk,
 ) -> Result<Option<Vec<DiskUse>>> {
     let cache = cached_clusters(app).await?;
     let mut nodes: Vec<(&Topology, &Node)> = vec![];
@@ -119,7 +119,7 @@ pub async fn free(
     with_replaced_data: bool,
     confirm: Option<&str>,
 ) -> Result<u64> {
-    managed(cluster)?;
+    require_managed(cluster)?;
     if with_replaced_data {
         app::require_confirmation(confirm, cluster.name.as_str())?;
     }
@@ -131,7 +131,7 @@ pub async fn free(
     let before = total_bytes(app, &topology, &hosts).await?;
     let mut failures: Vec<Error> = vec![];
     for host in &hosts {
-        let nodes = services::hosts::disk_use::readers(app, &[&topology], host.as_ref()).await?;
+        let nodes = services::hosts::disk_use::wal_consumers_on_host(app, &[&topology], host.as_ref()).await?;
         failures.extend(
             app.agent
                 .on(host.as_ref())

@@ -10,7 +10,7 @@ use crate::{
         recent_metrics,
     },
     plan::{
-        monitoring::disk_alerts::{DiskUsage, Tenant},
+        monitoring::disk_alerts::{DiskUsage, ProjectOnDisk},
         storages::location,
     },
     requests::monitoring::thresholds::AllThresholds,
@@ -67,12 +67,12 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
             disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
         for cluster in on_disk.into_iter().map(|index| &topologies[index].cluster) {
             let limits = thresholds.effective(&cluster.project, Some(&cluster.id));
-            let tenant = Tenant::among(&mut all, &cluster.project, &limits);
+            let tenant = ProjectOnDisk::find_or_insert(&mut all, &cluster.project, &limits);
             tenant.clusters.push((cluster.id.clone(), cluster.name.to_string()));
         }
         for (_, row) in directories.iter().filter(|(path, _)| disk.places.contains(path)) {
             let limits = thresholds.effective(&row.project, None);
-            Tenant::among(&mut all, &row.project, &limits).storages.push(row.name.to_string());
+            ProjectOnDisk::find_or_insert(&mut all, &row.project, &limits).storages.push(row.name.to_string());
         }
         all
     };
@@ -89,14 +89,14 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
 }
 
 fn local_directory(row: &StorageRow) -> Option<PathBuf> {
-    match location::place_of(row).ok()? {
+    match location::location_of(row).ok()? {
         StorageLocation::Local { path } | StorageLocation::Reflink { path } => Some(path),
         _ => None,
     }
 }
 
 /// The disks that hold clusters or storages of the project.
-pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage, Tenant)>> {
+pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage, ProjectOnDisk)>> {
     let own = |mut usage: DiskUsage| {
         let at = usage.tenants.iter().position(|t| &t.project == project)?;
         let tenant = usage.tenants.swap_remove(at);

@@ -8,7 +8,7 @@ use crate::{
     services::{
         hosts::{
             self,
-            host_tokens::{self, Invitation, StoredHostToken, hash, keep, tokens},
+            host_tokens::{self, Invitation, StoredHostToken, hash, save_all, load_unexpired},
         },
         nodes::leaders,
         people::projects,
@@ -62,7 +62,7 @@ pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<
     let first = hosts::first(app).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
-    let mut tokens = tokens(&mut tx, app.now()).await?;
+    let mut tokens = load_unexpired(&mut tx, app.now()).await?;
     let is_usable = |kept: &&mut StoredHostToken| {
         kept.hash == hash(&request.secret)
             && kept.used_by.as_ref().is_none_or(|key| *key == request.public_key)
@@ -86,7 +86,7 @@ pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<
         &AuditEntry { project: Some(project), ..audit_entry(app.now(), &host, &token.by, from) },
     )
     .await?;
-    keep(&mut tx, &tokens).await?;
+    save_all(&mut tx, &tokens).await?;
     store::commit(tx).await?;
     app.agent.cache_host(&host)?;
     Ok(JoinedHost { host: host.id, name: host.name, chain })
@@ -137,7 +137,7 @@ fn host_row(
     let drained = token.host.is_some();
     let region = token.region.clone();
     let labels = token.labels.clone();
-    Ok(Host { id, address, listen_address, region, labels, drained, ..hosts::row(app, name) })
+    Ok(Host { id, address, listen_address, region, labels, drained, ..hosts::new_host_record(app, name) })
 }
 
 fn audit_entry(at: Time, host: &Host, by: &str, from: IpAddr) -> AuditEntry {

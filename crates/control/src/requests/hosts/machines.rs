@@ -17,7 +17,7 @@ use crate::{
     requests::{self, hosts::add},
     services::{
         clusters::topology::nodes_on,
-        hosts::{self, duties::storages_at, firewalls, providers},
+        hosts::{self, duties::storage_duties_at, firewalls, providers},
     },
 };
 use futures::future::join_all;
@@ -84,7 +84,7 @@ pub async fn plan(
     provider.image(&region, &plan.architecture).await?;
     let names = match name {
         Some(name) => vec![add::validate_unused_name(app, name).await?],
-        None => plan::hosts::machines::names(
+        None => plan::hosts::machines::unused_names(
             &account.name,
             &region,
             &add::taken_names(app).await?,
@@ -108,7 +108,7 @@ pub async fn plan(
     let are_apart = spread_machines(&spread, &mut rental.hosts, &existing, spread_rule);
     match are_apart {
         Some(true) => {
-            rental.sentence = format!("{}; {}", rental.sentence, spread::promise(&spread))
+            rental.sentence = format!("{}; {}", rental.sentence, spread::separation_note(&spread))
         }
         Some(false) => rental.warnings.push(spread::warning(&spread, &account.name, &region)),
         None => {}
@@ -369,7 +369,7 @@ pub async fn require_destroyable(app: &App, machine: &Machine) -> Result<()> {
     let host = hosts::all(app).await?.into_iter().find(|host| host.id == machine.host);
     let mut addresses = vec![found.address, machine.address];
     addresses.extend(host.iter().flat_map(|host| [host.address, host.listen_address]));
-    let Some(why) = obstacle(&storages_at(app, &addresses).await?) else { return Ok(()) };
+    let Some(why) = obstacle(&storage_duties_at(app, &addresses).await?) else { return Ok(()) };
     let sentence = format!(
         "machine {} is not destroyed, because {why}; copy the backups that you need to another storage and remove this one, or \
          destroy the machine at its provider",

@@ -3,7 +3,7 @@
 use crate::{
     App, app,
     plan::hosts::machines::ARCH,
-    services::hosts::providers::{self, INSTALLATION},
+    services::hosts::providers::{self, INSTALLATION_LABEL_KEY},
 };
 use mainstay_drivers::provider::Provider;
 use mainstay_model::{
@@ -128,8 +128,8 @@ pub async fn add(
 
 async fn save(app: &App, account: ProviderAccount, secret: &Secret) -> Result<ProviderAccount> {
     let mut tx = app.store.begin_write().await?;
-    if store::kv::get(&mut tx, INSTALLATION).await?.is_none() {
-        store::kv::put(&mut tx, INSTALLATION, &providers::new_label()).await?;
+    if store::kv::get(&mut tx, INSTALLATION_LABEL_KEY).await?.is_none() {
+        store::kv::put(&mut tx, INSTALLATION_LABEL_KEY, &providers::new_label()).await?;
     }
     store::providers::put(&mut tx, app.store.sealer(), &account, secret).await?;
     store::commit(tx).await.map(|()| account)

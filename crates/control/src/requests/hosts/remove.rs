@@ -141,7 +141,7 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
             let why = Message::new(why, [gone]).with_actions(hint.actions);
             return Err(Error::conflict(ErrorCode::HostInUse, why));
         }
-        placement::check(app, cluster, new).await?;
+        placement::require_suitable_host(app, cluster, new).await?;
     }
     Ok(view)
 }
@@ -185,7 +185,7 @@ pub async fn replace(
 
 /// A warning if failover between hosts would end without this host.
 pub async fn failover_loss_warning(app: &App, host: &Host) -> Result<Option<String>> {
-    let is_needed = leaders::stored(app).await?.coordination.etcd.contains(&host.id)
+    let is_needed = leaders::load_state(app).await?.coordination.etcd.contains(&host.id)
         && app.agent.joined_hosts().len() < 3;
     Ok(is_needed.then(|| {
         "fewer than three hosts are left, so that no cluster fails over between hosts".into()

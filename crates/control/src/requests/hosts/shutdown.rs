@@ -61,10 +61,10 @@ pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     let mut messages = if app.agent.is_single_host() {
         vec!["no primary is handed over, as there is no other host".to_string()]
     } else {
-        shutdowns::note(app, key.clone(), MAX_HANDOVER_DURATION.as_secs().cast_signed());
+        shutdowns::record_announcement(app, key.clone(), MAX_HANDOVER_DURATION.as_secs().cast_signed());
         let announced = HostShutdown { app, host, hosts: &all, announced_at: Instant::now() };
         let result = announced.hand_over_all().await;
-        shutdowns::note(app, key, STOPS_WITHIN_SECONDS);
+        shutdowns::record_announcement(app, key, STOPS_WITHIN_SECONDS);
         result?
     };
     if let Err(e) = write_audit_entry(app, host, &messages).await {
@@ -284,7 +284,7 @@ async fn wait_for_promotion(
 /// Whether all hosts have the cluster's roles and routes, and no leaving replica can confirm a
 /// write or take over.
 fn have_hosts_caught_up(app: &App, topology: &Topology) -> bool {
-    let leaving = shutdowns::leaving(app, topology);
+    let leaving = shutdowns::nodes_shutting_down(app, topology);
     // In strict mode the primary never gives up its last replica.
     let does_without = |key: &LeaderRecord| {
         key.paused

@@ -77,7 +77,7 @@ async fn is_outdated(app: &App, host: &Host) -> Result<bool> {
         return Err(Error::conflict(ErrorCode::VersionMismatch, why));
     }
     let (_, facts) = upgrade_hosts::connect(app, host).await?;
-    plan::hosts::machines::check(&facts, plan::hosts::machines::ARCH)
+    plan::hosts::machines::require_installable(&facts, plan::hosts::machines::ARCH)
         .map_err(|e| e.context(&host.name))?;
     Ok(!facts.runs_program)
 }

@@ -35,7 +35,7 @@ pub(super) async fn call_all_nodes<V: Verb>(
     cluster: &Cluster,
     verb: impl Fn(NodePlan) -> V,
 ) -> Result<(Vec<V::Reply>, Vec<String>)> {
-    let topology = clusters::serving(app, cluster).await?;
+    let topology = clusters::load_serving_topology(app, cluster).await?;
     let nodes: Vec<_> = topology.primary_first().filter(|node| node.phase.is_none()).collect();
     let verbs =
         nodes.iter().map(|node| topology.plan(node).map(&verb)).collect::<Result<Vec<V>>>()?;
@@ -87,7 +87,7 @@ pub async fn prepared_transactions(
     app: &App,
     cluster: &Cluster,
 ) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
-    let topology = clusters::serving(app, cluster).await?;
+    let topology = clusters::load_serving_topology(app, cluster).await?;
     let primaries: Vec<_> = topology
         .writable()
         .filter(|node| app.observed(&node.id).state == EngineState::Ready)
@@ -113,7 +113,7 @@ pub async fn end_session(
     session: u64,
     terminates: bool,
 ) -> Result<()> {
-    let topology = clusters::serving(app, cluster).await?;
+    let topology = clusters::load_serving_topology(app, cluster).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
     let no_session = Error::new(
         ErrorKind::NotFound,
@@ -192,12 +192,12 @@ pub async fn list_largest_items(
 }
 
 async fn primary_plan(app: &App, cluster: &Cluster) -> Result<NodePlan> {
-    crate::services::nodes::shards::refuse(
+    crate::services::nodes::shards::require_unsharded(
         cluster,
         "its keys cannot be listed here",
         "use the terminal, or a cluster client",
     )?;
-    clusters::serving(app, cluster).await?.primary_plan()
+    clusters::load_serving_topology(app, cluster).await?.primary_plan()
 }
 
 pub async fn browse_items(app: &App, cluster: &Cluster, request: PageRequest) -> Result<DataItems> {

@@ -112,7 +112,7 @@ fn spec_as_secret(spec: &NotifierSpec) -> Result<Secret> {
 
 pub(crate) async fn decrypt_spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
     let text =
-        store::notifiers::spec(&mut *app.store.read().await?, app.store.sealer(), id).await?;
+        store::notifiers::get_destination(&mut *app.store.read().await?, app.store.sealer(), id).await?;
     // Without the original error, as that would quote the secret.
     serde_json::from_str(text.reveal()).map_err(|_| {
         Error::integrity(format!("the address of notification channel {id} is not readable"))
@@ -312,7 +312,7 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
     retry_now(app, &mut row);
     store::notifiers::update(&mut tx, &row).await?;
     if let Some(spec) = &spec {
-        store::notifiers::set_spec(&mut tx, app.store.sealer(), &row.id, &spec_as_secret(spec)?)
+        store::notifiers::set_destination(&mut tx, app.store.sealer(), &row.id, &spec_as_secret(spec)?)
             .await?;
     }
     store::commit(tx).await?;
@@ -346,7 +346,7 @@ pub async fn test(app: &App, row: &NotifierRow) -> Result<String> {
         title: "test message".into(),
         text: format!("This is a test of the notification channel {}. It works.", row.name),
     };
-    let notice = notices::notice(&row.project, draft, app.now());
+    let notice = notices::build_notification(&row.project, draft, app.now());
     let response = send(app, &row.id, &notice).await?;
     let mut tx: sqlx::Transaction<'static, sqlx::Any> = app.store.begin_write().await?;
     retry_if_failing(app, &mut tx, row).await?;

@@ -8,6 +8,6 @@ use mainstay_model::{Result, cluster::Cluster, objects::ClusterObjects};
 
 /// Lists those that have `filter` in a name. An empty filter matches all.
 pub async fn list(app: &App, cluster: &Cluster, filter: &str) -> Result<ClusterObjects> {
-    let topology = clusters::serving(app, cluster).await?;
+    let topology = clusters::load_serving_topology(app, cluster).await?;
     objects::read(app, &topology, filter).await
 }

@@ -53,7 +53,7 @@ pub async fn explain(
 ) -> Result<QueryPlan> {
     validate_texts(statement.as_deref(), &values)?;
     require_support(app, cluster).await?;
-    let topology = clusters::serving(app, cluster).await?;
+    let topology = clusters::load_serving_topology(app, cluster).await?;
     let primary = topology.primary()?;
     app.agent.require_protocol(primary.host.as_ref(), min_protocol(GetQueryPlan::NAME))?;
     let now = app.now();
@@ -104,7 +104,7 @@ pub async fn index_advice(app: &App, cluster: &Cluster) -> Result<IndexAdvice> {
     let (replies, mut left_out) =
         call_all_nodes(app, cluster, |plan| GetIndexAdvice { plan, queries: top.queries.clone() })
             .await?;
-    let topology = clusters::serving(app, cluster).await?;
+    let topology = clusters::load_serving_topology(app, cluster).await?;
     let answered =
         Vec::from_iter(replies.iter().flat_map(|reply| &reply.statistics).map(|age| &age.node));
     let silent = Vec::from_iter(

@@ -42,22 +42,22 @@ pub struct PlannedReshard {
 }
 
 pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard> {
-    clusters::serving(app, cluster).await?;
-    let entry = engines::with_mode(app, &cluster.engine, ClusterMode::Sharded).await?;
-    clusters::check_shards(app, count)?;
+    clusters::load_serving_topology(app, cluster).await?;
+    let entry = engines::get_supporting_mode(app, &cluster.engine, ClusterMode::Sharded).await?;
+    clusters::validate_shard_count(app, count)?;
     let topology = shards::load(app, &cluster.id).await?;
     let cluster = &topology.cluster;
     let converts = !topology.cluster.is_sharded();
     let states = if converts {
         require_convertible(app, &topology).await.map(|()| Default::default())?
     } else {
-        shards::states(app, &topology)?
+        shards::serving_shard_states(app, &topology)?
     };
     let current_slots =
-        if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };
-    let numbers = slot_map::numbers(current_slots.keys().copied(), count);
+        if converts { [(1, HashSlots::all())].into() } else { slot_map::current_map(&states) };
+    let numbers = slot_map::shard_numbers(current_slots.keys().copied(), count);
     let moves = slot_map::moves(&current_slots, &slot_map::balanced(&current_slots, &numbers));
-    slot_map::refuse_without_memory(&states, &moves)?;
+    slot_map::require_enough_memory(&states, &moves)?;
     let added: Vec<u32> =
         numbers.iter().copied().filter(|number| !current_slots.contains_key(number)).collect();
     let nodes_per_shard =
@@ -81,7 +81,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     let mut warnings = plan::nodes::shards::warnings(count as usize, nodes_per_shard - 1);
     // A sharded cluster has its clients, and loses only its failover.
     if !converts {
-        warnings = warnings.split_off(if count < plan::nodes::shards::LEAST_FOR_FAILOVER as u32 {
+        warnings = warnings.split_off(if count < plan::nodes::shards::MIN_SHARDS_FOR_FAILOVER as u32 {
             1
         } else {
             warnings.len()
@@ -101,7 +101,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
         keys_to_move: (!converts).then(|| {
             moves
                 .iter()
-                .map(|slot_move| slot_map::share(&states, slot_move, |from| from.keys))
+                .map(|slot_move| slot_map::estimate_moved_amount(&states, slot_move, |from| from.keys))
                 .sum()
         }),
         removed: topology
@@ -136,7 +136,7 @@ async fn lower_sizes(
     }
     let kind = (cluster.engine.as_str(), cluster.version.as_str(), cluster.setup.plan.as_ref());
     let recommended = settings::recommend_for_hosts(app, kind, hosts, settings::Nodes::New).await?;
-    Ok(plan::nodes::shards::lower_sizes(cluster, recommended))
+    Ok(plan::nodes::shards::lowered_size_settings(cluster, recommended))
 }
 
 async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> Result<Vec<String>> {
@@ -171,7 +171,7 @@ async fn require_convertible(app: &App, topology: &Topology) -> Result<()> {
     if cluster.is_multi_primary() || !cluster.auto_failover {
         return refuse("it must have one primary, and automatic failover must be on, as shards always fail over".into());
     }
-    shards::check_endpoint_address(cluster.read_write.host.parse().ok())?;
+    shards::validate_endpoint_address(cluster.read_write.host.parse().ok())?;
     app.agent.call(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
 }
 

@@ -198,7 +198,7 @@ pub async fn accept_link(
             .ok_or_else(link_used_error)?;
     // The other links come from administrators, and are the way in if the identity provider fails.
     if link.kind == LinkKind::Invitation {
-        sso::refuse_if_sso_required(app).await?;
+        sso::require_passwords_allowed(app).await?;
     }
     let existing_user = match (&link.kind, &link.email) {
         (LinkKind::Invitation, Some(email)) => {

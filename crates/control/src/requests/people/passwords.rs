@@ -5,7 +5,7 @@ use argon2::{
     Argon2,
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
-use mainstay_identity::passwords::refuse_common;
+use mainstay_identity::passwords::validate_strength;
 use mainstay_model::{
     Error, ErrorCode, Result,
     user::{self, MAX_PASSWORD_CHARS},
@@ -24,7 +24,7 @@ pub async fn validate_new(password: &str, name: &str, email: &str) -> Result<()>
     let password = password.to_string();
     // These are not validated yet when a user is created.
     let about_user = [name, email].map(|text| text.chars().take(256).collect::<String>());
-    run_with_permit(move || refuse_common(&password, &about_user)).await?
+    run_with_permit(move || validate_strength(&password, &about_user)).await?
 }
 
 /// What the store holds for a user without a password.

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     requests::{restores::recovery_keys, storages},
-    services::restores::recovery_keys::RECOVERY,
+    services::restores::recovery_keys::PROJECT_KEY_SECRET,
 };
 use mainstay_model::{Error, Name, ProjectId, Result, Role, Secret, project::Project};
 use mainstay_store as store;
@@ -36,9 +36,9 @@ async fn ensure_recovery_key(
     tx: &mut mainstay_operations::Tx,
     project: &ProjectId,
 ) -> Result<()> {
-    if store::secrets::get(tx, app.store.sealer(), project.as_str(), RECOVERY).await?.is_none() {
+    if store::secrets::get(tx, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET).await?.is_none() {
         let key = recovery_keys::new_key();
-        store::secrets::put(tx, app.store.sealer(), project.as_str(), RECOVERY, &key).await?;
+        store::secrets::put(tx, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET, &key).await?;
     }
     Ok(())
 }
@@ -51,6 +51,6 @@ pub async fn list(app: &App) -> Result<Vec<Project>> {
 pub async fn recovery_key(app: &App, project: &ProjectId) -> Result<Secret> {
     let mut conn = app.store.read().await?;
     let key =
-        store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), RECOVERY).await?;
+        store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET).await?;
     key.ok_or_else(|| Error::internal("the project has no recovery key"))
 }

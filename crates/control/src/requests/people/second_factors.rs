@@ -89,7 +89,7 @@ pub(super) async fn verify_at_sign_in(
 /// For a user who gets no session without a second factor. The next sign-in with a code confirms
 /// it.
 pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
-    sso::refuse_if_sso_required(app).await?;
+    sso::require_passwords_allowed(app).await?;
     let user_row = store::users::named(&mut *app.store.read().await?, name).await?;
     let is_right =
         passwords::verify(password, user_row.as_ref().map(|(_, hash)| hash.as_str())).await?;

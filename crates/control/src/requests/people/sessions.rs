@@ -35,7 +35,7 @@ pub async fn sign_in(
     from: IpAddr,
     agent: &str,
 ) -> Result<((User, UserSession, Secret), Option<CodeKind>)> {
-    sso::refuse_if_sso_required(app).await?;
+    sso::require_passwords_allowed(app).await?;
     let stored = store::users::named(&mut *app.store.read().await?, name).await?;
     let is_right =
         passwords::verify(password, stored.as_ref().map(|(_, hash)| hash.as_str())).await?;

@@ -126,7 +126,7 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
     {
         return Err(refused());
     }
-    sso::check_token(&mut conn, &row, app.now()).await?;
+    sso::require_token_allowed(&mut conn, &row, app.now()).await?;
     Ok(Actor {
         name: format!("token:{}", row.name),
         token: Some(row.id),

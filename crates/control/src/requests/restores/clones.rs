@@ -27,7 +27,7 @@ pub(crate) async fn plan(
     // The verification compares the node's files with that backup.
     let Some(backup) = last.filter(|backup| {
         let facts = backup.metadata.as_ref();
-        facts.is_some_and(|facts| facts.node == node.name && damage::damaged(facts).is_none())
+        facts.is_some_and(|facts| facts.node == node.name && damage::describe_damage(facts).is_none())
             && copy_verification::comparable_copy(backup).is_some()
     }) else {
         return Ok(None);
@@ -38,7 +38,7 @@ pub(crate) async fn plan(
     let is_current = if node.id == primary.id {
         seen.is_serving()
     } else {
-        candidate::may_capture(&seen, &app.observed(&primary.id))
+        candidate::can_be_backup_source(&seen, &app.observed(&primary.id))
     };
     if !is_current
         || node.phase.is_some()

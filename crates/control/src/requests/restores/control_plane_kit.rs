@@ -23,7 +23,7 @@ use mainstay_store as store;
 /// With the project whose storages have the backups.
 pub async fn make(app: &App) -> Result<(Project, Kit)> {
     let project = projects::resolve(app, projects::DEFAULT).await?;
-    let key = control_plane_key::keys(app).await?.key;
+    let key = control_plane_key::load_or_generate(app).await?.key;
     let rows = self_backup::all_storages(app).await?;
     let storages = recovery_kit::current_storage_specs(app, &rows).await?;
     Ok((project, Kit { made_at: app.now(), key, storages, borg: vec![], by_hand: vec![] }))
@@ -32,7 +32,7 @@ pub async fn make(app: &App) -> Result<(Project, Kit)> {
 /// An export alone does not count, because the file may never have been written.
 pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    if control_plane_key::keys_in(app, &mut tx).await?.key != *key {
+    if control_plane_key::load_or_generate_in(app, &mut tx).await?.key != *key {
         return Err(Error::invalid(
             "key",
             "this is not the current control-plane key; export the kit again",
@@ -72,10 +72,10 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
     for row in
         self_backup::all_storages(app).await?.iter().filter(|row| location::as_of(row).is_none())
     {
-        let Some(repository) = self_backup::earlier_repository(app, row).await? else {
+        let Some(repository) = self_backup::legacy_repository(app, row).await? else {
             return Ok(());
         };
-        if location::takes_backups(row)
+        if location::accepts_new_backups(row)
             && self_backup::load_status(app, row)
                 .await?
                 .last
@@ -102,6 +102,6 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
         }
     }
     let mut tx = app.store.begin_write().await?;
-    store::kv::delete(&mut tx, self_backup::EARLIER_REPOSITORY).await?;
+    store::kv::delete(&mut tx, self_backup::LEGACY_REPOSITORY_KEY).await?;
     store::commit(tx).await
 }

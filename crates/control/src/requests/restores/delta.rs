@@ -115,7 +115,7 @@ impl Overwrite {
             plan.notes
                 .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
             let volatile =
-                engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
+                engines::properties(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
             plan.warn_all(volatile.map(|tables| {
                 format!("an undo does not bring back the rows of {tables}, as no backup has them")
             }));

@@ -13,7 +13,7 @@ use crate::{
         submit::submit,
     },
     services::{
-        clusters::{running, topology},
+        clusters::{require_running, topology},
         hosts::{self, engines},
     },
 };
@@ -74,21 +74,21 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         .ok_or_else(|| Error::invalid("to", "choose the cluster that gets the copy"))?;
     let target =
         requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
-    running(&target)?;
-    crate::services::nodes::shards::refuse(
+    require_running(&target)?;
+    crate::services::nodes::shards::require_unsharded(
         &target,
         "single keys cannot be restored into it",
         "restore them into a cluster without shards",
     )?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
-    crate::services::clusters::masking::accepts_unmasked(app, &target, Some(&backup.cluster))
+    crate::services::clusters::masking::require_unmasked_data_allowed(app, &target, Some(&backup.cluster))
         .await?;
-    crate::services::clusters::accepts_backup_of(app, &target, &backup.cluster).await?;
+    crate::services::clusters::require_accepts_backup_of(app, &target, &backup.cluster).await?;
     require_engine_for_rows(&backup, &target.engine, &target.version)?;
     require_extract_support(app, &backup.engine).await?;
     let copy =
         source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
-    let host = hosts::of_primary(app, &target.id).await?;
+    let host = hosts::host_of_primary(app, &target.id).await?;
     if copy.kind != REFLINK_KIND && !supports_partial_restore(app, &backup.engine).await? {
         require_space(
             app,

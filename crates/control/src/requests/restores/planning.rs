@@ -106,16 +106,16 @@ pub async fn plan(
     }?;
     planned.plan.warn_all(source::time_warning(app, &planned.backup.engine, request).await);
     if request.undoes.is_none() && !request.is_copy {
-        let inventory = services::backups::offsite::inventory(
+        let inventory = services::backups::offsite::load_inventory(
             &mut *app.store.read().await?,
             &planned.backup.cluster,
         )
         .await?;
         planned.plan.warn_all(
-            inventory.newer_than(planned.plan.recovery_point, &planned.backup.cluster_name),
+            inventory.newer_data_warning(planned.plan.recovery_point, &planned.backup.cluster_name),
         );
-        planned.plan.warn_all(inventory.replaced(&planned.backup));
-        planned.plan.warn_all(inventory.older_with_messages(&planned.backup));
+        planned.plan.warn_all(inventory.replaced_data_warning(&planned.backup));
+        planned.plan.warn_all(inventory.missing_messages_warning(&planned.backup));
     }
     if request.accept_differences {
         planned.accept_differences = true;
@@ -178,7 +178,7 @@ fn base_plan(
         space_needed_bytes: backup.data_bytes.unwrap_or(0) + replay.map_or(0, |r| r.bytes),
         expected_outage_seconds: None,
         notes: vec![],
-        warnings: match backup.metadata.as_ref().and_then(damage::damaged) {
+        warnings: match backup.metadata.as_ref().and_then(damage::describe_damage) {
             Some(damage) => {
                 vec![format!(
                 "this backup will fail the checks of a restore: {damage}; choose an older one"
@@ -202,11 +202,11 @@ async fn plan_in_place(
 ) -> Result<PlannedRestore> {
     let backup = &source.backup;
     let target = requests::clusters::resolve(app, project, to).await?;
-    services::clusters::alive(&target)?;
-    services::clusters::managed(&target)?;
-    services::clusters::accepts_backup_of(app, &target, &backup.cluster).await?;
+    services::clusters::require_not_deleted(&target)?;
+    services::clusters::require_managed(&target)?;
+    services::clusters::require_accepts_backup_of(app, &target, &backup.cluster).await?;
     let topology = topology::load(app, &target.id).await?;
-    services::clusters::masking::require_host_for(app, &topology, &backup.cluster)?;
+    services::clusters::masking::require_masking_support_for(app, &topology, &backup.cluster)?;
     preconditions::require_hosts(app, topology.primary_first()).await?;
     services::backups::cold::require_host_for(app, &topology, backup)?;
     let upgrade =
@@ -230,7 +230,7 @@ async fn plan_in_place(
         ));
     }
     plan.loses.extend(lost_with_data(app, &source, &target).await?);
-    plan.warn_all(restore::other_build(
+    plan.warn_all(restore::other_build_warning(
         &backup.engine_version,
         upgrade.as_ref().map_or(&target.version, |to| &to.version),
     ));
@@ -257,8 +257,8 @@ async fn plan_in_place(
     let accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning =
-        services::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
-    plan.warn_all(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
+        services::restores::db_users::users_added_by_restore(app, backup, plan.until, &accounts).await?;
+    plan.warn_all(crate::plan::restores::db_users::returning_users_warning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
     plan.warn_all(
         engine_warnings(
@@ -301,7 +301,7 @@ async fn plan_in_place(
 
 /// Returns the losses of the target besides its newer writes.
 async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<Vec<String>> {
-    let slots = services::clusters::slots::lost_with_data(app, &target.id).await?;
+    let slots = services::clusters::slots::data_replacement_warning(app, &target.id).await?;
     let contents = source.backup.metadata.as_ref().and_then(|facts| facts.contents.as_ref());
     let others = contents.map(|contents| format!("only what the backup has remains: {contents}"));
     Ok([source.emptied(), slots, others].into_iter().flatten().collect())
@@ -309,7 +309,7 @@ async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<
 
 /// Fails unless the engine and the version of the cluster can read the backup.
 async fn require_readable_backup(app: &App, backup: &Backup, target: &Cluster) -> Result<()> {
-    match engines::facts(app, &target.engine).await? {
+    match engines::properties(app, &target.engine).await? {
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => Ok(()),
         Some(facts)
             if facts.needs_exact_version
@@ -368,7 +368,7 @@ pub(crate) async fn plan_for_future_backup(
     backup: Backup,
     request: &RestoreRequest,
 ) -> Result<PlannedRestore> {
-    engines::refuse_attached(app, &backup).await?;
+    engines::require_managed_engine(app, &backup).await?;
     let project = backup.project.clone();
     let copy =
         backup.copies.first().cloned().ok_or_else(|| Error::internal("a backup has no storage"))?;
@@ -408,7 +408,7 @@ async fn newer_release(
     if version == cluster.version {
         return Ok(None);
     }
-    services::hosts::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
+    services::hosts::builds::require_installed(app, &version, &[topology.primary()?.host.clone()]).await?;
     let upgrade_plan = app
         .agent
         .call(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) })
@@ -438,7 +438,7 @@ async fn plan_new(
         .shards
         .or(source.backup.metadata.as_ref().map(|facts| facts.shards.len() as u32))
         .filter(|shards| *shards > 0);
-    shards.map_or(Ok(()), |shards| services::clusters::check_shards(app, shards))?;
+    shards.map_or(Ok(()), |shards| services::clusters::validate_shard_count(app, shards))?;
     let mode = if shards.is_some() { ClusterMode::Sharded } else { ClusterMode::Single };
     if let Some(facts) = source.backup.metadata.as_ref().filter(|_| !request.use_installed) {
         hosts::found_builds::learn_from_backup(app, facts).await?;
@@ -460,7 +460,7 @@ async fn plan_new(
         restore_new::RestoreNew::STEPS,
     );
     plan.warn_all(source.emptied());
-    plan.warn_all(restore::other_build(&source.backup.engine_version, &version));
+    plan.warn_all(restore::other_build_warning(&source.backup.engine_version, &version));
     let origin = app.cluster(&source.backup.cluster).await.optional()?;
     restore::add_inherited_settings(
         &mut plan,
@@ -498,7 +498,7 @@ async fn plan_new(
         plan.warn_all(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
     let shares_with = if request.is_copy {
-        services::restores::copy_basis::for_new_copy(app, &source.backup).await?
+        services::restores::copy_basis::find_for_new_copy(app, &source.backup).await?
     } else {
         None
     };

@@ -177,7 +177,7 @@ async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Re
                     tx,
                     database.sealer(),
                     row.id.as_str(),
-                    storages::SECRET,
+                    storages::CREDENTIALS_SECRET,
                     secret,
                 )
                 .await?;
@@ -185,7 +185,7 @@ async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Re
             let place = if is_origin { origin.place.clone() } else { old };
             let is_new_local =
                 matches!(&place, StorageLocation::Local { path } if path == origin.local);
-            let name = if row.name.as_str() == storages::DEFAULT && !is_new_local {
+            let name = if row.name.as_str() == storages::LOCAL_STORAGE_NAME && !is_new_local {
                 unused_name(tx, &row).await?
             } else {
                 row.name.clone()
@@ -303,7 +303,7 @@ async fn mark_lost_copies(
     let mut emptied = HashSet::new();
     let projects = store::projects::list(&mut *database.read().await?).await?;
     for row in rows {
-        let spec = storages::spec(database, row).await?;
+        let spec = storages::spec_with_credentials(database, row).await?;
         match list_repositories(storages, &spec, location::is_offsite(row)).await {
             Ok(listed) => {
                 repositories::report_unknown(database, storages, row, &listed, &mut report.gaps)
@@ -400,7 +400,7 @@ async fn mark_lost(
         resumed += usize::from(copy.expires_at.is_some());
     }
     if count > 0 || resumed > 0 || has_forgotten {
-        back_up::settle(&mut backup);
+        back_up::update_status_from_copies(&mut backup);
         store::backups::update(tx, &backup).await?;
     }
     Ok(count)

@@ -23,7 +23,7 @@ use crate::{
         self, clusters,
         hosts::engines,
         people::projects,
-        restores::recovery_keys::{self, KEY},
+        restores::recovery_keys::{self, RESTORE_KEY_SECRET},
     },
 };
 use mainstay_drivers::storage::{
@@ -59,7 +59,7 @@ impl RecoverySource {
             RecoverySource::Place(new) => *new,
             RecoverySource::Storage(row) => {
                 let StorageSpec { place, secret, limits, .. } =
-                    services::storages::spec(&app.store, &row).await?;
+                    services::storages::spec_with_credentials(&app.store, &row).await?;
                 NewStorage {
                     name: row.name.to_string(),
                     place,
@@ -78,7 +78,7 @@ impl RecoverySource {
 
     async fn spec(&self, app: &App) -> Result<StorageSpec> {
         match self {
-            RecoverySource::Storage(row) => services::storages::spec(&app.store, row).await,
+            RecoverySource::Storage(row) => services::storages::spec_with_credentials(&app.store, row).await,
             RecoverySource::Place(new) => requests::storages::unsaved_spec(new),
         }
     }
@@ -129,7 +129,7 @@ async fn find_or_add_storage(
 ) -> Result<StorageRow> {
     let place = match &from {
         RecoverySource::Storage(row) if row.edition == edition => return Ok((**row).clone()),
-        RecoverySource::Storage(row) => location::place_of(row)?,
+        RecoverySource::Storage(row) => location::location_of(row)?,
         RecoverySource::Place(new) => new.place.clone(),
     };
     let rows = services::storages::list(app, project).await?;
@@ -146,8 +146,8 @@ async fn find_or_add_storage(
         RecoverySource::Place(new) => *new,
         // The storage does not know these repositories yet, or no longer.
         RecoverySource::Storage(row) => {
-            let spec = services::storages::spec(&app.store, &row).await?;
-            let name = format!("{}{}{edition}", row.name, services::storages::EDITION);
+            let spec = services::storages::spec_with_credentials(&app.store, &row).await?;
+            let name = format!("{}{}{edition}", row.name, services::storages::REKEYED_NAME_SUFFIX);
             NewStorage {
                 name,
                 place,
@@ -233,9 +233,9 @@ async fn submit(
     source: Source<'_>,
     key: &Secret,
 ) -> Result<(Restore, OperationId)> {
-    let mut cluster = clusters::cluster_row(app, project, &deployment);
+    let mut cluster = clusters::new_cluster_record(app, project, &deployment);
     cluster.phase_reason = Some("being recovered from a backup storage".into());
-    let nodes = clusters::node_rows(app, &mut cluster, deployment.shards, 1, &[]).await?;
+    let nodes = clusters::new_node_records(app, &mut cluster, deployment.shards, 1, &[]).await?;
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let row = restores::new_running_row(app, source.backup, &cluster);
 
@@ -265,7 +265,7 @@ async fn submit(
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
     schedules::insert_first(app, &mut tx, &cluster, schedules::SetSchedule::default()).await?;
     store::restores::insert(&mut tx, &row).await?;
-    store::secrets::put(&mut tx, app.store.sealer(), &recovery_keys::key_owner(&row.id), KEY, key)
+    store::secrets::put(&mut tx, app.store.sealer(), &recovery_keys::restore_key_owner(&row.id), RESTORE_KEY_SECRET, key)
         .await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     store::commit(tx).await?;
@@ -324,7 +324,7 @@ pub fn choose<'a>(
     let chosen = match backup {
         None => {
             check_later_editions(discovered, repository)?;
-            suspicious::chosen(&repository.backups, &repository.name)?
+            suspicious::require_default_backup(&repository.backups, &repository.name)?
         }
         Some(id) => {
             let usable = repository.backups.iter().filter(|b| b.may_be_usable());

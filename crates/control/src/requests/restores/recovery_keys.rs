@@ -9,7 +9,7 @@
 use crate::{
     Actor, App,
     ops::{restores::set_recovery_keys, submit},
-    services::restores::recovery_keys::{self, AdditionalKey, FIRST, RECOVERY},
+    services::restores::recovery_keys::{self, AdditionalKey, DEFAULT_KEY_NAME, PROJECT_KEY_SECRET},
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time,
@@ -46,7 +46,7 @@ fn check_result_key(project: &ProjectId) -> String {
 async fn save_key_list(tx: &mut Tx, project: &ProjectId, named: &[AdditionalKey]) -> Result<()> {
     store::kv::put(
         tx,
-        &recovery_keys::list_key(project),
+        &recovery_keys::additional_keys_entry(project),
         &serde_json::to_string(named).map_err(Error::internal)?,
     )
     .await
@@ -57,7 +57,7 @@ pub(crate) async fn changed_at(
     conn: &mut sqlx::AnyConnection,
     project: &ProjectId,
 ) -> Result<Option<Time>> {
-    Ok(store::kv::get(conn, &recovery_keys::changed_key(project))
+    Ok(store::kv::get(conn, &recovery_keys::changed_at_entry(project))
         .await?
         .as_deref()
         .and_then(Time::parse))
@@ -66,13 +66,13 @@ pub(crate) async fn changed_at(
 pub async fn view(app: &App, project: &ProjectId) -> Result<KeysView> {
     let in_place = are_keys_applied(app, project).await?;
     let mut conn = app.store.read().await?;
-    let named = recovery_keys::further(&mut conn, project)
+    let named = recovery_keys::additional_keys(&mut conn, project)
         .await?
         .into_iter()
         .map(|n| (n.name.to_string(), Some(n.created_at)));
     let checked = store::kv::get(&mut conn, &check_result_key(project)).await?;
     Ok(KeysView {
-        names: std::iter::once((FIRST.to_string(), None)).chain(named).collect(),
+        names: std::iter::once((DEFAULT_KEY_NAME.to_string(), None)).chain(named).collect(),
         in_place,
         checked: checked.and_then(|text| serde_json::from_str(&text).ok()),
     })
@@ -88,18 +88,18 @@ pub async fn record_check(app: &App, project: &ProjectId, checked: &KeyCheckResu
 /// New repositories get the current keys when they are created. Only a change must be applied to
 /// existing ones.
 pub(crate) async fn are_keys_applied(app: &App, project: &ProjectId) -> Result<bool> {
-    let applied = app.stored_value(&recovery_keys::applied_key(project)).await?;
+    let applied = app.stored_value(&recovery_keys::applied_fingerprint_entry(project)).await?;
     match applied {
         None => Ok(true),
         Some(applied) => {
-            Ok(applied == recovery_keys::mark(&recovery_keys::all(app, project).await?))
+            Ok(applied == recovery_keys::fingerprint(&recovery_keys::all(app, project).await?))
         }
     }
 }
 
 /// Records that the keys have changed and still have to be applied.
 async fn mark_pending(tx: &mut Tx, project: &ProjectId) -> Result<()> {
-    store::kv::put(tx, &recovery_keys::applied_key(project), "pending").await
+    store::kv::put(tx, &recovery_keys::applied_fingerprint_entry(project), "pending").await
 }
 
 /// Adds a key. Its secret is shown only now.
@@ -117,11 +117,11 @@ pub async fn add(
         )
         .with_field("name")
     };
-    if name.as_str() == FIRST {
+    if name.as_str() == DEFAULT_KEY_NAME {
         return Err(taken());
     }
     let mut tx = app.store.begin_write().await?;
-    let mut named = recovery_keys::further(&mut tx, &project.id).await?;
+    let mut named = recovery_keys::additional_keys(&mut tx, &project.id).await?;
     if named.iter().any(|n| n.name == name) {
         return Err(taken());
     }
@@ -136,7 +136,7 @@ pub async fn add(
         &mut tx,
         app.store.sealer(),
         project.id.as_str(),
-        &recovery_keys::kind(name.as_str()),
+        &recovery_keys::secret_name(name.as_str()),
         &key,
     )
     .await?;
@@ -149,19 +149,19 @@ pub async fn add(
 pub async fn rotate(app: &App, by: &Actor, project: &Project) -> Result<(Secret, OperationId)> {
     let mut tx = app.store.begin_write().await?;
     let key = new_key();
-    store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), RECOVERY, &key).await?;
+    store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), PROJECT_KEY_SECRET, &key).await?;
     recovery_keys::forget_kit(&mut tx, &project.id).await?;
     Ok((key, submit(app, by, project, tx).await?))
 }
 
 pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Result<OperationId> {
-    if name == FIRST {
+    if name == DEFAULT_KEY_NAME {
         let rotate = ActionKind::RotateRecoveryKey.target(&project.name);
-        let why = format!("the recovery key {FIRST} cannot be removed; replace it with {rotate}");
+        let why = format!("the recovery key {DEFAULT_KEY_NAME} cannot be removed; replace it with {rotate}");
         return Err(Error::conflict(ErrorCode::FirstKey, why).with_action(rotate));
     }
     let mut tx = app.store.begin_write().await?;
-    let mut named = recovery_keys::further(&mut tx, &project.id).await?;
+    let mut named = recovery_keys::additional_keys(&mut tx, &project.id).await?;
     let before = named.len();
     named.retain(|n| n.name.as_str() != name);
     if named.len() == before {

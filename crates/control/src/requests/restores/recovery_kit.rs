@@ -74,7 +74,7 @@ pub(super) async fn current_storage_specs(
     };
     for row in rows {
         if !is_followed(row) {
-            specs.push((row.clone(), storages::spec(&app.store, row).await?));
+            specs.push((row.clone(), storages::spec_with_credentials(&app.store, row).await?));
         }
     }
     Ok(specs)

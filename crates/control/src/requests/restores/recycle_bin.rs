@@ -61,7 +61,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 /// The backup to restore from: the latest of the final backup and the good ones. Safety backups do
 /// not count, as they contain data that a restore replaced.
 pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
-    let inventory = offsite::inventory(&mut *app.store.read().await?, &cluster.id).await?;
+    let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let all = &inventory.backups;
     let is_preferred = |b: &&Backup| match b.kind {
         BackupKind::Final => b.is_restorable(),
@@ -82,7 +82,7 @@ pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
         )
     };
     let chosen = chosen.ok_or_else(none)?;
-    crate::services::hosts::engines::refuse_attached(app, chosen).await.map(|()| chosen.clone())
+    crate::services::hosts::engines::require_managed_engine(app, chosen).await.map(|()| chosen.clone())
 }
 
 /// Whether the cluster gets its previous address again. Otherwise clients need a new connection
@@ -125,7 +125,7 @@ pub async fn undelete(
         .copies
         .iter()
         .find(|c| c.is_good())
-        .ok_or_else(|| backups::not_restorable(&backup))?;
+        .ok_or_else(|| backups::not_restorable_error(&backup))?;
     let (entry, version) =
         engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false)
             .await?;
@@ -145,7 +145,7 @@ pub async fn undelete(
     // The cluster is no copy any more: its backups are of data that was changed already.
     cluster.read_only = None;
     cluster.setup = deleted.setup.clone().for_new_nodes();
-    let nodes = clusters::node_rows(app, &mut cluster, shards, count, &[]).await?;
+    let nodes = clusters::new_node_records(app, &mut cluster, shards, count, &[]).await?;
     let restore = restores::new_running_row(app, &backup.id, &cluster);
     let create = create_cluster::State {
         cluster: cluster.id.clone(),

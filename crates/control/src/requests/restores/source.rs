@@ -2,7 +2,7 @@
 
 use crate::{
     App,
-    plan::{backups::damage, restores::restore::whole_second},
+    plan::{backups::damage, restores::restore::whole_second_warning},
     requests::{self, backups::pitr},
     services::{self, backups::wal_catalogue, storages},
 };
@@ -62,7 +62,7 @@ pub(super) struct Source {
 impl Source {
     /// A sentence about tables that will be empty, as backups do not contain their rows.
     pub fn emptied(&self) -> Option<String> {
-        damage::emptied_by_restore(self.backup.metadata.as_ref()?)
+        damage::describe_restore_losses(self.backup.metadata.as_ref()?)
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn find(
             || request.storage.is_some() && b.may_have_intact_copy()
     };
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
-        let error = services::backups::not_restorable(backup);
+        let error = services::backups::not_restorable_error(backup);
         return Err(if backup.may_have_intact_copy() {
             let option = ActionKind::OptionReadFromStorage.target(&backup.id);
             let hint = format!("to try another copy, name its storage with {}", option.command);
@@ -101,7 +101,7 @@ pub(super) async fn find(
         });
     }
     if let Some(backup) = &named {
-        services::hosts::engines::refuse_attached(app, backup).await?;
+        services::hosts::engines::require_managed_engine(app, backup).await?;
     }
     let Some(until) = &request.until else {
         let backup = named.ok_or_else(|| {
@@ -124,8 +124,8 @@ pub(super) async fn find(
 /// valid.
 pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> Option<String> {
     let until = time_input::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
-    let facts = services::hosts::engines::facts(app, engine).await.ok()??;
-    whole_second(until.into()).filter(|_| facts.logs_whole_seconds)
+    let facts = services::hosts::engines::properties(app, engine).await.ok()??;
+    whole_second_warning(until.into()).filter(|_| facts.logs_whole_seconds)
 }
 
 async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Backup> {
@@ -232,7 +232,7 @@ pub(super) async fn choose_copy(
                 format!("backup {} has no good copy in storage {name}{why}", backup.id),
             )
         }
-        None => services::backups::not_restorable(backup),
+        None => services::backups::not_restorable_error(backup),
     })
 }
 

@@ -61,7 +61,7 @@ async fn space_left_in_place(
     }
     // Shards may be on other hosts, whose agents check their own part.
     let parts = if app.agent.is_single_host() { 1 } else { target.setup.shards.len().max(1) };
-    let host = hosts::of_primary(app, &target.id).await?;
+    let host = hosts::host_of_primary(app, &target.id).await?;
     match require_space(app, host.as_ref(), plan.space_needed_bytes / parts as u64).await {
         Err(e)
             if e.kind == ErrorKind::NoSpace

@@ -94,7 +94,7 @@ impl Findings {
 
 /// A storage that shows its bucket as it was says nothing about today.
 pub(crate) fn is_comparable(row: &StorageRow) -> bool {
-    location::place_of(row).is_ok_and(|place| place.as_of().is_none())
+    location::location_of(row).is_ok_and(|place| place.as_of().is_none())
         && row.last_check.as_ref().is_none_or(|check| !health::is_unreachable(&check.rows))
 }
 
@@ -126,11 +126,11 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
     drop(conn);
     clusters.retain(|c| c.project == row.project && c.phase != Some(ClusterStatus::Deleting));
     // Under a second name, one copy would look like two.
-    let place = location::place_of(row)?;
+    let place = location::location_of(row)?;
     let adopts_unlisted = !others.iter().any(|other| {
         (other.created_at, &other.id) < (row.created_at, &row.id)
             && other.edition == row.edition
-            && location::place_of(other).is_ok_and(|other| other.is_same_as(&place))
+            && location::location_of(other).is_ok_and(|other| other.is_same_as(&place))
     });
     let mut findings = Findings::default();
     match comparison::compare_own_backup(app, row).await {
@@ -206,7 +206,7 @@ async fn replace_missing_of_cluster(
     let cluster = store::clusters::get(&mut tx, &cluster.id).await?;
     let (records, memory) = comparison.load(&mut tx).await?;
     let limit = app.now().plus_seconds(-app.options.copy_retry_seconds);
-    let refill = records.refill(&memory, limit, app.now());
+    let refill = records.plan_refill(&memory, limit, app.now());
     let storages = [row.id.clone()];
     for backup in &refill.copies {
         copy_queue::push(&mut tx, backup, &storages).await?;
@@ -218,10 +218,10 @@ async fn replace_missing_of_cluster(
     let is_busy = cluster.phase.is_some()
         || records.backups.iter().any(|backup| backup.status == BackupStatus::Running);
     if is_needed && !is_busy {
-        let copies = backups::copies_in(&mut tx, &storages).await?;
+        let copies = backups::new_copy_records(&mut tx, &storages).await?;
         let description = format!("replaces a backup that is missing in storage {}", row.name);
         let days = Some(DEFAULT_RETENTION_DAYS);
-        let backup = backups::row(app, &cluster, BackupKind::Scheduled, description, days, copies);
+        let backup = backups::new_backup_record(app, &cluster, BackupKind::Scheduled, description, days, copies);
         child_backup::begin(app, &mut tx, &cluster, &backup, &Actor::mainstay().name).await?;
     }
     store::commit(tx).await?;

@@ -41,10 +41,10 @@ pub fn parse_past_time(text: &str, now: Time) -> Result<Time> {
 /// Returns the row of the storage's check about deletions, or `None` if the storage keeps no
 /// versions.
 pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
-    if !matches!(location::place_of(row)?, StorageLocation::S3(place) if place.as_of.is_none()) {
+    if !matches!(location::location_of(row)?, StorageLocation::S3(place) if place.as_of.is_none()) {
         return Ok(None);
     }
-    let storage = storages::spec(&app.store, row).await?;
+    let storage = storages::spec_with_credentials(&app.store, row).await?;
     let mut attempts = 0;
     loop {
         let before = expected_repositories(app, row).await?;
@@ -57,7 +57,7 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
             Ok(deleted) => deleted,
             Err(e) => {
                 return Ok(last_failed_check(row).or_else(|| {
-                    Some(Check::skipped(deletions::CHECK, format!("unknown: {}", e.message)))
+                    Some(Check::skipped(deletions::CHECK_NAME, format!("unknown: {}", e.message)))
                 }));
             }
         };
@@ -66,7 +66,7 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
             || attempts == MAX_SEARCHES
             || expected_repositories(app, row).await? == before
         {
-            return Ok(deleted.map(|deleted| deletions::row(row.name.as_str(), &deleted)));
+            return Ok(deleted.map(|deleted| deletions::deletion_check(row.name.as_str(), &deleted)));
         }
     }
 }
@@ -76,7 +76,7 @@ pub(super) fn last_failed_check(row: &StorageRow) -> Option<Check> {
     row.last_check
         .iter()
         .flat_map(|last| &last.rows)
-        .find(|check| check.name == deletions::CHECK && check.failed())
+        .find(|check| check.name == deletions::CHECK_NAME && check.failed())
         .cloned()
 }
 
@@ -120,7 +120,7 @@ async fn expected_repositories(app: &App, row: &StorageRow) -> Result<Vec<Expect
 
 /// The time that [`undelete`] would use, or why it would refuse.
 pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
-    let place = location::place_of(row)?;
+    let place = location::location_of(row)?;
     let requested = as_of.map(|text| parse_past_time(text, app.now())).transpose()?;
     let missing = || {
         let check = ActionKind::CheckStorage.target(&row.name);
@@ -136,11 +136,11 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     let is_same = |other: &StorageLocation| other.as_of().is_none() && other.is_same_as(&place);
     let rows = storages::list(app, &row.project).await?;
     match rows.iter().find(|other| {
-        other.edition == row.edition && location::place_of(other).is_ok_and(|other| is_same(&other))
+        other.edition == row.edition && location::location_of(other).is_ok_and(|other| is_same(&other))
     }) {
         None => Ok(time),
         Some(other) => {
-            let run = format!("mainstay storage undelete {} {}", other.name, deletions::flag(time));
+            let run = format!("mainstay storage undelete {} {}", other.name, deletions::format_as_of_flag(time));
             Err(Error::conflict(
                 ErrorCode::StorageTwice,
                 format!("storage {} writes to this bucket; run `{run}`", other.name),

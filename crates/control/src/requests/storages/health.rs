@@ -32,7 +32,7 @@ pub async fn with_uploads(app: &App, mut rows: Vec<StorageRow>) -> Result<Vec<St
         failures.entry(storage).or_default().push(failure);
     }
     drop(conn);
-    for row in rows.iter_mut().filter(|row| location::takes_backups(row)) {
+    for row in rows.iter_mut().filter(|row| location::accepts_new_backups(row)) {
         let mut failures = failures.remove(&row.id).unwrap_or_default();
         failures.extend(own_backup_failure(app, row).await?);
         row.last_check = health::with_uploads(row.last_check.as_ref(), &failures);

@@ -4,7 +4,7 @@ use crate::{
     App, app,
     services::{
         backups::{own_history, self_backup},
-        storages::{DEFAULT, retire},
+        storages::{LOCAL_STORAGE_NAME, retire},
     },
 };
 use mainstay_model::{
@@ -44,14 +44,14 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
 }
 
 async fn require_retirable(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
-    if row.name.as_str() == DEFAULT {
+    if row.name.as_str() == LOCAL_STORAGE_NAME {
         return Err(Error::conflict(
             ErrorCode::DefaultStorage,
             "the storage \"local\" cannot be retired: backups go there by default",
         ));
     }
     let backups = retire::backups_in(conn, row).await?;
-    let restored = store::restores::in_use(conn).await?;
+    let restored = store::restores::backups_in_use(conn).await?;
     let is_busy = |backup: &&Backup| {
         restored.contains(&backup.id)
             || backup.copies.iter().any(|copy| copy.status == BackupStatus::Running)
@@ -72,10 +72,10 @@ async fn require_retirable(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup
 pub async fn run(app: &App, row: &StorageRow, confirm: Option<&str>) -> Result<()> {
     require_retirable(&mut *app.store.read().await?, row).await?;
     app::require_confirmation(confirm, row.name.as_str())?;
-    self_backup::record_successors(app, row).await?;
+    self_backup::wait_for_copy_naming_successors(app, row).await?;
     let mut tx = app.store.begin_write().await?;
     require_retirable(&mut tx, row).await?;
-    let local = store::storages::by_name(&mut tx, &row.project, DEFAULT).await?;
+    let local = store::storages::by_name(&mut tx, &row.project, LOCAL_STORAGE_NAME).await?;
     retire::forget_contents(&mut tx, row).await?;
     retire::redirect(&mut tx, row, &local.id).await?;
     retire::delete(&mut tx, &row.id).await?;

@@ -58,7 +58,7 @@ pub(crate) async fn defaults_for_new_cluster(
     let all = store::storages::list(conn, project).await?;
     let offsite = all
         .iter()
-        .filter(|row| !is_local(row) && location::takes_backups(row) && location::is_offsite(row));
+        .filter(|row| !is_local(row) && location::accepts_new_backups(row) && location::is_offsite(row));
     let offsite: Vec<&StorageRow> = match schedule_storages {
         Some(names) => offsite
             .filter(|row| {

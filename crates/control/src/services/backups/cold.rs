@@ -125,8 +125,8 @@ pub(crate) fn require_host_for(app: &App, topology: &Topology, backup: &Backup) 
 /// Returns a warning about the tables or queues that are empty after a restore of the backup.
 pub(crate) async fn data_loss_warning(app: &App, backup: &Backup) -> Result<Option<String>> {
     let inventory = offsite::load_inventory(&mut *app.store.read().await?, &backup.cluster).await?;
-    let tables = backup.metadata.as_ref().and_then(damage::emptied_by_restore);
-    Ok(tables.or_else(|| inventory.older_with_messages(backup)))
+    let tables = backup.metadata.as_ref().and_then(damage::describe_restore_losses);
+    Ok(tables.or_else(|| inventory.missing_messages_warning(backup)))
 }
 
 /// The nodes for the agent to read.

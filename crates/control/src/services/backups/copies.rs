@@ -53,9 +53,9 @@ pub async fn storages_in_two_regions(
     // Snapshots are on the same host as the data, whatever region the storage names.
     let regions: Vec<regions::StorageRegion<'_>> = all
         .iter()
-        .filter(|row| row.kind != REFLINK_KIND && location::takes_backups(row))
+        .filter(|row| row.kind != REFLINK_KIND && location::accepts_new_backups(row))
         .map(|row| {
-            let is_here = location::place_of(row)?.directory().is_some();
+            let is_here = location::location_of(row)?.directory().is_some();
             Ok(regions::StorageRegion {
                 name: row.name.as_str(),
                 region: row.region.as_deref(),

@@ -114,7 +114,7 @@ async fn restored_point(
     let backup = store::backups::get(conn, backup).await.optional()?;
     let Some(backup) = backup.filter(|backup| backup.cluster == *cluster) else { return Ok(None) };
     let at = until.unwrap_or(backup.data_as_of());
-    Ok(histories::number_of(lineage, &backup).map(|history| HistoryPoint { history, at }))
+    Ok(histories::history_number_of(lineage, &backup).map(|history| HistoryPoint { history, at }))
 }
 
 /// Earlier releases recorded restores and upgrades, but no histories. This derives them, once.

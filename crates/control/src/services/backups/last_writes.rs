@@ -79,7 +79,7 @@ pub(crate) async fn offsite_destinations(
         used.extend_from_slice(&pitr.storages);
     }
     let mut rows = store::storages::list(conn, &cluster.project).await?;
-    rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
+    rows.retain(|row| location::is_offsite(row) && location::accepts_new_backups(row));
     Ok(rows.into_iter().map(|row| row.id).filter(|id| used.contains(id)).collect())
 }
 

@@ -10,7 +10,7 @@ use crate::{
     App,
     plan::{
         backups::{
-            histories::number_of,
+            histories::history_number_of,
             offsite::{Assessment, Obstacle, Offsite, OffsitePoint},
             overdue::Intervals,
             restore_points::{self, Inventory, RestorePoint},
@@ -181,7 +181,7 @@ impl RecoveryScope {
         backups.retain(|group_backup| {
             group_backup.finished_at.is_some_and(|at| self.recovery_knows_of(at))
         });
-        let points = restore_points::consistent(&members, &backups, None)
+        let points = restore_points::consistent_group_points(&members, &backups, None)
             .and_then(|mut all| all.remove(cluster));
         Ok(points.and_then(|points| points.into_iter().next()))
     }
@@ -290,7 +290,7 @@ async fn newest_restore_point(
         let lineage = histories::lineage(conn, &cluster.id).await?;
         let is_usual = |backup: &Backup| {
             backup.kind != BackupKind::PreRestore
-                && number_of(&lineage, backup) == Some(lineage.live_number())
+                && history_number_of(&lineage, backup) == Some(lineage.live_number())
         };
         if backups.iter().all(is_usual) {
             return Ok(Inventory { backups, parts: vec![], lineage }.within(storages).newest());
@@ -314,7 +314,7 @@ pub(crate) async fn assess(
     for (project, clusters) in by_project {
         let scope = RecoveryScope::load(app, project).await?;
         let writable: Vec<&StorageRow> =
-            scope.offsite.iter().filter(|row| location::takes_backups(row)).collect();
+            scope.offsite.iter().filter(|row| location::accepts_new_backups(row)).collect();
         let Some(first) = writable.first() else { continue };
         let mut schedules: Vec<Schedule> = vec![];
         for row in &writable {
@@ -338,7 +338,7 @@ pub(crate) async fn assess(
                 storage: storage.name.to_string(),
                 storage_added_at: storage.created_at,
                 // A schedule with an invalid time zone has an alert of its own.
-                interval_seconds: intervals.of(timings, app.now()).ok().flatten(),
+                interval_seconds: intervals.longest_seconds(timings, app.now()).ok().flatten(),
                 archives_offsite: cluster
                     .pitr
                     .iter()

@@ -67,7 +67,7 @@ pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
     for row in all_storages(app)
         .await?
         .iter()
-        .filter(|row| location::is_offsite(row) && location::takes_backups(row))
+        .filter(|row| location::is_offsite(row) && location::accepts_new_backups(row))
     {
         specs.push(StorageSpec {
             holds_backups: false,
@@ -95,7 +95,7 @@ pub(crate) async fn wait_for_copy_naming_successors(app: &App, row: &StorageRow)
         return Ok(());
     }
     let mut rows = all_storages(app).await?;
-    rows.retain(|other| location::is_offsite(other) && location::takes_backups(other));
+    rows.retain(|other| location::is_offsite(other) && location::accepts_new_backups(other));
     let Some(position) = rows.iter().position(|other| other.id == row.id) else { return Ok(()) };
     rows.remove(position);
     let added_at = rows.iter().map(|other| other.created_at).max();

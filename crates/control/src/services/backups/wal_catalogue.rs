@@ -6,7 +6,7 @@
 use crate::{
     App,
     plan::{
-        backups::pitr::{self, Chosen},
+        backups::pitr::{self, RecoverySource},
         storages::location,
     },
     services::{hosts::engines, storages::repositories},
@@ -115,7 +115,7 @@ pub async fn choose_for_restore(
     cluster: &ClusterId,
     named: Option<&Backup>,
     until: Time,
-) -> Result<Chosen> {
+) -> Result<RecoverySource> {
     let mut conn = app.store.read().await?;
     let mut catalogue = WalCatalogue::load(&mut conn, cluster).await?;
     if let Some(named) = named {
@@ -132,13 +132,13 @@ pub async fn choose_for_restore(
         .is_some_and(|c| c.pitr.is_some() && c.deleted_at.is_none());
     drop(conn);
     let chain = catalogue.archive.as_ref().and_then(|a| a.chain.as_ref()).filter(|_| is_archiving);
-    let chosen = pitr::choose(&catalogue.bases, &catalogue.parts, named, chain, until, app.now());
+    let chosen = pitr::choose_source(&catalogue.bases, &catalogue.parts, named, chain, until, app.now());
     if catalogue.parts.is_empty() && chosen.is_err() {
         let engine = app.cluster(cluster).await?.engine;
         require_pitr(app, &engine).await?;
     }
     if is_archiving && chosen.as_ref().is_err_and(|e| e.code == ErrorCode::NoWindow) {
-        let next = pitr::awaited(&catalogue.bases, &catalogue.parts, chain);
+        let next = pitr::describe_pending_window(&catalogue.bases, &catalogue.parts, chain);
         let next = next.map(|next| format!("; {next}")).unwrap_or_default();
         let why = format!(
             "{until} cannot be restored: point-in-time recovery is on, but no good backup from \
@@ -152,7 +152,7 @@ pub async fn choose_for_restore(
         let parts_in_storage: Vec<WalPart> =
             catalogue.parts.iter().filter(|part| part.storage == storage).cloned().collect();
         let Ok(chosen) =
-            pitr::choose(&catalogue.bases, &parts_in_storage, named, chain, until, app.now())
+            pitr::choose_source(&catalogue.bases, &parts_in_storage, named, chain, until, app.now())
         else {
             continue;
         };
@@ -174,7 +174,7 @@ async fn nearest_first(app: &App, parts: &[WalPart]) -> Result<Vec<StorageId>> {
 }
 
 /// Fails unless the storage still has all chosen parts.
-pub(crate) async fn require_parts(app: &App, chosen: &Chosen) -> Result<()> {
+pub(crate) async fn require_parts(app: &App, chosen: &RecoverySource) -> Result<()> {
     let repository = repositories::repository_of_backup(app, &chosen.base, &chosen.storage).await?;
     let name = repository.storage.name.clone();
     let listed = app
@@ -223,7 +223,7 @@ pub(crate) fn accept_unverified(base: &mut Backup) {
     }
 }
 
-pub(crate) async fn build_replay(app: &App, chosen: &Chosen, until: Time) -> Result<WalReplay> {
+pub(crate) async fn build_replay(app: &App, chosen: &RecoverySource, until: Time) -> Result<WalReplay> {
     let base = &chosen.base;
     let repository = repositories::repository_of_backup(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
@@ -306,7 +306,7 @@ pub(crate) fn part_from_listing(
 
 /// Whether a restore is reading, or about to read, from the cluster's storages.
 pub(crate) async fn is_in_use(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
-    let backups_in_use = store::restores::in_use(conn).await?;
+    let backups_in_use = store::restores::backups_in_use(conn).await?;
     let backups = store::backups::of_cluster(conn, cluster).await?;
     Ok(backups.iter().any(|b| backups_in_use.contains(&b.id)))
 }

@@ -50,9 +50,9 @@ pub async fn offered(app: &App) -> Result<OfferedPlans> {
         .collect();
     let sized = plans
         .into_iter()
-        .map(|plan| SizePlan { unavailable: sizes::all_lack(&plan, &host, &others), ..plan });
+        .map(|plan| SizePlan { unavailable: sizes::describe_shortage_on_all_hosts(&plan, &host, &others), ..plan });
     Ok(OfferedPlans {
-        plans: std::iter::once(sizes::machine(&host)).chain(sized).collect(),
+        plans: std::iter::once(sizes::whole_machine_plan(&host)).chain(sized).collect(),
         warning,
     })
 }

@@ -5,7 +5,7 @@
 
 use crate::{
     App,
-    plan::clusters::slots::{SeenSlots, usable, will_be_lost},
+    plan::clusters::slots::{SeenSlots, usable_names, loss_warning},
     services::clusters::topology::{self, Topology},
 };
 use futures::future::join_all;
@@ -74,7 +74,7 @@ pub(crate) async fn forget_other_clusters(app: &App, clusters: &[&Topology]) -> 
 async fn usable_slots_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
     let verb = ListReplicationSlots { plan: topology.plan_of(node).ok()? };
     let slots = timeout(LIST_TIMEOUT, app.agent.call(&verb)).await.ok()?.ok()?;
-    Some(usable(&slots))
+    Some(usable_names(&slots))
 }
 
 /// The slots of the primary, or those that it had when it last answered.
@@ -114,7 +114,7 @@ pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<Replicati
 /// Returns a warning about the slots that are lost when the data of the cluster is replaced.
 pub async fn data_replacement_warning(app: &App, cluster: &ClusterId) -> Result<Option<String>> {
     let topology = topology::load(app, cluster).await?;
-    Ok(will_be_lost(&primary_slot_names(app, &topology).await?))
+    Ok(loss_warning(&primary_slot_names(app, &topology).await?))
 }
 
 /// Returns a warning about the slots that are deleted together with this database.
@@ -130,7 +130,7 @@ pub async fn database_deletion_warning(
     let mut slots =
         app.agent.call(&ListReplicationSlots { plan: topology.primary_plan()? }).await?;
     slots.retain(|slot| slot.database == database);
-    Ok(will_be_lost(&usable(&slots)))
+    Ok(loss_warning(&usable_names(&slots)))
 }
 
 /// Returns a warning about the slots of which this replica has no complete copy. A forced promotion does
@@ -145,7 +145,7 @@ pub async fn forced_promotion_warning(
         let copies = usable_slots_on(app, topology, replica).await.unwrap_or_default();
         lost.retain(|name| !copies.contains(name));
     }
-    Ok(will_be_lost(&lost))
+    Ok(loss_warning(&lost))
 }
 
 /// Returns a warning about the slots that no replica has.

@@ -22,7 +22,7 @@ pub async fn find(app: &App, topology: &Topology) -> Result<Vec<UnloggedTable>> 
 /// A sentence about the tables that are empty after a promotion, or may be.
 pub async fn warning(app: &App, topology: &Topology) -> Result<Option<String>> {
     match find(app, topology).await {
-        Ok(tables) => Ok(damage::emptied(&tables)),
+        Ok(tables) => Ok(damage::describe_emptied_tables(&tables)),
         Err(e) => {
             let volatile = engines::properties(app, &topology.cluster.engine)
                 .await?

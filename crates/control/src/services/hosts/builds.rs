@@ -24,7 +24,7 @@ pub async fn newest_patch_version(app: &App, cluster: &Cluster) -> Result<Option
     if !build::is_pinned(&cluster.version) {
         return Ok(None);
     }
-    Ok(plan::hosts::build_updates::newest(
+    Ok(plan::hosts::build_updates::newest_patch_version(
         &list_known(app).await?,
         &cluster.engine,
         &cluster.version,

@@ -6,7 +6,7 @@ use crate::{
     plan::{
         hosts::destruction::Duties,
         nodes::leader::spans_hosts,
-        storages::location::{address, place_of},
+        storages::location::{address, location_of},
     },
     services::nodes::leaders,
 };
@@ -61,7 +61,7 @@ pub(crate) async fn storage_duties_at(app: &App, addresses: &[Option<IpAddr>]) -
     let mut duties = Duties::default();
     let storages = app.all_storages().await?;
     for storage in storages {
-        let Some(server) = address(&place_of(&storage)?) else { continue };
+        let Some(server) = address(&location_of(&storage)?) else { continue };
         let Ok(Ok(mut resolved)) =
             tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(server)).await
         else {

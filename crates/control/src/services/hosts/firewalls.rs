@@ -32,7 +32,7 @@ pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
     let hosts = hosts::all(app).await?;
     let machines = providers::machines(app).await?;
     let cache = cached_clusters(app).await?;
-    Ok(plan::hosts::machines::firewall(&hosts, &machines, cache.clusters()))
+    Ok(plan::hosts::machines::firewall_rules(&hosts, &machines, cache.clusters()))
 }
 
 /// Updates the firewall of one provider region, and returns its ID.

@@ -83,7 +83,7 @@ pub(crate) async fn name_if_free(
     Ok(candidates
         .into_iter()
         .find(|candidate| {
-            candidate.key == *host && candidate.unfit.is_none() && candidate.room_for > 0
+            candidate.key == *host && candidate.obstacle.is_none() && candidate.room_for > 0
         })
         .map(|candidate| candidate.name))
 }
@@ -103,7 +103,7 @@ pub(crate) async fn require_suitable_host(app: &App, cluster: &Cluster, host: &H
 /// Fails if the only host is too small for this plan. With a single host no placement runs, so
 /// nothing else checks that.
 pub(crate) async fn validate_plan_size(app: &App, size: &SizePlan) -> Result<()> {
-    match sizes::lacks(size, &app.first_host_description().await?.host)
+    match sizes::describe_shortage(size, &app.first_host_description().await?.host)
         .filter(|_| app.agent.is_single_host())
     {
         Some(why) => Err(Error::invalid("plan", format!("a node of this size {why}"))
@@ -170,7 +170,7 @@ async fn choose_ignoring_hostless(
         candidates
             .iter_mut()
             .filter(|candidate| candidate.key == node.host)
-            .for_each(|candidate| candidate.unfit = Some(format!("{} is there now", node.name)));
+            .for_each(|candidate| candidate.obstacle = Some(format!("{} is there now", node.name)));
     }
     let stays = |n: &Node| {
         leaving.is_none_or(|leaving| leaving.id != n.id)
@@ -179,7 +179,7 @@ async fn choose_ignoring_hostless(
     let beside: Vec<Option<HostId>> =
         cluster_nodes.into_iter().filter(stays).map(|n| n.host).collect();
     let together = engines::needs_single_host(app, cluster).await?;
-    placement::place(&candidates, &PlacementRequest { count, beside: &beside, named, together })
+    placement::place(&candidates, &PlacementRequest { count, existing_hosts: &beside, named, together })
 }
 
 /// Returns all hosts as candidates for the cluster's new nodes, and the nodes that the cluster
@@ -225,7 +225,7 @@ async fn load_candidates(
             app.agent.require_protocol(node.host.as_ref(), PEER_PORTS_PROTOCOL)
         })?;
         for candidate in &mut candidates {
-            candidate.unfit = candidate.unfit.take().or(app
+            candidate.obstacle = candidate.obstacle.take().or(app
                 .agent
                 .require_protocol(candidate.key.as_ref(), PEER_PORTS_PROTOCOL)
                 .err()
@@ -237,7 +237,7 @@ async fn load_candidates(
         .is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options()))
     {
         for candidate in &mut candidates {
-            candidate.unfit = candidate.unfit.take().or(app
+            candidate.obstacle = candidate.obstacle.take().or(app
                 .agent
                 .require_protocol(candidate.key.as_ref(), USER_OPTIONS_PROTOCOL)
                 .err()
@@ -248,7 +248,7 @@ async fn load_candidates(
     if cluster.is_masked() && nodes.is_empty() {
         for candidate in &mut candidates {
             let outdated = masking::require_masking_support(app, candidate.key.as_ref()).err();
-            candidate.unfit = candidate.unfit.take().or(outdated.map(|e| e.message));
+            candidate.obstacle = candidate.obstacle.take().or(outdated.map(|e| e.message));
         }
     }
     Ok((candidates, nodes))
@@ -281,7 +281,7 @@ async fn assess_host(
         primaries,
         is_rented,
         room_for: fit.clone().unwrap_or_default(),
-        unfit: fit.err(),
+        obstacle: fit.err(),
     }
 }
 
@@ -312,7 +312,7 @@ async fn count_fitting_nodes(
         .map_err(|e| e.message)?
         .host
         .ok_or("its memory is unknown")?;
-    match sizes::lacks(plan, &resources) {
+    match sizes::describe_shortage(plan, &resources) {
         Some(why) => Err(format!("the plan {} {why}", plan.name)),
         None => {
             Ok((resources.memory_bytes.saturating_sub(planned_bytes) / plan.memory_bytes.max(1))

@@ -6,7 +6,7 @@
 
 use crate::{
     App,
-    plan::hosts::tunnels::{peers, table},
+    plan::hosts::tunnels::{multi_port_nodes, table},
     services::{
         clusters::topology::cached_clusters,
         hosts::{self, engines, unknown_nodes},
@@ -86,7 +86,7 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
         all_hosts.iter().filter(|host| !app.agent.is_unreachable(host.id_unless_first().as_ref()))
     {
         let floating = app.options.shared_address.floating;
-        let peers = peers(host, &nodes, &with_peers, &with_extra_endpoint);
+        let peers = multi_port_nodes(host, &nodes, &with_peers, &with_extra_endpoint);
         let tunnels = TunnelConfig { floating, peers, ..table(host, &all_hosts, &nodes) };
         if confirmed.get(&host.id_unless_first()) != Some(&tunnels) {
             confirmed.remove(&host.id_unless_first());

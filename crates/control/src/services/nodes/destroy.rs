@@ -73,14 +73,14 @@ pub async fn coverage_from_last_probes(
             }
             None => None,
         };
-        return Ok(safe_to_destroy::of_member(node, seen, sole_copies));
+        return Ok(safe_to_destroy::member_coverage(node, seen, sole_copies));
     }
     if cluster.is_sole_primary(&node.id) && !seen.needs_data() {
         return Ok(Coverage::Unknown("it is the primary".into()));
     }
     let primary = &app.observed(&topology.primary_of(&node.id)?.id);
     let failed_over_at = cluster.failover.as_ref().map(|failover| failover.at);
-    Ok(safe_to_destroy::of_replica(&Replica {
+    Ok(safe_to_destroy::replica_coverage(&Replica {
         node,
         seen,
         primary,

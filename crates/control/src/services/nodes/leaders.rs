@@ -64,7 +64,7 @@ pub async fn change(app: &App, change: impl FnOnce(&mut StoredFailover)) -> Resu
 }
 
 pub(crate) async fn replication_mode(app: &App, cluster: &Cluster) -> Result<ReplicationMode> {
-    Ok(leader::replication(cluster, app.engine_supports(&cluster.engine, "synchronous").await?))
+    Ok(leader::effective_replication(cluster, app.engine_supports(&cluster.engine, "synchronous").await?))
 }
 
 /// Predicts what happens if the cluster's primary fails. `None` if there is only one host.
@@ -83,7 +83,7 @@ pub(crate) async fn forecast_failover(
         let partitions_data = crate::services::hosts::engines::properties(app, &cluster.engine)
             .await?
             .is_some_and(|properties| properties.partitions_data);
-        return Ok(Some(crate::plan::nodes::survival::outlook(
+        return Ok(Some(crate::plan::nodes::survival::forecast_host_loss(
             cluster,
             &observations,
             partitions_data,
@@ -114,7 +114,7 @@ pub(crate) async fn forecast_failover(
         .into_iter()
         .map(|node| (node, !app.agent.is_unreachable(node.host.as_ref())))
         .collect();
-    Ok(Some(leader::outlook(&LeaderFacts {
+    Ok(Some(leader::forecast_failover(&LeaderFacts {
         cluster,
         nodes: &nodes,
         disconnected: &disconnected,
@@ -242,8 +242,8 @@ pub(crate) async fn record_failovers(
         if old.is_fenced() {
             continue;
         }
-        let lost = leader::lost(replaced, unit);
-        let outcome = leader::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
+        let lost = leader::describe_data_loss(replaced, unit);
+        let outcome = leader::describe_takeover(cluster.name.as_str(), &old.name, &new.name, &lost);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
         store::audit::append(&mut tx, &failover_audit_entry(app.now(), &cluster, detail)).await?;
         let from = old.name.clone();

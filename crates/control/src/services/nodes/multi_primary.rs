@@ -60,7 +60,7 @@ pub async fn direct_clients_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) 
 /// An error if a node did not answer the last time: the cluster may serve all the same.
 pub fn require_all_answering(app: &App, topology: &Topology) -> Result<()> {
     let observations: Vec<_> = topology.nodes.iter().map(|n| (n, app.observed(&n.id))).collect();
-    multi_primary::refuse_silent(topology.cluster.name.as_str(), &observations)
+    multi_primary::require_all_answer(topology.cluster.name.as_str(), &observations)
 }
 
 /// An error if the others would have no majority without this node.
@@ -72,7 +72,7 @@ pub async fn require_can_leave(app: &App, topology: &Topology, node: &Node) -> R
         let message = format!("a majority of the nodes must run to remove {}", node.name);
         return Err(Error::conflict(ErrorCode::MajorityLost, message));
     }
-    multi_primary::may_leave(&node.name, &nodes)?;
+    multi_primary::require_majority_without(&node.name, &nodes)?;
     require_can_stop(app, topology, node, StopReason::Removal).await
 }
 

@@ -43,7 +43,7 @@ pub fn serving_shard_states(
     Topology { cluster, nodes, .. }: &Topology,
 ) -> Result<States> {
     let observations = latest_probes(app, nodes);
-    if let Some(why) = shards::down(cluster, &observations) {
+    if let Some(why) = shards::describe_outage(cluster, &observations) {
         let list = ActionKind::ShowNodes.on(&cluster.name);
         let why = Message::new(format!("{why}; see {list}"), [list]);
         return Err(Error::unavailable(ErrorCode::ShardDown, why));
@@ -52,7 +52,7 @@ pub fn serving_shard_states(
         .setup
         .shards
         .iter()
-        .filter_map(|shard| Some((shard.number, shards::state(shard, &observations)?.clone())))
+        .filter_map(|shard| Some((shard.number, shards::primary_state(shard, &observations)?.clone())))
         .collect())
 }
 

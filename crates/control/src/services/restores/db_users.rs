@@ -3,7 +3,7 @@
 
 use crate::{
     App, app,
-    plan::restores::db_users::{DeletedDbUser, Origin, in_data},
+    plan::restores::db_users::{DeletedDbUser, Origin, users_at},
     services::hosts::engines,
 };
 use mainstay_model::{
@@ -78,7 +78,7 @@ pub(crate) async fn users_in_backup(
     target: &Accounts,
 ) -> Result<Vec<DbUser>> {
     let Some(metadata) = &backup.metadata else { return Ok(vec![]) };
-    let mut users = in_data(
+    let mut users = users_at(
         load_origin(app, conn, &backup.cluster).await?.as_ref(),
         &metadata.users,
         until.unwrap_or(backup.data_as_of()),
@@ -119,7 +119,7 @@ pub(crate) async fn users_added_by_undo(
 ) -> Result<Vec<DbUser>> {
     let origin =
         load_origin(app, &mut *app.store.read().await?, cluster).await?.unwrap_or_default();
-    let mut users = in_data(Some(&origin), &[], at);
+    let mut users = users_at(Some(&origin), &[], at);
     users.retain(|user| origin.users.iter().all(|known| known.name != user.name));
     let are_in_data = !users.is_empty()
         && engines::properties(app, engine)

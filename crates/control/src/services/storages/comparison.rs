@@ -5,14 +5,14 @@
 //!
 //! A record whose snapshot is missing is *withdrawn*: it is marked as damaged until the snapshot
 //! returns. A snapshot without a record is *adopted*, which creates the record, or *declined*.
-//! [`Memory`] stores these findings between two comparisons.
+//! [`ComparisonState`] stores these findings between two comparisons.
 
 use crate::{
     App,
     plan::{
         backups::histories::provenance,
         storages::{
-            comparison::{self, Differences, Entry, Memory, Records},
+            comparison::{self, Differences, Entry, ComparisonState, Records},
             location,
         },
     },
@@ -93,7 +93,7 @@ pub(crate) async fn foreign_snapshots(
     storage: &StorageId,
     cluster: &ClusterId,
 ) -> Result<BTreeSet<String>> {
-    let memory: Option<Memory> =
+    let memory: Option<ComparisonState> =
         store::kv::get_json(&mut *app.store.read().await?, &memory_key(storage, cluster)).await?;
     Ok(memory.unwrap_or_default().declined)
 }
@@ -169,7 +169,7 @@ pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bo
     }
     store::commit(tx).await?;
     // A storage that a rekey has replaced gets no new one, so its loss is reported once.
-    Ok(is_missing && (recorded.is_some() || location::takes_backups(row)))
+    Ok(is_missing && (recorded.is_some() || location::accepts_new_backups(row)))
 }
 
 /// The comparison of one cluster's repository in one storage.
@@ -191,7 +191,7 @@ struct Inspection {
 }
 
 impl Comparison<'_> {
-    pub async fn load(&self, conn: &mut Tx) -> Result<(Records, Memory)> {
+    pub async fn load(&self, conn: &mut Tx) -> Result<(Records, ComparisonState)> {
         let id = &self.cluster.id;
         let records = Records {
             storage: self.row.id.clone(),
@@ -202,14 +202,14 @@ impl Comparison<'_> {
             wal_needed_from: self.wal_needed_from,
             recovered_at: self.recovered_at,
         };
-        let memory: Option<Memory> =
+        let memory: Option<ComparisonState> =
             store::kv::get_json(conn, &memory_key(&self.row.id, id)).await?;
         Ok((records, memory.unwrap_or_default()))
     }
 
-    async fn save(&self, tx: &mut Tx, memory: &Memory) -> Result<()> {
+    async fn save(&self, tx: &mut Tx, memory: &ComparisonState) -> Result<()> {
         let key = memory_key(&self.row.id, &self.cluster.id);
-        if *memory == Memory::default() {
+        if *memory == ComparisonState::default() {
             return store::kv::delete(tx, &key).await;
         }
         store::kv::put_json(tx, &key, memory).await
@@ -334,7 +334,7 @@ impl Comparison<'_> {
         &self,
         tx: &mut Tx,
         records: &mut Records,
-        memory: &mut Memory,
+        memory: &mut ComparisonState,
         differences: &Differences,
         inspection: &Inspection,
     ) -> Result<usize> {
@@ -385,7 +385,7 @@ impl Comparison<'_> {
             if inspection.damaged.contains(&part.snapshot) || !undecided.remove(&part.snapshot) {
                 continue;
             }
-            if !records.takes_part(&part, memory) {
+            if !records.should_record_part(&part, memory) {
                 memory.declined.insert(part.snapshot);
                 continue;
             }

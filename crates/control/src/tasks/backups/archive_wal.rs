@@ -11,7 +11,7 @@ use crate::{
         backups::{child_backup, restore_test::Drill},
         restores::{extract::Extract, open_backup::OpenBackup},
     },
-    plan::backups::pitr::{base_to_copy, doubtful_base, lacks_base},
+    plan::backups::pitr::{base_to_copy, suspicious_base, lacks_base},
     requests::backups::pitr,
     services::{
         backups::{
@@ -89,7 +89,7 @@ async fn clusters_with_archive(app: &App) -> Result<BTreeSet<ClusterId>> {
 pub async fn expire_parts(app: &App) -> Result<()> {
     for id in store::wal::clusters_with_parts(&mut *app.store.read().await?).await? {
         let Some(cluster) = find_cluster(app, &id).await? else { continue };
-        if let Err(e) = pitr::expire(app, &cluster).await {
+        if let Err(e) = pitr::delete_expired_wal(app, &cluster).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "expired parts of the WAL archive of {} could not be deleted, retrying later: {e}",
@@ -518,7 +518,7 @@ async fn set_storage_error(
 /// and starts a restore test if the only one is suspicious.
 async fn ensure_base_backup(app: &App, cluster: &Cluster, config: &PitrConfig) -> Result<()> {
     let catalogue = WalCatalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
-    if let Some(doubtful) = doubtful_base(&catalogue.bases, &catalogue.parts) {
+    if let Some(doubtful) = suspicious_base(&catalogue.bases, &catalogue.parts) {
         return super::restore_tests::test_now(app, doubtful).await;
     }
     // A storage that takes no WAL takes no backup either.

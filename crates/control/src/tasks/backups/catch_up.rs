@@ -16,7 +16,7 @@ pub type StoragesBehind = HashSet<StorageId>;
 
 pub async fn all(app: &App, behind: &mut StoragesBehind) -> Result<()> {
     let mut rows = app.all_storages().await?;
-    rows.retain(|row| location::is_offsite(row) && location::takes_backups(row));
+    rows.retain(|row| location::is_offsite(row) && location::accepts_new_backups(row));
     behind.retain(|id| rows.iter().any(|row| row.id == *id));
     for row in &rows {
         if row.last_check.as_ref().is_some_and(is_outage) {

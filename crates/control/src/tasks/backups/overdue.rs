@@ -46,7 +46,7 @@ pub async fn all(app: &App) -> Result<()> {
         overdue::conditions(&watched, &storages, app.now()),
     )
     .await?;
-    conditions.extend(overdue::of_groups(
+    conditions.extend(overdue::conditions_of_groups(
         &watched_groups(&mut *app.store.read().await?).await?,
         app.now(),
     ));
@@ -58,7 +58,7 @@ pub async fn all(app: &App) -> Result<()> {
         active_alerts.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object))
     };
     let is_decided =
-        |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
+        |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::owns_alert(c);
     alerts::settle_where(app, is_decided, &overdue::merge_storage_conditions(conditions, is_open))
         .await
 }
@@ -108,7 +108,7 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
         .await?
         .into_iter()
         .collect(),
-        complete_at: store::backups::last_whole_of_schedules(conn).await?.into_iter().collect(),
+        complete_at: store::backups::last_complete_of_schedules(conn).await?.into_iter().collect(),
     };
     let to_watched = |cluster: Cluster| {
         let schedules = schedules.remove(&cluster.id).unwrap_or_default();
@@ -147,7 +147,7 @@ async fn watched_groups(conn: &mut AnyConnection) -> Result<Vec<WatchedGroup>> {
             Some(watched_group) => watched_group.schedules.push((schedule, run)),
             None => {
                 let group = store::groups::get(conn, id).await?;
-                let backups = groups::found(conn, &group).await;
+                let backups = groups::summarize_backups(conn, &group).await;
                 watched.push(WatchedGroup { group, schedules: vec![(schedule, run)], backups });
             }
         }
@@ -160,7 +160,7 @@ async fn add_wal_problems(app: &App, watched: &mut [WatchedCluster]) -> Result<(
     let mut conn = app.store.read().await?;
     for watched in watched.iter_mut().filter(|w| w.cluster.pitr.is_some()) {
         let catalogue = wal_catalogue::WalCatalogue::load(&mut conn, &watched.cluster.id).await?;
-        watched.log = pitr::behind(
+        watched.log = pitr::describe_archive_problem(
             &watched.cluster,
             &catalogue.bases,
             &catalogue.parts,
@@ -209,7 +209,7 @@ impl LatestBackups {
             Some((schedule.id.clone(), self.complete_at.remove(&schedule.id).max(manual_at)?))
         };
         Ok(BackupSummary {
-            last_whole: schedules
+            last_complete: schedules
                 .iter()
                 .filter_map(|(schedule, _)| last_complete(schedule))
                 .collect(),

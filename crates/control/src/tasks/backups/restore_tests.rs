@@ -79,13 +79,13 @@ async fn back_up_after_failure(app: &App, id: &ClusterId) -> Result<()> {
     };
     let Some(cluster) = store::clusters::get(&mut tx, id).await.optional()? else { return Ok(()) };
     let newest = store::backups::newest(&mut tx, id, BACKUPS_SEARCHED).await?;
-    if !is_running(&cluster) || !test_schedule::needs_another(app.now(), &failed, &newest) {
+    if !is_running(&cluster) || !test_schedule::needs_new_backup(app.now(), &failed, &newest) {
         return Ok(());
     }
     let template = store::backups::get(&mut tx, &failed.backup).await.optional()?;
     let Some(template) = template.or(newest.into_iter().next()) else { return Ok(()) };
     let new_backup =
-        requests::backups::begin_after_drill(app, &mut tx, &cluster, &template).await?;
+        requests::backups::begin_after_failed_test(app, &mut tx, &cluster, &template).await?;
     store::commit(tx).await?;
     tracing::warn!(
         "starting backup {new_backup} of {} because the restore test of {} failed",
@@ -117,8 +117,8 @@ struct DueTest {
 fn rules(app: &App) -> test_schedule::Rules {
     test_schedule::Rules {
         interval_days: app.options.restore_test_interval_days,
-        quiet_seconds: app.options.restore_test_delay_seconds,
-        again_seconds: RETRY_SECONDS,
+        min_backup_age_seconds: app.options.restore_test_delay_seconds,
+        retry_seconds: RETRY_SECONDS,
     }
 }
 
@@ -136,7 +136,7 @@ pub async fn start_next_test(app: &App) -> Result<()> {
                 *free_bytes.insert(app.agent.call(&DescribeAgent {}).await?.host.disk_free_bytes)
             }
         };
-        match test_schedule::no_room(app.now(), &test.backup, free_bytes, &test.history) {
+        match test_schedule::describe_space_shortage(app.now(), &test.backup, free_bytes, &test.history) {
             Some(why) => record_skipped(app, &test.backup, why).await?,
             None if start_test(app, &cluster, &test).await? => return Ok(()),
             None => {}
@@ -162,7 +162,7 @@ async fn clusters_by_priority(app: &App) -> Result<Vec<Cluster>> {
         store::restore_test_results::last_tries(&mut conn).await?.into_iter().collect();
     let mut clusters = store::clusters::all_alive(&mut conn).await?;
     let doubtful: HashSet<ClusterId> =
-        store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
+        store::backups::clusters_with_doubtful(&mut conn).await?.into_iter().collect();
     clusters.retain(|cluster| is_running(cluster) && !cluster.setup.attached);
     clusters.sort_by_key(|c| {
         (!doubtful.contains(&c.id), last_tested.get(&c.id).copied().unwrap_or(Time(0)))
@@ -177,21 +177,21 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<DueTest>> {
         store::backups::newest(&mut conn, &cluster.id, BACKUPS_SEARCHED)
             .await?
             .into_iter()
-            .filter(test_schedule::is_doubtful),
+            .filter(test_schedule::needs_clearing_test),
     );
     newest.sort_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
     // A cluster with nothing but safety backups needs no test.
     if newest.iter().any(|b| b.kind != BackupKind::PreRestore) {
         newest.retain(|b| b.kind != BackupKind::PreRestore);
     }
-    let Some(backup) = test_schedule::candidate(app.now(), &newest, rules(app)) else {
+    let Some(backup) = test_schedule::choose_backup(app.now(), &newest, rules(app)) else {
         return Ok(None);
     };
     let history =
         store::restore_test_results::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
     let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
     let why_due =
-        |backup: &Backup| test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
+        |backup: &Backup| test_schedule::due_reason(app.now(), backup, &history, keys_changed, rules(app));
     let Some(why) = why_due(backup) else { return Ok(None) };
     let budgets = read_budget::budgets(&mut conn, &cluster.project).await?;
     drop(conn);
@@ -206,12 +206,12 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<DueTest>> {
     // is better than no test.
     let is_free = |copy: &StoredCopy| copy.is_good() && !budgets.contains_key(&copy.storage);
     newest.retain(|backup| backup.copies.iter().any(is_free));
-    let older = test_schedule::candidate(app.now(), &newest, rules(app))
+    let older = test_schedule::choose_backup(app.now(), &newest, rules(app))
         .filter(|backup| backup.verification != Verification::Drilled);
     Ok(older.and_then(|backup| {
         Some(due(
             backup,
-            test_schedule::turn_among(backup, &history, is_free)?.clone(),
+            test_schedule::choose_copy_among(backup, &history, is_free)?.clone(),
             why_due(backup)?,
         ))
     }))
@@ -227,7 +227,7 @@ async fn choose_copy(
     let mut conn = app.store.read().await?;
     let budgets = read_budget::budgets(&mut conn, &backup.project).await?;
     if let Some(free) =
-        test_schedule::turn_among(backup, history, |copy| !budgets.contains_key(&copy.storage))
+        test_schedule::choose_copy_among(backup, history, |copy| !budgets.contains_key(&copy.storage))
     {
         return Ok(Some(free.clone()));
     }
@@ -241,7 +241,7 @@ async fn choose_copy(
             allowed.insert(storage);
         }
     }
-    Ok(test_schedule::turn_among(backup, history, |copy| allowed.contains(&copy.storage)).cloned())
+    Ok(test_schedule::choose_copy_among(backup, history, |copy| allowed.contains(&copy.storage)).cloned())
 }
 
 async fn record_skipped(app: &App, backup: &Backup, why: String) -> Result<()> {
@@ -264,7 +264,7 @@ async fn random_restore_time(
 ) -> Result<Option<Time>> {
     let parts = restore_tests::allowed_wal(app, backup, Some(storage)).await?;
     let Some(span) =
-        pitr::span_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>())
+        pitr::recovery_window_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>())
     else {
         return Ok(None);
     };
@@ -316,7 +316,7 @@ async fn submit(
     }
     let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
     let submitted =
-        requests::backups::drill_to(app, &Actor::mainstay(), backup, until, storage).await;
+        requests::backups::start_restore_test_with(app, &Actor::mainstay(), backup, until, storage).await;
     if submitted.is_err() {
         read_budget::release(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await?;
     }

@@ -94,7 +94,7 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
         return Ok(());
     };
     let needed_bytes =
-        preflight::room_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
+        preflight::bytes_needed_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
     if let Err(e) = start_copy(app, backup, copy, needed_bytes).await
         && !matches!(e.kind, ErrorKind::Conflict | ErrorKind::NotFound)
     {
@@ -141,7 +141,7 @@ async fn start_copy(
     needed_bytes: u64,
 ) -> Result<()> {
     let row = app.storage(&copy.storage).await?;
-    if !location::takes_backups(&row) {
+    if !location::accepts_new_backups(&row) {
         return Ok(());
     }
     let report = storages::check(app, &row).await?;

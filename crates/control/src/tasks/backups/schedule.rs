@@ -125,7 +125,7 @@ async fn run_schedule(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<Schedul
         return Ok(ScheduleOutcome::Done);
     };
     let now = app.now();
-    let decision = schedule::decide(now, &schedule, schedules::rules(app))?;
+    let decision = schedule::decide(now, &schedule, schedules::timing_rules(app))?;
     for (scheduled_at, why) in decision.missed {
         tracing::warn!(
             "schedule {} of {} missed its run of {scheduled_at}: {why}",

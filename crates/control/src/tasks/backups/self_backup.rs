@@ -224,7 +224,7 @@ async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
 /// Returns the storages that get new copies.
 async fn target_storages(app: &App) -> Result<Vec<StorageRow>> {
     let mut rows = self_backup::all_storages(app).await?;
-    rows.retain(location::takes_backups);
+    rows.retain(location::accepts_new_backups);
     Ok(rows)
 }
 

@@ -27,7 +27,7 @@ pub async fn all(app: &App) -> Result<()> {
     .await?;
     for cluster in cache.expected_running().map(|topology| &topology.cluster) {
         let Some(planned) = &cluster.setup.maintenance else { continue };
-        if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)?
+        if !schedule::fits_in_window(&planned.window, app.now(), EXPECTED_SECONDS)?
             || app.runner.lock_holder(cluster.id.as_str()).await?.is_some()
         {
             continue;

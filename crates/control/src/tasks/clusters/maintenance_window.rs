@@ -175,7 +175,7 @@ impl Round<'_> {
         };
         let pending =
             services::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
-        let work = updates::work(cluster, &pending, span.begins);
+        let work = updates::choose_work(cluster, &pending, span.begins);
         let obstacle = self.memory.obstacles.get(&cluster.id).cloned();
         if span.is_too_late(app.now()) {
             let why = obstacle.map_or(NOT_REACHED_REASON.into(), |(why, _)| why);

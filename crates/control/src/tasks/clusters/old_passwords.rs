@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::clusters::set_db_user::{Change, SetDbUser},
-    requests::{clusters::db_users, submit::submit_with},
+    requests::{clusters::db_users, submit::submit_with_lock},
     services::clusters::topology::cached_clusters,
 };
 use mainstay_model::{
@@ -59,7 +59,7 @@ async fn end_overlap(app: &App, cluster: &Cluster, user: &DbUser) -> Result<()> 
     if state.user.old_password_until != user.old_password_until {
         return Ok(());
     }
-    submit_with::<SetDbUser>(app, &Actor::mainstay(), cluster, &state, SetDbUser::LOCK)
+    submit_with_lock::<SetDbUser>(app, &Actor::mainstay(), cluster, &state, SetDbUser::LOCK)
         .await
         .map(drop)
 }

@@ -18,10 +18,10 @@ pub async fn all(app: &App) -> Result<()> {
         if !is_due || must_wait(app, cluster).await? {
             continue;
         }
-        test_copies::pass(app, cluster).await?;
+        test_copies::schedule_next_refresh(app, cluster).await?;
         if let Err(e) = test_copies::refresh(app, &Actor::mainstay(), cluster).await {
             tracing::warn!(cluster = %cluster.name, inside = e.internal_detail, "the copy was not refreshed: {e}");
-            test_copies::tell(app, cluster, Some(e.message)).await?;
+            test_copies::set_refresh_problem(app, cluster, Some(e.message)).await?;
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    plan::clusters::slots::{SeenSlots, lost, usable},
+    plan::clusters::slots::{SeenSlots, find_lost, usable_names},
     services::{
         clusters::{
             slots,
@@ -104,7 +104,7 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     let mut conditions: Vec<AlertCondition> =
         current_slots.iter().filter_map(|slot| lag_condition(cluster, slot)).collect();
     let is_busy = app.runner.blocker(cluster.id.as_str(), LockMode::Shared).await?.is_some();
-    let current = with_data_origin(app, cluster, usable(&current_slots)).await?;
+    let current = with_data_origin(app, cluster, usable_names(&current_slots)).await?;
     let Some(before) = slots::last_seen(app, &cluster.id).await? else {
         return Ok(Findings { current_slots, conditions, created: vec![], seen: Some(current) });
     };
@@ -114,7 +114,7 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     } else {
         None
     };
-    let losses = lost(cluster.name.as_str(), &before, &current, synced.as_deref());
+    let losses = find_lost(cluster.name.as_str(), &before, &current, synced.as_deref());
     let created =
         current.names.iter().filter(|name| !before.names.contains(name)).cloned().collect();
     // An operation does not replace the data at the moment at which it records that. Until it ends,

@@ -21,7 +21,7 @@ pub async fn all(app: &App) -> Result<()> {
 async fn start_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     let Some(scheduled) = &cluster.setup.planned_upgrade else { return Ok(()) };
     let has_time =
-        schedule::has_time(&scheduled.window, app.now(), scheduled.pause_seconds.unwrap_or(0.0))?;
+        schedule::fits_in_window(&scheduled.window, app.now(), scheduled.pause_seconds.unwrap_or(0.0))?;
     if !has_time || app.runner.lock_holder(cluster.id.as_str()).await?.is_some() {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 use crate::{
     App,
     app::agents::HostEntry,
-    plan::storages::location::place_of,
+    plan::storages::location::location_of,
     requests::monitoring::notifiers,
     services::{clusters::topology::cached_clusters, hosts, monitoring::alerts},
 };
@@ -39,8 +39,8 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
     }
     let first = hosts::first(app).await?.name;
     let mut channels = vec![];
-    for row in notifiers::wanting(app, NotificationKind::AlertRaised).await? {
-        let spec = notifiers::spec(app, &row.id).await?;
+    for row in notifiers::subscribed_to(app, NotificationKind::AlertRaised).await? {
+        let spec = notifiers::decrypt_spec(app, &row.id).await?;
         let wants_resolved = row.events.includes_kind(NotificationKind::AlertCleared);
         channels.push(WatchChannel { project: row.project, spec, wants_resolved });
     }
@@ -111,7 +111,7 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
         let directories = store::storages::all(&mut conn)
             .await?
             .into_iter()
-            .filter(|row| place_of(row).is_ok_and(|p| p.directory().is_some()));
+            .filter(|row| location_of(row).is_ok_and(|p| p.directory().is_some()));
         let directories: BTreeSet<StorageId> = directories.map(|row| row.id).collect();
         let are_on_first_host = |storages: &[StorageId]| {
             !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage))

@@ -52,7 +52,7 @@ pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     match check(app, memory).await {
         Err(e)
             if e.kind == ErrorKind::NoSpace
-                && disks::release(app, Some(SPACE_FOR_ALERT)).await? > 0 =>
+                && disks::release_reserve(app, Some(SPACE_FOR_ALERT)).await? > 0 =>
         {
             check(app, memory).await
         }
@@ -94,11 +94,11 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
         |c: &AlertCondition| active_alerts.iter().any(|a| a.condition.is_about(c.kind, &c.object));
     alerts::settle_where(
         app,
-        |c: &AlertCondition| kinds.contains(&c.kind) || (damaged_nodes::decides(c) && was_open(c)),
+        |c: &AlertCondition| kinds.contains(&c.kind) || (damaged_nodes::owns_alert(c) && was_open(c)),
         &conditions,
     )
     .await?;
-    disks::keep_reserve(app).await
+    disks::allocate_reserves(app).await
 }
 
 /// Records each crash once, when the engine works again, and each kill.
@@ -119,7 +119,7 @@ async fn note_crashes(
                 let Some(end) = end else { continue };
                 let key = (node.node.id.clone(), action);
                 if memory.crashes.get(&key) != Some(&end.at) {
-                    activity::note_crash(app, &health.cluster, &node.node, action, end).await?;
+                    activity::record_crash(app, &health.cluster, &node.node, action, end).await?;
                     memory.crashes.insert(key, end.at);
                 }
             }
@@ -143,7 +143,7 @@ async fn lasting_conditions(
     let hosts = hosts::all(app).await?;
     let with_thresholds: Vec<_> = clusters
         .iter()
-        .map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id))))
+        .map(|c| (c, thresholds.effective(&c.cluster.project, Some(&c.cluster.id))))
         .collect();
     let etcd = if app.agent.is_single_host() { None } else { Some(coordination::show(app).await?) };
     let stored = leaders::load_state(app).await?;
@@ -153,7 +153,7 @@ async fn lasting_conditions(
     }
     let now = app.now();
     let mut conditions = vec![];
-    let mut by_host = HashMap::<_, Vec<usage_alerts::Held<'_>>>::new();
+    let mut by_host = HashMap::<_, Vec<usage_alerts::ClusterWithThresholds<'_>>>::new();
     for entry in &with_thresholds {
         let health = entry.0;
         let forecast = leaders::forecast_failover(
@@ -176,7 +176,7 @@ async fn lasting_conditions(
     }
     for host in &hosts {
         let on_host = by_host.remove(&host.id_unless_first()).unwrap_or_default();
-        conditions.extend(usage_alerts::machine(
+        conditions.extend(usage_alerts::machine_conditions(
             &on_host,
             &host.name,
             app.host_usage.current(&host.id_unless_first(), now),
@@ -194,7 +194,7 @@ async fn lasting_conditions(
         )
     }));
     pending.forget(now);
-    let days = thresholds.holding(&project, None).get_or_default(Threshold::CertificateDays);
+    let days = thresholds.effective(&project, None).get_or_default(Threshold::CertificateDays);
     conditions.extend(
         app.options
             .certificate
@@ -208,7 +208,7 @@ async fn lasting_conditions(
 
 /// `active_alerts` has only those of this cluster, because each check of each node searches it.
 fn cluster_conditions(
-    with_thresholds: &usage_alerts::Held<'_>,
+    with_thresholds: &usage_alerts::ClusterWithThresholds<'_>,
     forecast: Option<FailoverForecast>,
     active_alerts: &[Alert],
     pending: &mut PendingAlerts,
@@ -240,7 +240,7 @@ fn cluster_conditions(
     conditions.extend(health::nodes_slow(slice::from_ref(health), active_alerts, pending, now));
     conditions.extend(node_limits::conditions(health, active_alerts, pending, now));
     conditions.extend(kernel::conditions(health, active_alerts, pending, now));
-    conditions.extend(usage_alerts::lagging(
+    conditions.extend(usage_alerts::lag_conditions(
         slice::from_ref(with_thresholds),
         active_alerts,
         pending,
@@ -302,5 +302,5 @@ fn stops_nodes(operation: &OperationView) -> bool {
 async fn stuck_conditions(app: &App) -> Result<Vec<AlertCondition>> {
     let filter =
         OperationFilter { status: Some(ExecutionStatus::Stuck), ..OperationFilter::default() };
-    Ok(health::stuck(&app.runner.list(filter, None, MAX_STUCK_ALERTS).await?.items))
+    Ok(health::stuck_operations(&app.runner.list(filter, None, MAX_STUCK_ALERTS).await?.items))
 }

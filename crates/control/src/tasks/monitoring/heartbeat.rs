@@ -15,7 +15,7 @@ use mainstay_store::{
 };
 
 pub async fn all(app: &App) -> Result<()> {
-    let channels = notifiers::wanting(app, NotificationKind::Heartbeat).await?;
+    let channels = notifiers::subscribed_to(app, NotificationKind::Heartbeat).await?;
     futures::future::join_all(channels.iter().map(|row| send(app, row))).await.into_iter().collect()
 }
 

@@ -4,7 +4,7 @@
 use crate::{
     App,
     app::recent_metrics::NodeSample,
-    plan::monitoring::metrics::{BUCKET_SECONDS, HOUR, fine_since, hourly, stored_since},
+    plan::monitoring::metrics::{BUCKET_SECONDS, HOUR, hourly_merge_cutoff, merge_into_hours, deletion_cutoff},
     services::{
         clusters::topology::cached_clusters,
         hosts::{self, TrafficByAddress},
@@ -95,11 +95,11 @@ async fn store_averages(app: &App) -> Result<()> {
         store::metrics::put(&mut tx, &bucket).await?;
     }
     for hour in
-        hourly(&store::metrics::take_before(&mut tx, BUCKET_SECONDS, fine_since(now)).await?)
+        merge_into_hours(&store::metrics::take_before(&mut tx, BUCKET_SECONDS, hourly_merge_cutoff(now)).await?)
     {
         store::metrics::put(&mut tx, &hour).await?;
     }
-    store::metrics::take_before(&mut tx, HOUR, stored_since(now)).await?;
+    store::metrics::take_before(&mut tx, HOUR, deletion_cutoff(now)).await?;
     store::commit(tx).await?;
     app.metrics.mark_stored(until);
     Ok(())

@@ -9,7 +9,7 @@ use crate::{
     App,
     app::{cluster_cache::ClusterCache, failover_state::SyncedCluster},
     ops::backups::child_backup,
-    plan::nodes::{candidate, leader::why_not, stopped_replicas},
+    plan::nodes::{candidate, leader::failover_obstacle, stopped_replicas},
     services::{
         backups::copies,
         clusters::{
@@ -261,7 +261,7 @@ async fn sync_cluster(
         back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
     let replication = leaders::replication_mode(app, cluster).await?;
-    let is_failover_possible = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
+    let is_failover_possible = failover_obstacle(cluster, &nodes, stored.coordination.has_etcd()).is_none();
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
     match leader_record {
@@ -344,7 +344,7 @@ fn nodes_without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
 
 fn outdated_nodes(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
-        ClusterMode::MultiPrimary => crate::plan::nodes::multi_primary::absent(
+        ClusterMode::MultiPrimary => crate::plan::nodes::multi_primary::absent_nodes(
             &crate::services::nodes::shards::latest_probes(app, &topology.nodes),
         ),
         ClusterMode::Sharded => vec![],
@@ -362,7 +362,7 @@ fn outdated_nodes(app: &App, topology: &Topology) -> Vec<NodeId> {
                 app,
                 &topology.nodes,
             ));
-            [candidate::outdated(&replicas, app.now()), stopped].concat()
+            [candidate::disconnected_replicas(&replicas, app.now()), stopped].concat()
         }
     }
 }

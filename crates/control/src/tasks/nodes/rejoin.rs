@@ -4,7 +4,7 @@
 use crate::{
     Actor, App,
     ops::nodes::resync_node::{self, ResyncNode},
-    requests::submit::submit_with,
+    requests::submit::submit_with_lock,
     services::{clusters::topology, nodes::leaders},
 };
 use mainstay_model::{
@@ -60,7 +60,7 @@ async fn try_rejoin(app: &App, node: &Node) -> Result<()> {
     {
         let state =
             resync_node::State { rewinds: true, ..resync_node::State::new(&cluster.id, &node.id) };
-        match submit_with::<ResyncNode>(
+        match submit_with_lock::<ResyncNode>(
             app,
             &Actor::mainstay(),
             cluster,

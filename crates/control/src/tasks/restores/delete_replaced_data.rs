@@ -8,7 +8,7 @@ use mainstay_store as store;
 pub async fn after_restores(app: &App) -> Result<()> {
     let due = {
         let mut conn = app.store.read().await?;
-        store::restores::previous_due(&mut conn, app.now()).await?
+        store::restores::with_expired_replaced_data(&mut conn, app.now()).await?
     };
     for restore in due {
         ReplacedData::Restore(Box::new(restore)).delete(app).await?;

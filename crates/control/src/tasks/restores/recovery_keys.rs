@@ -21,7 +21,7 @@ const DAY_SECONDS: f64 = 86_400.0;
 
 pub async fn all(app: &App) -> Result<()> {
     for project in projects::list(app).await? {
-        if !requests::restores::recovery_keys::is_in_place(app, &project.id).await? {
+        if !requests::restores::recovery_keys::are_keys_applied(app, &project.id).await? {
             apply_keys(app, &project).await?;
         }
         let checked = requests::restores::recovery_keys::view(app, &project.id).await?.checked;
@@ -81,7 +81,7 @@ pub async fn check(app: &App, project: &Project) -> Result<()> {
     if !ok {
         tracing::warn!(project = %project.name, "{detail}");
     }
-    requests::restores::recovery_keys::note_checked(
+    requests::restores::recovery_keys::record_check(
         app,
         &project.id,
         &KeyCheckResult { at: app.now(), ok, detail },

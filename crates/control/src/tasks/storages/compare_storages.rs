@@ -33,7 +33,7 @@ pub async fn all(app: &App) -> Result<()> {
 
 async fn compare_and_refill(app: &App, row: &StorageRow) -> Result<()> {
     let findings = contents::compare(app, row).await?;
-    let result = findings.row();
+    let result = findings.to_check();
     if !result.ok {
         tracing::warn!("storage {}: {}", row.name, result.detail);
     }
@@ -42,8 +42,8 @@ async fn compare_and_refill(app: &App, row: &StorageRow) -> Result<()> {
     }
     // Nothing is written to a versioned bucket whose deletions can still be undone.
     let may_write =
-        location::takes_backups(row) && !storages::is_broken(&storages::check(app, row).await?);
-    if may_write && contents::refill(app, row, &findings).await? {
+        location::accepts_new_backups(row) && !storages::is_broken(&storages::check(app, row).await?);
+    if may_write && contents::replace_missing(app, row, &findings).await? {
         return Ok(());
     }
     comparison::set_next(app, &row.id, PERIOD_SECONDS).await

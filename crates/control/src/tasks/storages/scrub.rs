@@ -175,7 +175,7 @@ async fn scrub_storage(
     match newest {
         NewestData::Wal(part) => scrub_archive(app, cluster, part, last).await?,
         NewestData::Backup(backup) => {
-            match requests::backups::reread(app, backup, vec![storage.clone()]).await {
+            match requests::backups::verify_copies(app, backup, vec![storage.clone()]).await {
                 Ok(id) => {
                     tracing::info!(
                         "verifying the stored data of backup {} of {} ({id})",

@@ -107,7 +107,7 @@ impl Scenario for Drill {
         self.0.open(world, control).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        backups::drill(app, &test_actor(), &oldest(app).await?).await
+        backups::start_restore_test(app, &test_actor(), &oldest(app).await?).await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let backup = oldest(app).await?;

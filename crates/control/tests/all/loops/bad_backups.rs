@@ -33,7 +33,7 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
     assert!(alerts.contains(&AlertKind::DrillFailed), "{alerts:?}");
 
     for _ in 0..2 {
-        restore_tests::replace_failed(fixture.app()).await.unwrap();
+        restore_tests::back_up_after_failed_tests(fixture.app()).await.unwrap();
         fixture.await_idle().await;
     }
     let all = fixture.backups().await;
@@ -173,14 +173,14 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     ];
     assert_eq!(proofs().await, expected, "one that passed its own drill stands");
 
-    restore_tests::replace_failed(fixture.app()).await.unwrap();
+    restore_tests::back_up_after_failed_tests(fixture.app()).await.unwrap();
     fixture.await_idle().await;
     let all = fixture.backups().await;
     let new = all.last().unwrap();
     assert!(all.len() == 4, "{new:?}");
     assert!(new.is_good(), "{new:?}");
     assert!(base(new).is_none(), "{new:?}");
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &all[1]).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &all[1]).await.unwrap();
     fixture.control.await_success(&id).await.unwrap();
     assert_eq!(
         services::backups::get(fixture.app(), &made[1].id).await.unwrap().verification,

@@ -36,9 +36,9 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
     let by = test_actor();
     match verb {
         "pitr on" => {
-            pitr::set(app, &by, shop, &pitr::Wanted { on: true, ..Default::default() }).await
+            pitr::set(app, &by, shop, &pitr::PitrRequest { on: true, ..Default::default() }).await
         }
-        "pitr off" | "pitr off again" => pitr::set(app, &by, shop, &pitr::Wanted::default()).await,
+        "pitr off" | "pitr off again" => pitr::set(app, &by, shop, &pitr::PitrRequest::default()).await,
         "restore to a moment" => {
             let to = Some("shop".into());
             let until = Some(app.now().to_string());
@@ -53,7 +53,7 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
             Ok(restores::run(app, &by, &shop.project, &request, &hash).await?.1)
         }
         "back up" => Ok(backups::create(app, &by, shop, Default::default()).await?.1),
-        "rotate" => clusters::rotate(app, &by, shop).await,
+        "rotate" => clusters::rotate_credentials(app, &by, shop).await,
         "configure" => {
             clusters::configure(
                 app,

@@ -105,7 +105,7 @@ async fn expiry_survives_a_restart_and_can_be_changed() {
     s.copy("repeated", 1).await;
     copy_expiry::set(&s.control.app, &s.copy("kept", 1).await, None).await.unwrap();
     assert_eq!(s.copy("kept", 1).await.expires_at(), None);
-    let protected = clusters::set_switch(&s.control.app, &s.copy("protected", 1).await, |row| {
+    let protected = clusters::update_switches(&s.control.app, &s.copy("protected", 1).await, |row| {
         row.protected = true
     })
     .await
@@ -118,7 +118,7 @@ async fn expiry_survives_a_restart_and_can_be_changed() {
     s.control.stop().await;
     s.control = s.world.start_control().await.unwrap();
     assert_eq!(s.after(2).await, ["shop", "repeated", "kept", "protected"]);
-    clusters::set_switch(&s.control.app, &protected, |row| row.protected = false).await.unwrap();
+    clusters::update_switches(&s.control.app, &protected, |row| row.protected = false).await.unwrap();
     assert_eq!(s.after(2).await, ["shop", "kept"]);
     s.control.close().await;
 }

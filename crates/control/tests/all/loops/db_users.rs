@@ -152,7 +152,7 @@ impl Scenario for Database {
         Some(BackupKind::PreRestore)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let is_there = db_users::databases(app, &cluster(app, "shop").await?)
+        let is_there = db_users::list_databases(app, &cluster(app, "shop").await?)
             .await?
             .iter()
             .any(|database| database.name == NAME);

@@ -305,7 +305,7 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     assert!(!fixture.reload(&fixture.backup).await.is_good());
 
     fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     assert!(fixture.reload(&fixture.backup).await.is_good());
 }
@@ -425,7 +425,7 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert_eq!(typed.code, "confirmation_mismatch");
 
         let node = nodes::find(&shop, "shop-2").unwrap();
-        let Promotion::Forced(loss) = nodes::promotion(app, &shop, node, true).await.unwrap()
+        let Promotion::Forced(loss) = nodes::choose_promotion(app, &shop, node, true).await.unwrap()
         else {
             panic!("it was handed over")
         };
@@ -477,7 +477,7 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
             "fenced"
         );
         assert_eq!(
-            nodes::promotion(app, &shop, nodes::find(&shop, "shop-1").unwrap(), true)
+            nodes::choose_promotion(app, &shop, nodes::find(&shop, "shop-1").unwrap(), true)
                 .await
                 .unwrap_err()
                 .code,
@@ -494,7 +494,7 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
         let shop = topology(app, "shop").await.unwrap();
         assert!(shop.nodes.iter().all(|n| n.phase.is_none()), "it follows like any other");
-        let label = mainstay_control::services::nodes::leaders::stored(app)
+        let label = mainstay_control::services::nodes::leaders::load_state(app)
             .await
             .unwrap()
             .replaced_data

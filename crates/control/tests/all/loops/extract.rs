@@ -12,7 +12,7 @@ use mainstay_control::{
     requests::restores::{
         RestoreRequest,
         extract::{ExtractRequest, plan, run},
-        open::{open, opened},
+        open::{open, find_opened},
     },
 };
 use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};
@@ -107,7 +107,7 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     let project = project(&control.app).await.unwrap().id;
     let (_, id) =
         open(app, &test_actor(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
-    let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
+    let look = async || find_opened(app, &project, id.as_str(), None).await.unwrap();
 
     let contents = loop {
         match look().await.contents(app).await {

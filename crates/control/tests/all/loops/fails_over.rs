@@ -150,7 +150,7 @@ async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it()
 async fn switched_off_it_says_what_to_type() {
     let fixture = Fixture::new("ledger").await;
     let control = fixture.world.start_control().await.unwrap();
-    clusters::set_switch(&control.app, &fixture.shop, |row| row.auto_failover = false)
+    clusters::update_switches(&control.app, &fixture.shop, |row| row.auto_failover = false)
         .await
         .unwrap();
     let old = fixture.lose_primary(&control).await;

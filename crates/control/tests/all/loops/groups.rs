@@ -37,7 +37,7 @@ async fn back_up(app: &App) -> Result<OperationId> {
 
 async fn newest(app: &App) -> Result<group_backups::GroupBackupView> {
     let paging = Paging::new(None, None)?;
-    let mut all = groups::backups(app, &project(app).await?.id, None, &paging).await?.items;
+    let mut all = groups::list_backups(app, &project(app).await?.id, None, &paging).await?.items;
     Ok(all.remove(0))
 }
 

@@ -39,7 +39,7 @@ async fn shop(world: &World, control: &ControlPlane, has_pitr: bool) -> (Cluster
 
 async fn set_pitr(control: &ControlPlane, on: bool) {
     let shop = cluster(&control.app, "shop").await.unwrap();
-    let wanted = pitr::Wanted { on, ..pitr::Wanted::default() };
+    let wanted = pitr::PitrRequest { on, ..pitr::PitrRequest::default() };
     control
         .await_success(&pitr::set(&control.app, &test_actor(), &shop, &wanted).await.unwrap())
         .await

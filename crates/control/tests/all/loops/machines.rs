@@ -209,7 +209,7 @@ fn administrator() -> Actor {
 
 async fn planned_deletion(app: &App) -> Result<Deletion> {
     let machines =
-        destruction::with_cluster(app, &administrator(), &cluster(app, "shop").await?).await?;
+        destruction::plan_with_cluster(app, &administrator(), &cluster(app, "shop").await?).await?;
     // The world's one agent cannot stream a backup from one host to another.
     Ok(Deletion {
         machines: Some(machines),
@@ -249,7 +249,7 @@ impl Scenario for Vacated {
             }
             Vacated::Node => {
                 let topology = services::clusters::topology::load(app, &shop.id).await?;
-                let (machines, _) = destruction::with_node(
+                let (machines, _) = destruction::plan_with_node(
                     app,
                     &administrator(),
                     nodes::find(&topology, "shop-2")?,
@@ -289,7 +289,7 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     let shop = cluster(app, "shop").await.unwrap();
     let owner = Actor { administrator: false, ..test_actor() };
     assert!(
-        destruction::with_cluster(app, &owner, &shop)
+        destruction::plan_with_cluster(app, &owner, &shop)
             .await
             .unwrap_err()
             .message
@@ -322,7 +322,7 @@ async fn a_machine_with_a_backup_storage_is_not_destroyed() {
     let app = &*control.app;
     control.await_success(&add_host(app).await.unwrap()).await.unwrap();
     let machine = services::hosts::providers::machines(app).await.unwrap().remove(0);
-    machines::check_destroy(app, &machine).await.unwrap();
+    machines::require_destroyable(app, &machine).await.unwrap();
 
     // No task runs in this world, so nothing connects to the address.
     let mut tx = app.store.begin_write().await.unwrap();
@@ -330,7 +330,7 @@ async fn a_machine_with_a_backup_storage_is_not_destroyed() {
     storage.place = serde_json::json!({ "kind": "borg", "repository": format!("ssh://borg@{}/vault", machine.address.unwrap()) });
     mainstay_store::storages::update(&mut tx, &storage).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
-    let as_host = machines::check_destroy(app, &machine).await.unwrap_err();
+    let as_host = machines::require_destroyable(app, &machine).await.unwrap_err();
     assert!(
         as_host.message.contains(&format!("the backup storage {} is on it", storage.name)),
         "{as_host}"
@@ -458,7 +458,7 @@ async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
     let hosts = services::hosts::all(app).await.unwrap();
     let machines = services::hosts::providers::machines(app).await.unwrap();
     let rules = |shop: &_| {
-        let all = plan::hosts::machines::firewall(&hosts, &machines, [shop].into_iter());
+        let all = plan::hosts::machines::firewall_rules(&hosts, &machines, [shop].into_iter());
         all.iter()
             .map(|rule| format!("{:?} {}", rule.ports, rule.sources.join(" ")))
             .collect::<Vec<_>>()

@@ -168,7 +168,7 @@ async fn a_planned_resize_that_is_refused_raises_an_alert_until_it_is_cancelled(
         memory_bytes: Some(512 << 20),
         storage_bytes: Some(1 << 30),
     };
-    let mut size = resize::choose(fixture.app(), &fixture.shop, &request).await.unwrap();
+    let mut size = resize::choose_size(fixture.app(), &fixture.shop, &request).await.unwrap();
     size.memory_bytes = 1 << 50;
     resize::plan_maintenance(
         fixture.app(),

@@ -233,9 +233,9 @@ async fn what_does_not_apply_says_what_to_do() {
     .unwrap_err();
     assert!(refused.code == "multi_primary", "{refused}");
     assert!(refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
-    let wanted = pitr::Wanted { on: true, ..pitr::Wanted::default() };
+    let wanted = pitr::PitrRequest { on: true, ..pitr::PitrRequest::default() };
     assert_eq!(
-        pitr::wanted(fixture.app(), &fixture.shop, &wanted).await.unwrap_err().code,
+        pitr::resolve_config(fixture.app(), &fixture.shop, &wanted).await.unwrap_err().code,
         "no_point_in_time"
     );
     let all = ["shop-1", "shop-2", "shop-3"].map(String::from);

@@ -31,8 +31,8 @@ use std::{
     time::Duration,
 };
 
-fn switched(on: bool) -> pitr::Wanted {
-    pitr::Wanted { on, ..pitr::Wanted::default() }
+fn switched(on: bool) -> pitr::PitrRequest {
+    pitr::PitrRequest { on, ..pitr::PitrRequest::default() }
 }
 
 /// Whether anything on the host keeps the log of the shop.
@@ -268,7 +268,7 @@ async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     control.await_success(&creation).await.unwrap();
     let shop = cluster(&control.app, "shop").await.unwrap();
     world.write(&shop, "a").unwrap();
-    let trouble = async || pitr::view(&control.app, &shop).await.unwrap().places[0].trouble.clone();
+    let trouble = async || pitr::view(&control.app, &shop).await.unwrap().storages[0].error.clone();
     for _ in 0..500 {
         archive_wal::all(&control.app).await.unwrap();
         if trouble().await.is_some() {
@@ -316,7 +316,7 @@ async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
             .len()
     };
     let before = count().await;
-    assert_eq!(pitr::expire(&control.app, &shop).await.unwrap(), 0);
+    assert_eq!(pitr::delete_expired_wal(&control.app, &shop).await.unwrap(), 0);
     // A part from before every backup there is.
     let mut tx = control.app.store.begin_write().await.unwrap();
     let mut old = store::wal::parts(&mut tx, &shop.id).await.unwrap().remove(0);
@@ -327,7 +327,7 @@ async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
     store::wal::put_part(&mut tx, &old).await.unwrap();
     store::commit(tx).await.unwrap();
     assert_eq!(
-        (count().await, pitr::expire(&control.app, &shop).await.unwrap(), count().await),
+        (count().await, pitr::delete_expired_wal(&control.app, &shop).await.unwrap(), count().await),
         (before + 1, 1, before)
     );
     control.close().await;
@@ -345,7 +345,7 @@ async fn log_goes_on_where_nobody_may_delete() {
         stored(&control.app).await.unwrap();
     }
     let view = pitr::view(&control.app, &shop).await.unwrap();
-    assert!(view.places.iter().all(|p| p.trouble.is_none()), "{view:?}");
+    assert!(view.storages.iter().all(|p| p.error.is_none()), "{view:?}");
     assert!(view.gaps().is_empty(), "{view:?}");
     let mut conn = control.app.store.read().await.unwrap();
     let left = store::undeletable_objects::of_cluster(&mut conn, &shop.id).await.unwrap();
@@ -372,7 +372,7 @@ async fn what_cannot_be_removed_now_is_removed_with_the_next_part() {
         stored(&control.app).await.unwrap();
     }
     assert!(
-        pitr::view(&control.app, &shop).await.unwrap().places.iter().all(|p| p.trouble.is_none())
+        pitr::view(&control.app, &shop).await.unwrap().storages.iter().all(|p| p.error.is_none())
     );
     let mut conn = control.app.store.read().await.unwrap();
     let archive = store::wal::archive_state(&mut conn, &shop.id).await.unwrap().unwrap();
@@ -400,7 +400,7 @@ async fn a_storage_stays_while_a_log_needs_it() {
     };
     let (far, _) = storages::add(&control.app, &project, new).await.unwrap();
     let to = async |name: &str| {
-        let wanted = pitr::Wanted { storages: vec![name.into()], ..switched(true) };
+        let wanted = pitr::PitrRequest { storages: vec![name.into()], ..switched(true) };
         let shop = cluster(&control.app, "shop").await.unwrap();
         control
             .await_success(&pitr::set(&control.app, &test_actor(), &shop, &wanted).await.unwrap())

@@ -52,7 +52,7 @@ async fn with_budget(budget: u32, into: &[&str]) -> (Fixture, Backup) {
 
 async fn pass_days(fixture: &Fixture, days: i64) {
     fixture.clock.advance(days * DAY);
-    restore_tests::once(fixture.app()).await.unwrap();
+    restore_tests::start_next_test(fixture.app()).await.unwrap();
     fixture.await_idle().await;
     scrub::all(fixture.app()).await.unwrap();
 }

@@ -49,7 +49,7 @@ impl Scenario for Undelete {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         if !succeeded {
             let deleted = deleted_shop(app).await?;
-            return recycle_bin::source(app, &deleted).await.map(drop);
+            return recycle_bin::choose_backup(app, &deleted).await.map(drop);
         }
         let back = cluster(app, "shop").await?;
         let nodes =
@@ -86,7 +86,7 @@ impl Scenario for Purge {
             return Ok(());
         }
         if !succeeded {
-            return recycle_bin::source(app, &deleted_shop(app).await?).await.map(drop);
+            return recycle_bin::choose_backup(app, &deleted_shop(app).await?).await.map(drop);
         }
         check_failed(format!("{all:?} and {published:?} are left"))
     }

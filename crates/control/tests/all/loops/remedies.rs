@@ -131,7 +131,7 @@ async fn a_replica_that_missed_an_abandoned_rotation_gets_the_password_when_it_r
     // The step fails and so does its undo, which leaves the new password stored.
     world.fakes.faults.fail("engine.accounts", 20, Error::failed("broken".into(), "it is broken"));
     let shop = cluster(app, "shop").await.unwrap();
-    let rotation = clusters::rotate(app, &test_actor(), &shop).await.unwrap();
+    let rotation = clusters::rotate_credentials(app, &test_actor(), &shop).await.unwrap();
     await_end(&app.runner, &rotation).await.unwrap();
     world.fakes.faults.clear();
     app.runner.abandon(&rotation, "test").await.unwrap();
@@ -235,7 +235,7 @@ async fn request(
     let by = &test_actor();
     Some(match choice {
         0 => clusters::restart(app, by, shop).await,
-        1 => clusters::rotate(app, by, shop).await,
+        1 => clusters::rotate_credentials(app, by, shop).await,
         2 => nodes::promote(app, by, shop, "shop-2", false, Some("shop-2")).await,
         RESYNC => nodes::resync(app, by, shop, &["shop-2".into()], Some("shop")).await,
         4 => nodes::add(app, by, shop).await.map(|(_, id)| id),

@@ -311,7 +311,7 @@ pub struct Recover(pub Shop);
 
 async fn request_recovery(app: &App) -> Result<recovery::Request> {
     let project = project(app).await?;
-    let storage = storages::resolve(app, &project.id, storages::DEFAULT).await?;
+    let storage = storages::resolve(app, &project.id, storages::LOCAL_STORAGE_NAME).await?;
     let key = projects::recovery_key(app, &project.id).await?;
     let from = recovery::RecoverySource::Storage(Box::new(storage));
     Ok(recovery::Request {

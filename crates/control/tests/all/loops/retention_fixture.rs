@@ -123,7 +123,7 @@ impl Fixture {
     }
 
     pub async fn drill(&self, backup: &Backup, end: ExecutionStatus) {
-        let id = backups::drill(self.app(), &test_actor(), backup).await.unwrap();
+        let id = backups::start_restore_test(self.app(), &test_actor(), backup).await.unwrap();
         assert_eq!(mainstay_world::await_end(&self.app().runner, &id).await.unwrap().status, end);
     }
 

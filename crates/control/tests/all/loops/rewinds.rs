@@ -54,7 +54,7 @@ async fn verify(control: &ControlPlane) -> NodeStatus {
 
 async fn gets_reads(control: &ControlPlane) -> bool {
     let shop = topology(&control.app, "shop").await.unwrap();
-    let route = routes::route(&shop, &RoutingMode::ByRole { without: vec![] }, 0, 0);
+    let route = routes::build_route(&shop, &RoutingMode::ByRole { without: vec![] }, 0, 0);
     route.read_only.unwrap().target == RouteTarget::To(vec![shop.nodes[0].address.clone()])
 }
 

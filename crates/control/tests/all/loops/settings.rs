@@ -140,7 +140,7 @@ impl Scenario for MoveEndpoint {
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (cluster, _) = self.0.open(world, control).await?;
         let cluster =
-            clusters::set_switch(&control.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
+            clusters::update_switches(&control.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
                 .await?;
         // Which has the gateway told.
         control
@@ -194,7 +194,7 @@ impl Scenario for PoolingOff {
             route: PooledRoute { listen, pooler, pooler_upstream },
         };
         let cluster =
-            clusters::set_switch(&control.app, &cluster, |c| c.setup.pooling = Some(pooling))
+            clusters::update_switches(&control.app, &cluster, |c| c.setup.pooling = Some(pooling))
                 .await?;
         // Which has the gateway told.
         control
@@ -246,7 +246,7 @@ impl Scenario for ExtraEndpointOff {
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (cluster, _) = self.0.open(world, control).await?;
         let cluster =
-            clusters::set_switch(&control.app, &cluster, |c| c.setup.extra_port = Some(1)).await?;
+            clusters::update_switches(&control.app, &cluster, |c| c.setup.extra_port = Some(1)).await?;
         // A new allow-list sends the route to the gateway.
         let list = vec![entry("127.0.0.0/8")];
         let operation =
@@ -286,7 +286,7 @@ impl Scenario for Rotate {
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        clusters::rotate(app, &test_actor(), &cluster(app, "shop").await?).await
+        clusters::rotate_credentials(app, &test_actor(), &cluster(app, "shop").await?).await
     }
     /// That today's password opens the primary is true of every world.
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {

@@ -238,7 +238,7 @@ impl Soak {
             let Some(backup) = self.random.choose(&backups) else { return Ok(None) };
             let restore = match verb {
                 "verify" => return backups::verify(&app, &by, &backup).await.map(Some),
-                "drill" => return backups::drill(&app, &by, &backup).await.map(Some),
+                "drill" => return backups::start_restore_test(&app, &by, &backup).await.map(Some),
                 "delete_backup" => return backups::delete(&app, &by, &backup).await.map(Some),
                 "restore_new" => {
                     RestoreRequest { new: Some(name.into()), ..RestoreRequest::default() }
@@ -279,7 +279,7 @@ impl Soak {
             "stop" => clusters::stop(app, &by, cluster).await,
             "start" => clusters::start(app, &by, cluster).await,
             "restart" => clusters::restart(app, &by, cluster).await,
-            "rotate" => clusters::rotate(app, &by, cluster).await,
+            "rotate" => clusters::rotate_credentials(app, &by, cluster).await,
             "configure" => {
                 let pages = self.random.below(1000) + 1;
                 clusters::configure(

@@ -127,7 +127,7 @@ impl Scenario for RefreshUpgraded {
             store::backups::of_cluster(&mut *control.app.store.read().await?, &shop.id).await?;
         let first = all.iter().find(|backup| backup.engine_version != shop.version).unwrap();
         control
-            .await_success(&backups::drill(&control.app, &test_actor(), first).await?)
+            .await_success(&backups::start_restore_test(&control.app, &test_actor(), first).await?)
             .await
             .map(drop)
     }

@@ -192,7 +192,7 @@ async fn parts_of_the_wal_archive_are_listed_and_withdrawn() {
     let app = &control.app;
     world.clients.set_idle(true);
     let shop = control.deploy("shop", "ledger", 0).await.unwrap();
-    let on = pitr::Wanted { on: true, ..pitr::Wanted::default() };
+    let on = pitr::PitrRequest { on: true, ..pitr::PitrRequest::default() };
     control.await_success(&pitr::set(app, &test_actor(), &shop, &on).await.unwrap()).await.unwrap();
     world.write(&shop, "a").unwrap();
     let parts =
@@ -241,7 +241,7 @@ async fn a_missing_backup_of_mainstay_itself_is_withdrawn() {
     assert!(has_last().await);
 
     let storages = &world.fakes.storages;
-    let spec = services::storages::spec(&app.store, &row).await.unwrap();
+    let spec = services::storages::spec_with_credentials(&app.store, &row).await.unwrap();
     let (project, cluster, _) = storages.discover(&spec).await.unwrap().remove(0);
     let keys = RepositoryKeys { own: Secret::new("unused"), recovery: vec![] };
     let chunking = Chunking::ContentDefined;

@@ -58,7 +58,7 @@ async fn a_full_storage_takes_another_login_and_no_new_backups() {
         fixture.world.fakes.faults.switch(state, false);
     }
     assert_eq!(
-        services::storages::spec(&fixture.app().store, &row).await.unwrap().secret,
+        services::storages::spec_with_credentials(&fixture.app().store, &row).await.unwrap().secret,
         Some(key(2))
     );
     fixture.world.fakes.faults.switch("storage.low.other", true);

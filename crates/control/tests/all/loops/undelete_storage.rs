@@ -47,7 +47,7 @@ impl Scenario for Undelete {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let row = cloud(app).await?;
-        if services::storages::takes_backups(&row).is_ok() == succeeded {
+        if services::storages::require_writable(&row).is_ok() == succeeded {
             Ok(())
         } else {
             check_failed(format!("{row:?}"))

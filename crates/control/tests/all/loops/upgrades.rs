@@ -260,6 +260,6 @@ async fn an_upgrade_that_is_abandoned_after_clients_returned_can_be_undone() {
     let shop = cluster(&control.app, "shop").await.unwrap();
     assert_eq!((shop.phase, shop.version.as_str()), (None, NEW));
     assert_eq!(aside(&world, &control.app).await.unwrap(), ["a", "b"]);
-    upgrades::undoable(&control.app, &shop).await.unwrap();
+    upgrades::plan_undo(&control.app, &shop).await.unwrap();
     control.close().await;
 }

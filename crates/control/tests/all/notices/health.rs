@@ -133,7 +133,7 @@ async fn a_full_disk_is_named_by_status_and_alert_and_has_space_kept_aside() {
     assert!(full.status == ClusterStatus::Degraded);
     assert!(full.status_reason.unwrap().contains("is full"));
     assert_eq!(full.alerts.len(), 1, "it is the cluster's too");
-    assert!(disks::release(&control.app, None).await.unwrap() > 0);
+    assert!(disks::release_reserve(&control.app, None).await.unwrap() > 0);
     assert!(!reserve.exists());
     assert_eq!(open(&control).await, [AlertKind::DiskFull]);
     assert!(!reserve.exists(), "it is not taken again while there is no space");

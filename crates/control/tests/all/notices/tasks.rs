@@ -1,7 +1,7 @@
 //! A background task that panics.
 
 use super::{health::ShiftedClock, *};
-use mainstay_control::tasks::supervisor::{activate, settle_alerts};
+use mainstay_control::tasks::supervisor::{run_supervised, settle_alerts};
 use mainstay_model::{
     Error, Result,
     notification::NotificationKind::{AlertCleared, AlertRaised},
@@ -29,13 +29,13 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
     let last_run = || app.task_results.all()["schedule"].last_run.map(|(_, succeeded)| succeeded);
 
     assert_eq!(
-        activate(app, "schedule", async { Err::<(), _>(Error::timed_out("busy")) }).await,
+        run_supervised(app, "schedule", async { Err::<(), _>(Error::timed_out("busy")) }).await,
         None
     );
     assert_eq!((last_run(), after_hours(0).await), (Some(false), vec![]), "an error is no crash");
 
     for _ in 0..2 {
-        assert_eq!(activate(app, "schedule", panics()).await, None);
+        assert_eq!(run_supervised(app, "schedule", panics()).await, None);
     }
     assert_eq!(
         (delivered_kinds(&world, &control, "ops").await, app.task_results.all()["schedule"].panics),
@@ -43,9 +43,9 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
     );
     assert_eq!(after_hours(2).await, [AlertRaised], "it has not worked since");
 
-    activate(app, "schedule", panics()).await;
+    run_supervised(app, "schedule", panics()).await;
     clock.0.fetch_add(1, Ordering::SeqCst);
-    assert_eq!(activate(app, "schedule", async { Ok(7) }).await, Some(7));
+    assert_eq!(run_supervised(app, "schedule", async { Ok(7) }).await, Some(7));
     assert_eq!(
         (last_run(), after_hours(0).await),
         (Some(true), vec![AlertRaised]),

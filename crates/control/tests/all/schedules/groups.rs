@@ -62,7 +62,7 @@ impl Scene {
     }
 
     async fn group_backup_views(&self) -> Vec<group_backups::GroupBackupView> {
-        groups::backups(&self.world.app, &self.group.project, None, &Paging::default())
+        groups::list_backups(&self.world.app, &self.group.project, None, &Paging::default())
             .await
             .unwrap()
             .items

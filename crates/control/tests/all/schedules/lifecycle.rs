@@ -98,7 +98,7 @@ async fn what_is_asked_of_a_backup_waits_for_a_verification_that_nobody_asked_fo
         let ask = async {
             match verb {
                 "verify" => backups::verify(&control.app, &by, &backup).await,
-                "test" => backups::drill(&control.app, &by, &backup).await,
+                "test" => backups::start_restore_test(&control.app, &by, &backup).await,
                 _ => backups::delete(&control.app, &by, &backup).await,
             }
         };
@@ -224,7 +224,7 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
         await_end(&control.app.runner, &holder.id).await.unwrap().status,
         mainstay_operations::ExecutionStatus::Succeeded
     );
-    let made = groups::backups(&control.app, &project, Some(&group.id), &store::Paging::default())
+    let made = groups::list_backups(&control.app, &project, Some(&group.id), &store::Paging::default())
         .await
         .unwrap()
         .items

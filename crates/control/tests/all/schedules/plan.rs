@@ -164,7 +164,7 @@ fn a_zone_nobody_knows_is_refused() {
         "UTC\0",
         &"x".repeat(1000),
     ] {
-        let e = schedule::zone(bad).expect_err(bad);
+        let e = schedule::find_time_zone(bad).expect_err(bad);
         assert_eq!(e.field.as_deref(), Some("time_zone"), "{bad}");
     }
 }

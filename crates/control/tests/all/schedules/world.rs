@@ -175,7 +175,7 @@ pub fn schedule_request(
         retention: None,
         retention_days: None,
         keep_last: None,
-        storages: Some(vec![storages::DEFAULT.into()]),
+        storages: Some(vec![storages::LOCAL_STORAGE_NAME.into()]),
         copy_retention: None,
         overlap: None,
         stop_nodes: None,

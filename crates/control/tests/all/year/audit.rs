@@ -78,7 +78,7 @@ async fn open_copy(scene: &Scene, place: &Place) -> Arc<dyn Storage> {
 
 /// The backups and parts of the WAL archive that Mainstay has found damaged in this storage.
 pub async fn known_damaged(scene: &Scene, place: &Place) -> BTreeSet<BackupId> {
-    let found = damage::in_storage(
+    let found = damage::snapshots_in_storage(
         scene.app(),
         &scene.shop.id,
         &place.repository.storage.id,

@@ -62,7 +62,7 @@ pub async fn follow_advice(scene: &Scene) {
             .unwrap()
             .rows
             .iter()
-            .any(|check| check.name == services::backups::damage::ROW);
+            .any(|check| check.name == services::backups::damage::DAMAGE_CHECK);
         if has_damage && alert.raised_at.plus_days(1) <= now() {
             repair(scene, &row).await;
         }

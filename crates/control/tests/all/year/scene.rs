@@ -126,7 +126,7 @@ impl Place {
 async fn start_processes(world: &World) -> ControlPlane {
     let own = world.fakes.data_dir().join("agent");
     let storages = OpenStorages::new().with_clock(Arc::new(now)).with_timeout(STORAGE_TIMEOUT);
-    let storages = storages.with_uploads(own.join("uploads")).with_scratch(own);
+    let storages = storages.with_state_dir(own.join("uploads")).with_scratch(own);
     world.set_storages(Arc::new(storages));
     world.start_agent().await.unwrap();
     world
@@ -177,7 +177,7 @@ async fn set_up(control: &ControlPlane, s3: &s3::Server) -> Cluster {
     };
     let new = NewCluster {
         schedule,
-        pitr: pitr::Wanted { on: true, ..Default::default() },
+        pitr: pitr::PitrRequest { on: true, ..Default::default() },
         ..cluster_request("shop", "ledger", 0)
     };
     let (_, creation) = create::create(&control.app, &test_actor(), &project, new).await.unwrap();

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    check_backup_not_newer,
+    require_backup_not_newer,
     checksummed_source::{self, CHECKSUMS_FILE},
     chown_to_node_user, remove_file,
     staged::{StagingDirectory, new_backup_metadata, run_while_dir_grows},
@@ -78,7 +78,7 @@ impl Backups for Dragonfly {
     }
 
     async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
-        check_backup_not_newer(node, metadata)?;
+        require_backup_not_newer(node, metadata)?;
         let checked = checksummed_source::verify(&node.paths.data).await?;
         config::init_empty_primary(node).await?;
         chown_to_node_user(node, &node.paths.data).await.map(|()| vec![checked])

@@ -54,7 +54,7 @@ pub(crate) async fn run(common: Common, args: Recover) -> Outcome {
     let sources =
         resolve_sources(args.from.as_deref(), args.place, key.storages, server.is_some())?;
     let as_of = input::parse_time("--as-of", args.as_of)?
-        .map(|time| deleted::past_time(&time, now()))
+        .map(|time| deleted::parse_past_time(&time, now()))
         .transpose()?;
     let backup = args.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
     let selection = RecoverSelection {

@@ -66,7 +66,7 @@ impl RepositoryFinder<'_> {
                     .filter(|incident| self.as_of.is_none_or(|time| incident.as_of < time))
                     .take(3)
                 {
-                    let flag = deletions::flag(as_of);
+                    let flag = deletions::format_as_of_flag(as_of);
                     note(format!(
                         "warning: {detail}. To read the bucket as it was before, repeat this command with {from_flag}{flag}"
                     ));
@@ -213,7 +213,7 @@ pub(super) async fn specs(
     let is_named = args.from.is_some() || args.place.is_some();
     let sources = resolve_sources(args.from.as_deref(), args.place, kit, false)?;
     let as_of = input::parse_time("--as-of", args.as_of)?
-        .map(|time| deleted::past_time(&time, now()))
+        .map(|time| deleted::parse_past_time(&time, now()))
         .transpose()?;
     let mut specs = vec![];
     for source in &sources {
@@ -267,7 +267,7 @@ fn named_source(
 pub(super) fn to_spec(source: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
     match source {
         Source::Place(place) => {
-            let spec = storages::unlisted(&mainstay_api::new_storage(*place)?)?;
+            let spec = storages::unsaved_spec(&mainstay_api::new_storage(*place)?)?;
             Ok(StorageSpec { place: spec.place.with_as_of(as_of)?, ..spec })
         }
         Source::Storage(name) => Err(Failure::usage(format!(

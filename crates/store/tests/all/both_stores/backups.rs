@@ -40,7 +40,7 @@ pub(super) async fn backup_queries(p: Place) {
         backups::newest_good(&mut conn, &cluster.id, 2).await.unwrap(),
         std::slice::from_ref(&good)
     );
-    assert_eq!(backups::with_doubtful(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
+    assert_eq!(backups::clusters_with_doubtful(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     let both: BTreeSet<_> = [&near.id, &far.id].into_iter().cloned().collect();
     assert_eq!(
         backups::storages_with_good(&mut conn, &cluster.id)
@@ -67,9 +67,9 @@ pub(super) async fn backup_queries(p: Place) {
         [(cluster.id.clone(), good.clone())]
     );
     assert_eq!(of_all(backups::newest_bad_of_all(&mut conn).await.unwrap()), []);
-    assert_eq!(backups::lapsed(&mut conn, at(0)).await.unwrap(), BTreeSet::new());
+    assert_eq!(backups::clusters_with_expired(&mut conn, at(0)).await.unwrap(), BTreeSet::new());
     assert_eq!(
-        backups::lapsed(&mut conn, at(1 << 30)).await.unwrap(),
+        backups::clusters_with_expired(&mut conn, at(1 << 30)).await.unwrap(),
         BTreeSet::from([cluster.id.clone()])
     );
     filtered_backups(&mut conn, &cluster, &far, &all).await;
@@ -81,7 +81,7 @@ pub(super) async fn backup_queries(p: Place) {
         newer.restore_test = Some(RestoreTest { at: at(4), ok: true, seconds: 1.5 });
         backups::update(&mut tx, &newer).await.unwrap();
         backups::delete(&mut tx, &suspicious.id).await.unwrap();
-        assert_eq!(backups::with_doubtful(&mut tx).await.unwrap(), []);
+        assert_eq!(backups::clusters_with_doubtful(&mut tx).await.unwrap(), []);
         let bad = backups::newest_bad_of_all(&mut tx).await.unwrap();
         assert_eq!(bad, [(cluster.id.clone(), Ok(newer.clone()))], "now it is the newest");
         assert_eq!(in_storage(&mut tx, &near.id).await, std::slice::from_ref(&good));
@@ -108,7 +108,7 @@ async fn a_copy_that_may_go_before_its_backup(tx: &mut sqlx::AnyConnection, good
     short.copies[0].expires_at = Some(at(0));
     backups::update(tx, &short).await.unwrap();
     assert_eq!(backups::get(tx, &good.id).await.unwrap(), short);
-    assert_eq!(backups::lapsed(tx, at(0)).await.unwrap(), BTreeSet::from([good.cluster.clone()]));
+    assert_eq!(backups::clusters_with_expired(tx, at(0)).await.unwrap(), BTreeSet::from([good.cluster.clone()]));
     backups::update(tx, good).await.unwrap();
 }
 
@@ -186,7 +186,7 @@ pub(super) async fn retention_queries(p: Place) {
     assert_eq!(retention::notes(&mut conn, &cluster.id).await.unwrap(), notes);
     assert_eq!(clusters::ids(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     assert_eq!(retention::clusters(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
-    assert_eq!(restores::in_use(&mut conn).await.unwrap(), std::slice::from_ref(&one.id));
+    assert_eq!(restores::backups_in_use(&mut conn).await.unwrap(), std::slice::from_ref(&one.id));
     assert_eq!(
         backups::manual_since(&mut conn, &cluster.id, at(0)).await.unwrap(),
         Some(two.clone())

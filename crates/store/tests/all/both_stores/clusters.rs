@@ -132,13 +132,13 @@ pub(super) async fn address_queries(p: Place) {
         addresses::release(&mut tx, "a").await.unwrap();
         addresses::release(&mut tx, "a").await.unwrap();
         assert_eq!(addresses::take(&mut tx, "d", 2).await, Ok(2));
-        for n in (4..300).chain([addresses::LAST]) {
+        for n in (4..300).chain([addresses::MAX_HOST_NUMBER]) {
             assert_eq!(
                 addresses::take(&mut tx, &format!("n{n}"), if n < 300 { 2 } else { n }).await,
                 Ok(n)
             );
         }
-        let e = addresses::take(&mut tx, "late", addresses::LAST).await.expect_err("full");
+        let e = addresses::take(&mut tx, "late", addresses::MAX_HOST_NUMBER).await.expect_err("full");
         assert_eq!((e.kind, e.code.as_str()), (ErrorKind::NoSpace, "no_address"));
         assert_eq!(addresses::take(&mut tx, "d", 2).await, Ok(2), "whoever has one keeps it");
     });

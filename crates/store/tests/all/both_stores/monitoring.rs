@@ -102,7 +102,7 @@ pub(super) async fn notifier_queries(p: Place) {
     );
     assert_eq!(notifiers::list(&mut conn, &ProjectId::new()).await.unwrap(), []);
     assert_eq!(
-        notifiers::spec(&mut conn, &key(), &row.id).await.unwrap().reveal(),
+        notifiers::get_destination(&mut conn, &key(), &row.id).await.unwrap().reveal(),
         "https://hook/token"
     );
     not_found(notifiers::by_name(&mut conn, &ProjectId::new(), "ops").await);
@@ -120,7 +120,7 @@ pub(super) async fn notifier_queries(p: Place) {
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(notifiers::list(&mut conn, &row.project).await.unwrap(), [other]);
     assert!(
-        notifiers::spec(&mut conn, &key(), &row.id).await.is_err(),
+        notifiers::get_destination(&mut conn, &key(), &row.id).await.is_err(),
         "what it sent to is gone with it"
     );
     assert_eq!(outbox::head(&mut conn, &row.id).await.unwrap(), None, "and what waited for it");

@@ -98,7 +98,7 @@ async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> R
     let description = "final backup before the cluster was deleted".to_string();
     let storages = copies::usual_storage_ids(&cx.app, cluster).await?;
     let row = cx.app.cluster(cluster).await?;
-    let optional = cluster_storages::offsite(&mut *cx.app.store.read().await?, &row).await?;
+    let optional = cluster_storages::load_offsite_ids(&mut *cx.app.store.read().await?, &row).await?;
     let new = child_backup::Child {
         kind: BackupKind::Final,
         description,
@@ -123,7 +123,7 @@ async fn close_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()
 /// Stops the nodes of an engine whose data can be read completely only then. They stay stopped, so
 /// that the backup needs no space for copies.
 async fn stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
-    cold::check(&cx.app, topology, false)
+    cold::validate_and_measure(&cx.app, topology, false)
         .await
         .map_err(|e| with_remedies(e.context("no final backup can be made"), "correct that"))?;
     close_endpoint(cx, topology).await?;
@@ -157,7 +157,7 @@ pub(super) async fn open(cx: &StepContext<App>, cluster: &ClusterId) -> Result<(
 
 /// If all nodes are primaries, a node that does not run has no clients, and so is not needed.
 fn is_needed(cx: &StepContext<App>, topology: &Topology, node: &Node) -> bool {
-    topology.is_primary(node) || multi_primary::serves(&cx.app, node)
+    topology.is_primary(node) || multi_primary::is_serving(&cx.app, node)
 }
 
 async fn set_phase(

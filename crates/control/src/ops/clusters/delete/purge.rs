@@ -128,7 +128,7 @@ async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
     store::secrets::delete_owner(tx, state.cluster.as_str()).await?;
     addresses::release(tx, &state.cluster, &[], &["rw", "ro"]).await?;
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
-    if !undeletable::forget_all(
+    if !undeletable::replace_with_repositories(
         tx,
         &state.cluster,
         cluster.name.as_str(),

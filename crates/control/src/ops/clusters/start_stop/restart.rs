@@ -97,7 +97,7 @@ impl Operation for RestartCluster {
         let cluster = store::clusters::get(tx, &state.cluster).await?;
         if cluster.is_sharded() {
             let shards =
-                crate::services::nodes::shards::as_seen(&cx.app, cluster).setup.shards.into_iter();
+                crate::services::nodes::shards::with_probed_primaries(&cx.app, cluster).setup.shards.into_iter();
             state.shards = shards
                 .map(|shard| {
                     (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))
@@ -206,7 +206,7 @@ async fn slot_loss_reason(
     next: &NodeId,
 ) -> Option<String> {
     match slots::wait_for_copies(&cx.app, topology, next).await {
-        Ok(()) => slots::lost_by_promotion(&cx.app, topology).await,
+        Ok(()) => slots::promotion_warning(&cx.app, topology).await,
         Err(e) => Some(e.message),
     }
 }
@@ -218,7 +218,7 @@ async fn hand_over(cx: &StepContext<App>, state: &State) -> Result<()> {
         }
         _ => return Ok(()),
     }
-    if rolling_update::has_turned_back(&cx.app, &state.cluster).await? {
+    if rolling_update::is_rolled_back(&cx.app, &state.cluster).await? {
         let message = "the old primary did not start with the new version after the promotion; its log says why";
         return Err(Error::failed(ErrorCode::StartFailed, message));
     }

@@ -67,7 +67,7 @@ impl Operation for RestartNode {
 
     async fn check(&self, app: &App, state: &State) -> Result<()> {
         let topology = topology::load(app, &state.cluster).await?;
-        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_not_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, [topology.node(&state.node)?]).await
     }
 
@@ -82,9 +82,9 @@ impl Operation for RestartNode {
             Effect::Stop => call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop),
             Effect::Start => {
                 take_own_user(cx, state).await?;
-                rolling_update::note_start(&cx.app, &state.cluster, &state.node).await?;
+                rolling_update::record_new_version_starting(&cx.app, &state.cluster, &state.node).await?;
                 start(cx, state).await?;
-                rolling_update::note_running(&cx.app, &state.cluster).await?;
+                rolling_update::disable_rollback_if_one_way(&cx.app, &state.cluster).await?;
                 check_settings(cx, state).await
             }
             Effect::WaitRunning => wait_running(cx, state).await,
@@ -167,7 +167,7 @@ async fn check_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
     match refused {
         Some(refused) => Err(Error::failed(
             ErrorCode::SettingsRefused,
-            settings::refusal(&topology.cluster, &refused),
+            settings::refusal_message(&topology.cluster, &refused),
         )),
         None => Ok(()),
     }
@@ -185,9 +185,9 @@ async fn take_own_user(cx: &StepContext<App>, state: &State) -> Result<()> {
 
 /// During an update, that is with the old version: the new one may be why the restart failed.
 async fn start_as_before(cx: &StepContext<App>, state: &State) -> Result<()> {
-    if rolling_update::turn_back(&cx.app, &state.cluster, &state.node).await? {
+    if rolling_update::roll_back_version(&cx.app, &state.cluster, &state.node).await? {
         call_agent(cx, StopNode { node: state.node.clone() }).await?;
-        rolling_update::note_return(&cx.app, &state.cluster, &state.node).await?;
+        rolling_update::record_node_rolled_back(&cx.app, &state.cluster, &state.node).await?;
     }
     start(cx, state).await
 }

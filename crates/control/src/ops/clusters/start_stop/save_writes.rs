@@ -51,7 +51,7 @@ pub(super) async fn from_running(
     } else if is_cold || !lacks_backup(app, cluster).await? {
         return Ok(());
     } else {
-        preconditions::refuse_interrupted(cluster)?;
+        preconditions::require_not_interrupted(cluster)?;
         cold_start::start_primary(cx, topology).await?;
     }
     if let Err(e) = last_wal::archive_at_stop(app, topology).await {
@@ -95,7 +95,7 @@ pub(super) async fn from_stopped(
     {
         return Ok(());
     }
-    cold::check(app, topology, false).await?;
+    cold::validate_and_measure(app, topology, false).await?;
     let storages = copies::preferred_storages(app, &cluster.id).await?;
     let new = child_backup::Child {
         kind: BackupKind::Scheduled,
@@ -121,13 +121,13 @@ async fn record_stop(app: &App, cluster: &Cluster) -> Result<()> {
 /// Whether only a new backup can get the last writes off-site.
 async fn lacks_backup(app: &App, cluster: &Cluster) -> Result<bool> {
     let mut conn = app.store.read().await?;
-    Ok(match last_writes::unsaved(&mut conn, cluster).await? {
+    Ok(match last_writes::find_unsaved_stop(&mut conn, cluster).await? {
         Some(UnsavedStop { remedy: StopRemedy::BackUp, .. }) => true,
         // The WAL that waits for its storage is of no use without a base backup.
         Some(UnsavedStop { remedy: StopRemedy::CheckStorage, .. }) => {
             let catalogue = WalCatalogue::load(&mut conn, &cluster.id).await?;
             let chain = catalogue.archive.as_ref().and_then(|archive| archive.chain.as_ref());
-            pitr::awaited(&catalogue.bases, &catalogue.parts, chain).is_some()
+            pitr::describe_pending_window(&catalogue.bases, &catalogue.parts, chain).is_some()
         }
         _ => false,
     })
@@ -145,7 +145,7 @@ async fn is_backup_due(app: &App, cluster: &Cluster, may_take_long: bool) -> Res
 /// The stop does not wait for these copies.
 async fn queue_copies(app: &App, cluster: &Cluster, backup: &BackupId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    let storages = last_writes::destinations(&mut tx, cluster).await?;
+    let storages = last_writes::offsite_destinations(&mut tx, cluster).await?;
     copy_queue::push(&mut tx, backup, &storages).await?;
     store::commit(tx).await
 }

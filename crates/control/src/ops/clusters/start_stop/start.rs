@@ -62,7 +62,7 @@ impl Operation for StartCluster {
 
     async fn check(&self, app: &App, state: &State) -> Result<()> {
         let topology = topology::load(app, &state.cluster).await?;
-        preconditions::refuse_interrupted(&topology.cluster)?;
+        preconditions::require_not_interrupted(&topology.cluster)?;
         preconditions::require_hosts(app, needed_nodes(app, &topology).await?).await
     }
 
@@ -123,7 +123,7 @@ async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a N
     if !cluster.has_own_failover() {
         return Ok(topology.primaries().collect());
     }
-    let is_served = topology.nodes.iter().any(|node| multi_primary::serves(app, node));
+    let is_served = topology.nodes.iter().any(|node| multi_primary::is_serving(app, node));
     let needs_all = cluster.is_multi_primary()
         && !is_served
         && !multi_primary::needs_quorum(app, cluster).await?;
@@ -154,7 +154,7 @@ async fn start_primary(
 
 /// After an abandoned operation, the agents fence exactly the nodes that are recorded as fenced.
 async fn align_fences(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
-    let to_release = leaders::stored(&cx.app).await?.to_unfence.clone();
+    let to_release = leaders::load_state(&cx.app).await?.to_unfence.clone();
     for node in
         topology.nodes.iter().filter(|node| !cx.app.agent.is_unreachable(node.host.as_ref()))
     {

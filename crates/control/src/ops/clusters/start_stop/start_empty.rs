@@ -133,7 +133,7 @@ async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
         if cx.app.observed(&plan.id).is_data_lost {
             let node = topology.node(&plan.id)?;
             let aside = label("remains", &cx.operation);
-            destroy::dispose(cx, node, aside.clone(), &Coverage::GivenUp).await?;
+            destroy::delete_or_keep_old_data(cx, node, aside.clone(), &Coverage::GivenUp).await?;
             call_agent(cx, SwapData { plan, label: String::new(), aside }).await?;
         }
     }

@@ -21,7 +21,7 @@ use crate::{
     services::{
         backups::histories::Replacement,
         clusters::{
-            preconditions, routes, running,
+            preconditions, routes, require_running,
             topology::{self, Topology},
         },
         nodes::destroy::{self, Coverage},
@@ -174,7 +174,7 @@ impl Operation for UpgradeCluster {
         match step {
             UndoEffect::Hold => routes::route_by_role(cx, &state.cluster).await,
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
-            UndoEffect::Upgrade => destroy::drop_own(cx, &state.node, upgraded).await,
+            UndoEffect::Upgrade => destroy::delete_own_directory(cx, &state.node, upgraded).await,
             UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&state.node)?, &state.from);
                 call_agent(
@@ -251,7 +251,7 @@ async fn abandon(
     is_recorded: bool,
 ) -> Result<()> {
     let node = store::nodes::get(tx, &state.node).await?;
-    destroy::keep_aside(&cx.app, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
+    destroy::record_replaced_data(&cx.app, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
         .await?;
     if cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
         state.coverages.fence_unrebuilt(cx, tx, &state.cluster).await?;
@@ -261,7 +261,7 @@ async fn abandon(
         keep(cx, tx, &state.cluster, replaced_data(cx, state)).await
     } else if cx.may_have_run(Steps::Swap) {
         let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());
-        destroy::keep_aside(&cx.app, tx, &node, label("previous", &cx.operation), &coverage).await
+        destroy::record_replaced_data(&cx.app, tx, &node, label("previous", &cx.operation), &coverage).await
     } else {
         Ok(())
     }
@@ -292,7 +292,7 @@ async fn rehearse(cx: &StepContext<App>, state: &mut State) -> Result<()> {
 /// The primary, its version and its settings may have changed until this operation locked the
 /// cluster.
 async fn check(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
-    running(&topology.cluster)?;
+    require_running(&topology.cluster)?;
     let primary = topology.primary()?;
     // The upgraded data would have neither the mark nor a node to be compared with.
     if !primary.is_verified() {
@@ -338,7 +338,7 @@ async fn upgrade(cx: &StepContext<App>, state: &mut State, topology: &Topology) 
 
 async fn drop_older(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     match &topology.cluster.setup.previous_version {
-        Some(older) => destroy::drop_expired(&cx.app, Some(cx), &older.node, &older.label).await,
+        Some(older) => destroy::delete_expired_data(&cx.app, Some(cx), &older.node, &older.label).await,
         None => Ok(()),
     }
 }

@@ -58,7 +58,7 @@ pub struct State {
 impl State {
     pub async fn new(app: &App, cluster: &Cluster, to: VersionConfig) -> Result<State> {
         let patch_numbers =
-            engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
+            engines::properties(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
         let goes_back =
             is_pinned(&cluster.version) && is_patch(&cluster.version, &to.version, patch_numbers);
         Ok(State {

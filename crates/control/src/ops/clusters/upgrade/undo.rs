@@ -198,7 +198,7 @@ impl Operation for UndoUpgrade {
         if !cx.has_passed(Steps::Start) {
             let node = mainstay_store::nodes::get(tx, &state.old.node).await?;
             let coverage = Coverage::Unknown("the undo of an upgrade was abandoned halfway".into());
-            return destroy::keep_aside(
+            return destroy::record_replaced_data(
                 &cx.app,
                 tx,
                 &node,

@@ -233,7 +233,7 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
         observed.iter().map(|(replica, observation)| (*replica, observation)).collect();
     let cluster = topology.cluster.name.as_str();
     let max_lag = app.options.promote_max_lag_bytes;
-    candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag)
+    candidate::require_best_replica(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag)
         .map(|()| loss)
 }
 
@@ -245,8 +245,8 @@ pub fn may_reinstate(app: &App, topology: &Topology, node: &Node) -> bool {
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<DataLoss> {
     probe::probe_cluster(app, topology).await?;
     let candidate = topology.node(node)?;
-    crate::services::hosts::shutdowns::refuse_promotion(app, candidate)?;
-    candidate::may_force(
+    crate::services::hosts::shutdowns::require_host_not_shutting_down(app, candidate)?;
+    candidate::forced_promotion_loss(
         candidate,
         &app.observed(node),
         app.probes.last_position(&topology.primary()?.id).as_ref(),
@@ -276,7 +276,7 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         false => may_force(&cx.app, &topology, &state.node).await?,
     };
     state.emptied =
-        unlogged::find(&cx.app, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
+        unlogged::find(&cx.app, &topology).await.ok().and_then(|tables| damage::describe_emptied_tables(&tables));
     let old = cx.app.observed(&state.old).state;
     if state.automatic && cx.app.observed(&state.old).is_serving() {
         return Err(Error::conflict(
@@ -292,7 +292,7 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
 async fn hold(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     state.held_at.get_or_insert(cx.app.now());
-    leaders::pause(&cx.app, &topology, !state.automatic).await?;
+    leaders::pause_failover(&cx.app, &topology, !state.automatic).await?;
     routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await
 }
 
@@ -411,7 +411,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
             "crashed and did not start again"
         };
         let outcome =
-            failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
+            failover::describe_failover(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
         store::audit::append(tx, &audit_entry(now, &cluster, state, &outcome)).await?;
         cluster.failover = Some(LastFailover { at: now, from: old.id, outcome: Some(outcome) });
     }
@@ -438,7 +438,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
 }
 
 fn audit_entry(at: Time, cluster: &Cluster, state: &State, outcome: &str) -> AuditEntry {
-    leaders::entry(
+    leaders::failover_audit_entry(
         at,
         cluster,
         serde_json::json!({ "sentence": outcome, "from": state.old, "to": state.node, "lost": state.lost }),

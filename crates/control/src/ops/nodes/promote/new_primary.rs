@@ -51,7 +51,7 @@ pub(super) async fn follow_early(
     old: &NodeId,
 ) -> Result<()> {
     if !spans_hosts(&topology.nodes)
-        || leaders::replication(&cx.app, &topology.cluster).await? == ReplicationMode::Async
+        || leaders::replication_mode(&cx.app, &topology.cluster).await? == ReplicationMode::Async
     {
         return Ok(());
     }

@@ -47,7 +47,7 @@ impl Operation for PromoteInShard {
     const PREEMPTIBLE: bool = true;
 
     async fn check(&self, app: &App, state: &State) -> Result<()> {
-        preconditions::refuse_interrupted(&topology::load(app, &state.cluster).await?.cluster)
+        preconditions::require_not_interrupted(&topology::load(app, &state.cluster).await?.cluster)
     }
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
@@ -73,7 +73,7 @@ impl Operation for PromoteInShard {
                 if !state.force {
                     shard_steps::wait_until_settled(cx, &state.cluster).await?;
                 }
-                services::nodes::shards::record(&cx.app, &state.cluster, true).await
+                services::nodes::shards::record_primaries(&cx.app, &state.cluster, true).await
             }
         }
     }
@@ -88,15 +88,15 @@ impl Operation for PromoteInShard {
 pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
     let candidate = topology.node(node)?;
     let primary = topology.primary_of(node)?;
-    services::hosts::shutdowns::refuse_promotion(app, candidate)?;
+    services::hosts::shutdowns::require_host_not_shutting_down(app, candidate)?;
     match force {
-        true => shards::may_force(
+        true => shards::require_forcible(
             &topology.cluster,
             candidate,
             &services::nodes::shards::latest_probes(app, &topology.nodes),
         )
         .map(|()| 0),
-        false => candidate::may_promote(
+        false => candidate::require_promotable(
             &candidate.name,
             &app.observed(node),
             &app.observed(&primary.id),

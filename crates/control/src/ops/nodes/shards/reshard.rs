@@ -104,13 +104,13 @@ impl Operation for Reshard {
         match step {
             Effect::FinishMoves => finish_moves(cx, &state.cluster).await,
             Effect::Plan => {
-                let states = services::nodes::shards::states(
+                let states = services::nodes::shards::serving_shard_states(
                     &cx.app,
                     &shard_steps::wait_until_settled(cx, &state.cluster).await?,
                 )?;
-                state.before = slot_map::of(&states);
+                state.before = slot_map::current_map(&states);
                 state.wanted = slot_map::balanced(&state.before, &state.numbers);
-                slot_map::refuse_without_memory(
+                slot_map::require_enough_memory(
                     &states,
                     &slot_map::moves(&state.before, &state.wanted),
                 )
@@ -334,8 +334,8 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
 /// Each slot that has begun to move goes on in that direction, as some of its keys may be at the
 /// target.
 async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = shard_steps::wait_until(cx, cluster, shards::down).await?;
-    let states = services::nodes::shards::states(&cx.app, &topology)?;
+    let topology = shard_steps::wait_until(cx, cluster, shards::describe_outage).await?;
+    let states = services::nodes::shards::serving_shard_states(&cx.app, &topology)?;
     for (to, target) in &states {
         let incoming = call_agent(
             cx,
@@ -378,7 +378,7 @@ async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -
     for _ in 0..3 {
         let topology = shard_steps::wait_until_settled(cx, cluster).await?;
         let moves = slot_map::moves(
-            &slot_map::of(&services::nodes::shards::states(&cx.app, &topology)?),
+            &slot_map::current_map(&services::nodes::shards::serving_shard_states(&cx.app, &topology)?),
             wanted,
         );
         if moves.is_empty() {

@@ -9,10 +9,10 @@ use crate::{
     plan::backups::{
         pitr,
         retention::{
-            self, Bin, Class, Clock, CopyItem, CopyPlan, Hold, KeepReason, Pins, Policy,
-            RetentionInput, RetentionItem, RetentionPlan, RetentionStatus, Rules, ScheduleFacts,
+            self, Bin, Class, Clock, CopyItem, CopyPlan, Hold, KeepReason, DeletionBlockers, Policy,
+            RetentionInput, RetentionItem, RetentionPlan, RetentionStatus, Rules, ScheduleInfo,
         },
-        test_schedule::frozen,
+        test_schedule::describe_retention_freeze,
     },
     services::backups::group_backups,
 };
@@ -40,7 +40,7 @@ pub struct Catalogue {
     pub policy: BackupPolicy,
     pub backups: Vec<Backup>,
     /// What keeps backups whatever the policy says: holds, and problems of storages.
-    pub pins: Pins,
+    pub pins: DeletionBlockers,
     /// Why nothing is deleted after a failed restore test.
     pub frozen: Option<String>,
     planner_policy: Policy,
@@ -83,7 +83,7 @@ impl Catalogue {
             backups.iter().filter_map(|b| Some((b.id.clone(), Hold::Locked(b.locked_until(now)?)))),
         );
         // A backup that is in use keeps all its copies; a lock keeps only one.
-        holds.extend(store::restores::in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)));
+        holds.extend(store::restores::backups_in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)));
         let compared = store::clusters::backups_for_verification(conn).await?;
         holds.extend(compared.into_iter().map(|b| (b, Hold::InUse)));
         let is_being_copied =
@@ -96,12 +96,12 @@ impl Catalogue {
             min_keep: policy.min_keep,
             schedules: load_schedule_facts(conn, id, &backups).await?,
             window_from: None,
-            first_bases: pitr::first_bases(&backups, &parts),
+            first_bases: pitr::first_base_backups(&backups, &parts),
             log_storages: cluster.pitr.iter().flat_map(|k| k.storages.iter().cloned()).collect(),
             bin: cluster.bin.as_ref().and_then(|b| b.until).map(|until| Bin(Some(until))),
         };
         let failed = store::restore_test_results::failed_since(conn, id).await?;
-        let pins = Pins { held: holds, frozen: failed.is_some(), ..Pins::default() };
+        let pins = DeletionBlockers { held: holds, frozen: failed.is_some(), ..DeletionBlockers::default() };
         let frozen = failed.as_ref().map(frozen);
         Ok(Catalogue {
             cluster,
@@ -147,7 +147,7 @@ impl Catalogue {
 
     /// Records the storages that did not respond.
     pub fn note_unresponsive_storages(&mut self, silent: impl IntoIterator<Item = StorageId>) {
-        self.pins.silent.extend(silent);
+        self.pins.unreachable.extend(silent);
     }
 
     pub fn plan(&self, clock: Clock) -> RetentionPlan {
@@ -185,7 +185,7 @@ impl Catalogue {
         clock: Clock,
     ) -> CopyPlan {
         let (planner_policy, items, pins) = self.planner_input(policy, clock);
-        retention::copies(&planner_policy, &items, &pins, plan, clock)
+        retention::plan_copies(&planner_policy, &items, &pins, plan, clock)
     }
 
     /// The cluster's plan, then those of the clusters that share group backups with it.
@@ -223,7 +223,7 @@ impl Catalogue {
             .iter()
             .map(|(policy, catalogue, pins)| RetentionInput { policy, catalogue, pins, confirmed })
             .collect();
-        retention::together(&cluster_inputs, clock)
+        retention::plan_clusters(&cluster_inputs, clock)
     }
 
     /// Returns the planner's input for this cluster.
@@ -231,7 +231,7 @@ impl Catalogue {
         &self,
         policy: &BackupPolicy,
         clock: Clock,
-    ) -> (Policy, Vec<RetentionItem>, Pins) {
+    ) -> (Policy, Vec<RetentionItem>, DeletionBlockers) {
         let items = self
             .backups
             .iter()
@@ -334,8 +334,8 @@ async fn load_schedule_facts(
     conn: &mut Tx,
     id: &ClusterId,
     backups: &[Backup],
-) -> Result<BTreeMap<mainstay_model::ScheduleId, ScheduleFacts>> {
-    let schedule_facts = |s: &Schedule, enabled| ScheduleFacts {
+) -> Result<BTreeMap<mainstay_model::ScheduleId, ScheduleInfo>> {
+    let schedule_facts = |s: &Schedule, enabled| ScheduleInfo {
         name: s.name.to_string(),
         time_zone: s.timing.time_zone.clone(),
         enabled,
@@ -367,7 +367,7 @@ fn retention_item(backup: &Backup, policy: &BackupPolicy) -> RetentionItem {
     RetentionItem {
         id: backup.id.clone(),
         class: Class::of(backup.kind, backup.schedule.as_ref()),
-        lane: retention_status(backup),
+        status: retention_status(backup),
         drilled: backup.verification == Verification::Drilled
             || backup.restore_test.as_ref().is_some_and(|d| d.ok),
         created_at: backup.created_at,
@@ -381,7 +381,7 @@ fn retention_item(backup: &Backup, policy: &BackupPolicy) -> RetentionItem {
             .filter(|c| c.snapshot.is_some())
             .map(|c| c.storage.clone())
             .collect(),
-        places: backup
+        copies: backup
             .copies
             .iter()
             .filter(|c| c.is_good() || c.deleting_until.is_some())
@@ -397,7 +397,7 @@ fn copy_item(copy: &StoredCopy) -> CopyItem {
         leaving: copy.deleting_until,
         until: copy.expires_at,
         locked: copy.lock.as_ref().and_then(|l| l.until),
-        beside: copy.kind == REFLINK_KIND,
+        is_on_data_disk: copy.kind == REFLINK_KIND,
     }
 }
 

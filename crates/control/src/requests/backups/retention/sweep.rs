@@ -13,7 +13,7 @@ use crate::{
     },
     plan::{
         backups::retention::{Clock, CopyId, RetentionPlan},
-        storages::drift::{Drift, Held, drift},
+        storages::drift::{Drift, SnapshotOfBackup, drift},
     },
     requests::backups::retention::{
         catalogue::Catalogue,
@@ -72,7 +72,7 @@ pub(crate) async fn run(
     }
     let plan = if confirmed { catalogue.plan_confirmed(clock) } else { catalogue.plan(clock) };
     let copies = catalogue.plan_copies(&catalogue.policy, &plan, clock);
-    let is_paused = clock.doubt().is_some() || catalogue.frozen.is_some();
+    let is_paused = clock.distrust_reason().is_some() || catalogue.frozen.is_some();
     let deletions = if is_paused {
         DueDeletions::default()
     } else {
@@ -172,7 +172,7 @@ impl StorageComparison {
             format!(
                 "the retention policy would delete {} of {} good backups at once; nothing is \
                  deleted {until}",
-                limit.going, limit.of
+                limit.to_delete, limit.total
             )
         });
         let copies = marked.copies_to_confirm.as_ref().map(|(storage, limit)| {
@@ -182,7 +182,7 @@ impl StorageComparison {
             format!(
                 "the retention policy would delete {} of {} good copies from storage {name} at \
                  once; no copies are deleted {until}",
-                limit.going, limit.of
+                limit.to_delete, limit.total
             )
         });
         let limit_warnings = limit_warnings.into_iter().chain(copies);
@@ -208,7 +208,7 @@ async fn compare_storages(app: &App, catalogue: &Catalogue) -> Result<StorageCom
     let mut compared = StorageComparison::default();
     for (storage, (name, expected)) in expected_snapshots(&catalogue.backups) {
         let Some(repository) =
-            repositories::repository_there(app, &catalogue.cluster, &storage).await?
+            repositories::find_repository(app, &catalogue.cluster, &storage).await?
         else {
             continue;
         };
@@ -233,7 +233,7 @@ async fn compare_storages(app: &App, catalogue: &Catalogue) -> Result<StorageCom
             !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND)
                 && !foreign.contains(&s.id)
         });
-        let present: Vec<Held> = backups.map(|s| (s.id, s.label.backup)).collect();
+        let present: Vec<SnapshotOfBackup> = backups.map(|s| (s.id, s.label.backup)).collect();
         let known = known_backups(app, &catalogue.cluster.id).await?;
         compared.record_drift(storage, &name, drift(&expected, &present, &known));
     }
@@ -245,7 +245,7 @@ async fn known_backups(app: &App, cluster: &ClusterId) -> Result<BTreeSet<Backup
     let mut conn = app.store.read().await?;
     let listed_ids =
         store::backups::of_cluster(&mut conn, cluster).await?.into_iter().map(|b| b.id);
-    Ok(listed_ids.chain(undeletable::backups(&mut conn, cluster).await?).collect())
+    Ok(listed_ids.chain(undeletable::deleted_backup_ids(&mut conn, cluster).await?).collect())
 }
 
 impl StorageComparison {
@@ -287,8 +287,8 @@ fn snapshot_count(n: usize) -> String {
 }
 
 /// Returns the name of each storage, and the snapshots that must be there.
-fn expected_snapshots(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Held>)> {
-    let mut by_storage: BTreeMap<StorageId, (String, Vec<Held>)> = BTreeMap::new();
+fn expected_snapshots(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<SnapshotOfBackup>)> {
+    let mut by_storage: BTreeMap<StorageId, (String, Vec<SnapshotOfBackup>)> = BTreeMap::new();
     // A copy that is being deleted may or may not exist.
     let is_being_removed =
         |c: &StoredCopy| c.status == BackupStatus::Deleting && c.deleting_until.is_none();
@@ -328,7 +328,7 @@ async fn record_missing(app: &App, compared: &StorageComparison) -> Result<()> {
             copy.status = BackupStatus::Failed;
             copy.error = Some("its snapshot is missing in the storage".into());
         }
-        back_up::settle(&mut backup);
+        back_up::update_status_from_copies(&mut backup);
         backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await
@@ -402,7 +402,7 @@ async fn submit_or_retry<O: Operation>(
 /// Deletes clusters whose time in the recycle bin is over, unless the clock is doubtful or a backup
 /// is pinned or in use.
 pub(crate) async fn empty_bin(app: &App, clock: Clock) -> Result<()> {
-    if clock.doubt().is_some() {
+    if clock.distrust_reason().is_some() {
         return Ok(());
     }
     let now = clock.now;

@@ -47,7 +47,7 @@ pub(super) async fn gather<'a>(
     )
     .await?;
     let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
-    let stored = leaders::stored(app).await?;
+    let stored = leaders::load_state(app).await?;
     let topologies: Vec<&Topology> = cache.not_deleting().map(|topology| &**topology).collect();
     let visible = topologies
         .iter()
@@ -145,13 +145,13 @@ async fn assess_host_loss(
     let outlook = if cluster.has_own_failover() {
         let probes: Vec<_> =
             topology.nodes.iter().map(|node| (node, app.observed(&node.id))).collect();
-        Some(survival::outlook(
+        Some(survival::forecast_host_loss(
             cluster,
             &probes,
             engine.is_some_and(|engine| engine.partitions_data),
         ))
     } else {
-        leaders::outlook(app, stored, cluster, topology.nodes.iter().collect()).await?
+        leaders::forecast_failover(app, stored, cluster, topology.nodes.iter().collect()).await?
     };
     Ok(match outlook {
         Some(outlook) if outlook.is_ready => HostLoss::Survives,

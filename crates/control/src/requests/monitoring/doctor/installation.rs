@@ -79,7 +79,7 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let password_only =
         if is_sso_required { vec![] } else { administrators_without_second_factor(app).await? };
     let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
-    let earlier_repository = app.stored_value(self_backup::EARLIER_REPOSITORY).await?;
+    let earlier_repository = app.stored_value(self_backup::LEGACY_REPOSITORY_KEY).await?;
     let is_from_first_release = store::is_from_first_release(&mut *app.store.read().await?).await?;
     Ok(InstallationFacts {
         kit: control_plane_kit_facts(app).await?,
@@ -94,7 +94,7 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
 
 async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     let mut rows = self_backup::all_storages(app).await?;
-    rows.retain(location::takes_backups);
+    rows.retain(location::accepts_new_backups);
     for row in rows {
         let status = self_backup::load_status(app, &row).await?;
         if status.last.is_none_or(|last| last.repository.is_none()) {

@@ -47,7 +47,7 @@ pub(super) async fn gather(
             name: project.name.to_string(),
             has_off_site_storage: storages
                 .iter()
-                .any(|row| location::takes_backups(row) && location::is_offsite(row)),
+                .any(|row| location::accepts_new_backups(row) && location::is_offsite(row)),
             has_notifier: notifiers.iter().any(|notifier| {
                 notifier.enabled && notifier.events.includes_kind(NotificationKind::AlertRaised)
             }),
@@ -82,7 +82,7 @@ pub(super) async fn kit_facts(
     rows: &[StorageRow],
 ) -> Result<KitFacts> {
     let mut storages = vec![];
-    for row in rows.iter().filter(|row| location::takes_backups(row)) {
+    for row in rows.iter().filter(|row| location::accepts_new_backups(row)) {
         storages.push((row.name.to_string(), kits::changed_at(conn, row, rows).await?));
     }
     Ok(KitFacts { saved_at, storages })

@@ -24,7 +24,7 @@ pub(super) async fn ensure_version(
     watcher: &dyn Watcher,
 ) -> Result<String> {
     let is_pinned =
-        engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.needs_exact_version);
+        engines::properties(app, &cluster.engine).await?.is_some_and(|facts| facts.needs_exact_version);
     let cluster_version = plain_version(&cluster.version);
     let backup_version = plain_version(&backup.engine_version);
     let can_read_backup = if is_pinned {

@@ -60,7 +60,7 @@ pub(super) fn describe_competing_histories(
     tolerance_seconds: i64,
     until: Option<Time>,
 ) -> Vec<String> {
-    let mut left_out = inventory.left_out(tolerance_seconds);
+    let mut left_out = inventory.rivals_of_recoveries(tolerance_seconds);
     left_out.retain(|(recovery, _)| until.is_none_or(|until| until >= recovery.began_at));
     let mut sentences = vec![];
     for (recovery, RestorePoint { at, .. }) in left_out {

@@ -7,7 +7,7 @@
 use super::{GroupChoice, Options, coverage, objections};
 use crate::{
     plan::backups::{
-        damage::emptied_by_restore,
+        damage::describe_restore_losses,
         histories::describe,
         restore_points::{self, Inventory, RestorePoint},
     },
@@ -139,7 +139,7 @@ pub async fn plan(
     let mut plans = vec![];
     for cluster in store::clusters::all_alive(conn).await? {
         let nodes = store::nodes::of_cluster(conn, &cluster.id).await?;
-        let everything = offsite::inventory(conn, &cluster.id).await?;
+        let everything = offsite::load_inventory(conn, &cluster.id).await?;
         let unread = context.find_unread_storage(conn, &cluster, &everything).await?;
         let inventory = everything.within(&readable);
         let action = match nodes.iter().all(is_lost) || cluster.setup.attached {
@@ -268,10 +268,10 @@ impl RecoveryContext<'_> {
         }
         plan.notes.extend(plan.origin_note(self.options.until));
         plan.notes.extend(
-            plan.best().and_then(|(_, backup)| emptied_by_restore(backup.metadata.as_ref()?)),
+            plan.best().and_then(|(_, backup)| describe_restore_losses(backup.metadata.as_ref()?)),
         );
         plan.notes
-            .extend(plan.best().and_then(|(_, backup)| plan.inventory.older_with_messages(backup)));
+            .extend(plan.best().and_then(|(_, backup)| plan.inventory.missing_messages_warning(backup)));
         if matches!(plan.action, Action::NoBackup(_)) {
             let skipped = self.options.without_storages.iter();
             plan.notes.extend(
@@ -281,7 +281,7 @@ impl RecoveryContext<'_> {
             );
         }
         if self.options.until.is_none() {
-            plan.notes.extend(plan.inventory.unusable());
+            plan.notes.extend(plan.inventory.describe_unusable_data());
         }
     }
 }
@@ -394,7 +394,7 @@ async fn align_group(
         .max();
     let backups = offsite::group_backups(conn, group).await?;
     let common =
-        restore_points::consistent(&inventories, &backups, until).filter(|_| running.is_none());
+        restore_points::consistent_group_points(&inventories, &backups, until).filter(|_| running.is_none());
     // A member that an earlier run restored to another time, or whose choice is damaged, breaks the
     // group.
     let is_consistent = |plan: &&mut ClusterPlan| match (

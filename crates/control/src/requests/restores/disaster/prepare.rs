@@ -8,7 +8,7 @@ use crate::{
     plan::storages::location,
     services::{
         restores::kits,
-        storages::{self, DEFAULT, retire},
+        storages::{self, LOCAL_STORAGE_NAME, retire},
     },
 };
 use mainstay_drivers::storage::{StorageLocation, StorageSpec};
@@ -25,7 +25,7 @@ pub async fn record_lost_storage_root(database: &Store) -> Result<()> {
     let mut tx = database.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
     let local =
-        rows.iter().find(|row| row.name.as_str() == DEFAULT).map(location::place_of).transpose()?;
+        rows.iter().find(|row| row.name.as_str() == LOCAL_STORAGE_NAME).map(location::location_of).transpose()?;
     if let Some(root) = local.as_ref().and_then(|local| local.directory()?.parent()) {
         store::kv::put(&mut tx, LOST_ROOT_KEY, &root.to_string_lossy()).await?;
     }
@@ -46,7 +46,7 @@ pub async fn retire_lost_storages(
     let mut sentences = BTreeSet::new();
     for row in store::storages::all(&mut tx).await?.iter().filter(|row| !location::is_offsite(row))
     {
-        let stored_location = location::place_of(row)?;
+        let stored_location = location::location_of(row)?;
         let Some(dir) = stored_location.directory() else { continue };
         if !dir.starts_with(&old_root) {
             let advice = format!(
@@ -87,13 +87,13 @@ async fn ensure_local(
     now: Time,
 ) -> Result<StorageId> {
     if let Some(existing) =
-        store::storages::by_name(tx, &beside.project, DEFAULT).await.optional()?
+        store::storages::by_name(tx, &beside.project, LOCAL_STORAGE_NAME).await.optional()?
     {
         return Ok(existing.id);
     }
-    let row = storages::row(
+    let row = storages::new_storage_record(
         &beside.project,
-        DEFAULT,
+        LOCAL_STORAGE_NAME,
         &StorageLocation::Local { path: dir.into() },
         None,
         now,
@@ -185,8 +185,8 @@ pub async fn isolate(database: &Store) -> Result<()> {
 pub async fn offsite_specs(database: &Store, project: &ProjectId) -> Result<Vec<StorageSpec>> {
     let rows = store::storages::list(&mut *database.read().await?, project).await?;
     let mut specs = vec![];
-    for row in rows.iter().filter(|row| location::is_offsite(row) && location::takes_backups(row)) {
-        specs.push(storages::spec(database, row).await?);
+    for row in rows.iter().filter(|row| location::is_offsite(row) && location::accepts_new_backups(row)) {
+        specs.push(storages::spec_with_credentials(database, row).await?);
     }
     Ok(specs)
 }
@@ -201,7 +201,7 @@ pub async fn import_storage_from_kit(
     let mut tx = database.begin_write().await?;
     let new = StorageRow {
         offsite: Some(true),
-        ..storages::row(project, &spec.name, &spec.place, None, now)?
+        ..storages::new_storage_record(project, &spec.name, &spec.place, None, now)?
     };
     let rows = store::storages::list(&mut tx, project).await?;
     let existing = rows.into_iter().find(|row| row.name == new.name);
@@ -211,7 +211,7 @@ pub async fn import_storage_from_kit(
         None => store::storages::insert(&mut tx, &new).await.map(|()| new.id.clone())?,
     };
     if let Some(secret) = &spec.secret {
-        store::secrets::put(&mut tx, database.sealer(), id.as_str(), storages::SECRET, secret)
+        store::secrets::put(&mut tx, database.sealer(), id.as_str(), storages::CREDENTIALS_SECRET, secret)
             .await?;
     }
     store::commit(tx).await

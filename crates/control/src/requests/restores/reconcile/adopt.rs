@@ -96,7 +96,7 @@ async fn unlisted_backups(
     let mut tx = database.begin_write().await?;
     let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
     let given_up: HashSet<BackupId> =
-        undeletable::backups(&mut tx, &cluster.id).await?.into_iter().collect();
+        undeletable::deleted_backup_ids(&mut tx, &cluster.id).await?.into_iter().collect();
     drop(tx);
     let is_recorded = |b: &Backup| {
         b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_discarded()))

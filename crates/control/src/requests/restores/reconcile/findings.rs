@@ -186,7 +186,7 @@ pub(crate) async fn path_project_id(
     project: &ProjectId,
     cluster: &ClusterId,
 ) -> Result<ProjectId> {
-    let stored = store::kv::get(conn, &repositories::path_of(cluster)).await?;
+    let stored = store::kv::get(conn, &repositories::path_project_entry(cluster)).await?;
     Ok(stored.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
 
@@ -201,11 +201,11 @@ pub(crate) async fn open_repository(
     let project = path_project_id(&mut conn, &row.project, cluster).await?;
     let owner = repositories::keys_owner(cluster);
     let key =
-        store::secrets::get(&mut conn, database.sealer(), &owner, repositories::OWN_KEY).await?;
+        store::secrets::get(&mut conn, database.sealer(), &owner, repositories::OWN_KEY_SECRET).await?;
     drop(conn);
     let Some(own) = key else { return Ok(None) };
     let repository = RepositoryRef {
-        storage: storages::spec(database, row).await?,
+        storage: storages::spec_with_credentials(database, row).await?,
         project,
         cluster: cluster.clone(),
         // Ignored: an existing repository keeps the chunking that it was made with.

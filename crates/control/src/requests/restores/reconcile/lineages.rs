@@ -8,7 +8,7 @@
 use crate::{
     plan::{
         backups::{
-            histories::{describe, lineage_of, provenance, tips},
+            histories::{describe, lineage_of, provenance, branch_tips},
             restore_points::RestorePoint,
         },
         storages::location,
@@ -40,7 +40,7 @@ pub(super) async fn extend(
             && !origin.is_attempt
             && !own.overrules(&origin.claim)
     });
-    let mut tips = tips(&later);
+    let mut tips = branch_tips(&later);
     tips.sort_by_key(|tip| provenance(&tip.facts).claim.number);
     let live = tips.pop().map_or(&known_lineage, lineage_of);
     if *live != known_lineage {
@@ -80,7 +80,7 @@ pub(super) async fn recorded_restore_points(
         rows.into_iter().filter(location::is_offsite).map(|row| row.id).collect();
     let mut all = vec![];
     for cluster in store::clusters::all_alive(conn).await? {
-        let point = offsite::inventory(conn, &cluster.id).await?.within(&offsite).newest();
+        let point = offsite::load_inventory(conn, &cluster.id).await?.within(&offsite).newest();
         all.extend(point.map(|point| (cluster.id, point)));
     }
     Ok(all)
@@ -95,7 +95,7 @@ pub(super) async fn report_lost_restore_points(
 ) -> Result<()> {
     let conn = &mut *database.read().await?;
     for (cluster, recorded) in recorded_points {
-        let newest_left = offsite::inventory(conn, &cluster).await?.newest();
+        let newest_left = offsite::load_inventory(conn, &cluster).await?.newest();
         if newest_left.is_none_or(|newest_left| {
             (newest_left.history, newest_left.at) < (recorded.history, recorded.at)
         }) {

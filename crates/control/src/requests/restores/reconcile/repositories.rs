@@ -8,7 +8,7 @@ use crate::{
     requests::restores::reconcile::findings::{Gaps, MissingCluster, Shortfall},
     services::{
         backups::own_history::{self, OwnHistory},
-        restores::recovery_keys::RECOVERY,
+        restores::recovery_keys::PROJECT_KEY_SECRET,
         storages::{self, repositories},
     },
 };
@@ -30,7 +30,7 @@ pub(super) type ListedRepository = (ProjectId, ClusterId, u32);
 pub(crate) async fn is_known(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
     let row = store::clusters::get(conn, cluster).await.optional()?;
     Ok(row.is_some_and(|row| row.deleted_at.is_none())
-        || store::kv::get(conn, &repositories::path_of(cluster)).await?.is_some())
+        || store::kv::get(conn, &repositories::path_project_entry(cluster)).await?.is_some())
 }
 
 /// Adds the unknown repositories to `gaps`. `listed` is everything at the storage's place, of all
@@ -137,12 +137,12 @@ async fn inspect(
     (project, cluster, edition): &ListedRepository,
 ) -> Result<Content> {
     let mut conn = database.read().await?;
-    let key = store::secrets::get(&mut conn, database.sealer(), project.as_str(), RECOVERY).await?;
+    let key = store::secrets::get(&mut conn, database.sealer(), project.as_str(), PROJECT_KEY_SECRET).await?;
     let own = own_history::provenance(&mut conn).await?;
     drop(conn);
     let Some(key) = key else { return Ok(Content::Locked) };
     let repository = RepositoryRef {
-        storage: StorageSpec { edition: *edition, ..storages::spec(database, row).await? },
+        storage: StorageSpec { edition: *edition, ..storages::spec_with_credentials(database, row).await? },
         project: project.clone(),
         cluster: cluster.clone(),
         chunking: Chunking::ContentDefined,

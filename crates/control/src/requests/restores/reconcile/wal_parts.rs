@@ -81,7 +81,7 @@ async fn mark_lost(database: &Store, cluster: &ClusterId, storage: &StorageId) -
     }
     let mut tx = database.begin_write().await?;
     let is_emptied = store::storages::get(&mut tx, storage).await?.name.as_str()
-        == crate::services::storages::DEFAULT;
+        == crate::services::storages::LOCAL_STORAGE_NAME;
     for part in parts {
         match is_emptied {
             true => store::wal::remove_part(&mut tx, &part.id).await?,

@@ -59,7 +59,7 @@ impl WindowOutcome {
             )
             .with_alert(),
             (Some(bad), None) => {
-                let work_title = updates::update_to(&bad.from, &bad.to);
+                let work_title = updates::describe_update(&bad.from, &bad.to);
                 WindowOutcome::new(
                     MaintenanceResult::Skipped,
                     format!("{work_title} was not tried again, as a node did not start with it"),
@@ -251,7 +251,7 @@ fn conditions(cluster: &Cluster) -> Vec<AlertCondition> {
         |BadBuild { from, to, why }| {
             let state = format!(
                 "{} of cluster {name} failed, and the cluster stays on {}",
-                updates::update_to(from, to),
+                updates::describe_update(from, to),
                 plain_version(from)
             );
             let upgrade = ActionKind::UpgradeCluster.on(name).target(to);

@@ -101,7 +101,7 @@ pub(super) async fn start_next(
     };
     let what = to.as_ref().map_or_else(
         || work.in_words(&cluster.version),
-        |to| updates::update_to(&cluster.version, to),
+        |to| updates::describe_update(&cluster.version, to),
     );
     let run = MaintenanceRun {
         begins: span.begins,

@@ -6,13 +6,13 @@ use super::*;
 async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_does_not() {
     let fixture = set_up("memo", 0).await;
     fixture.world.fakes.faults.fail("engine.prepare", 1, broken());
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
     assert_eq!(fixture.reload(&fixture.backup).await.verification, Verification::Verified);
     fixture.assert_invariants().await;
 
     fixture.world.fakes.faults.switch("engine.check_finds_loss", true);
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
     let found = fixture.reload(&fixture.backup).await;
     assert!(!found.is_restorable());
@@ -27,7 +27,7 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
     assert!(found.verification == Verification::None);
     assert!(found.error.unwrap().starts_with("the restore test failed"));
     fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     let found = fixture.reload(&fixture.backup).await;
     assert!(found.is_good(), "{found:?}");
@@ -49,7 +49,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     };
     let set = async |all: &[(&str, &str, &str)]| {
         let all =
-            assertions::checked(fixture.app(), &fixture.cluster, &asserted(all)).await.unwrap();
+            assertions::parse_all(fixture.app(), &fixture.cluster, &asserted(all)).await.unwrap();
         let saved = assertions::set(fixture.app(), &fixture.cluster, &all).await;
         assert_eq!(saved.is_err(), all.iter().any(|one| one.query == "?"), "{saved:?}");
         // Earlier versions saved an invalid one.
@@ -60,7 +60,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     };
     let drilled = async || {
         let id =
-            requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+            requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
         let end = fixture.end(&id).await;
         let found = fixture.reload(&fixture.backup).await;
         let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
@@ -81,7 +81,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
 
     // The backup has one row, and the live data another since.
     let all = set(&[("one-row", "count", "equals 1"), ("a-is-there", "a", "not empty")]).await;
-    let live = assertions::try_now(fixture.app(), &fixture.cluster, all).await.unwrap();
+    let live = assertions::run_on_live_data(fixture.app(), &fixture.cluster, all).await.unwrap();
     assert_eq!(live.iter().map(|c| c.ok).collect::<Vec<_>>(), [false, true], "{live:?}");
     let (end, asked, found, record) = drilled().await;
     assert_eq!(
@@ -95,7 +95,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
 
     // One that cannot be answered now says nothing of the backup.
     fixture.world.fakes.faults.fail("engine.ask", 9, unavailable());
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
     let end = fixture.end(&id).await;
     let found = fixture.reload(&fixture.backup).await;
     fixture.world.fakes.faults.clear();
@@ -124,7 +124,7 @@ async fn what_users_assert_is_asked_of_each_drill() {
     set(&[]).await;
     assert!(drilled().await.2.is_good());
     set(&[("understood", "?", "not empty")]).await;
-    let id = requests::backups::drill(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
     let end = fixture.end(&id).await;
     let found = fixture.reload(&fixture.backup).await;
     let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
