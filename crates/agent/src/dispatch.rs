@@ -5,6 +5,7 @@ use crate::{
     text,
 };
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, HostId, Result};
 use mainstay_rpc::{
@@ -66,35 +67,37 @@ impl Agent {
     }
 
     /// Performs a verb for another host. The caller has already authenticated that host.
-    pub async fn perform_for(
-        &self,
-        host: &HostId,
+    pub fn perform_for<'a>(
+        &'a self,
+        host: &'a HostId,
         call: IncomingCall,
         progress: Progress,
         streams: CallStreams,
-    ) -> Result<String> {
-        let context = CallContext { generation: 0, progress, streams };
-        match call.verb.as_str() {
-            verb if verbs::peers::HOST_TO_HOST.contains(&verb) => {
-                perform(self, &call, &context).await
+    ) -> BoxFuture<'a, Result<String>> {
+        Box::pin(async move {
+            let context = CallContext { generation: 0, progress, streams };
+            match call.verb.as_str() {
+                verb if verbs::peers::HOST_TO_HOST.contains(&verb) => {
+                    perform(self, &call, &context).await
+                }
+                _ if self.first_host.get().is_some() => {
+                    Err(Error::forbidden("other hosts are not allowed to do that"))
+                }
+                UseRepository::NAME => encode_reply::<UseRepository>(
+                    Box::pin(self.use_repository(host, call.parse()?, &context)).await,
+                ),
+                ProvideBuild::NAME => encode_reply::<ProvideBuild>(
+                    Box::pin(self.provide_build(call.parse()?, &context)).await,
+                ),
+                SendPackage::NAME => {
+                    encode_reply::<SendPackage>(self.send_package(call.parse()?, &context).await)
+                }
+                JoinBarrier::NAME => {
+                    encode_reply::<JoinBarrier>(self.join_barrier(call.parse()?, &context).await)
+                }
+                _ => Err(Error::forbidden("other hosts are not allowed to do that")),
             }
-            _ if self.first_host.get().is_some() => {
-                Err(Error::forbidden("other hosts are not allowed to do that"))
-            }
-            UseRepository::NAME => encode_reply::<UseRepository>(
-                Box::pin(self.use_repository(host, call.parse()?, &context)).await,
-            ),
-            ProvideBuild::NAME => encode_reply::<ProvideBuild>(
-                Box::pin(self.provide_build(call.parse()?, &context)).await,
-            ),
-            SendPackage::NAME => {
-                encode_reply::<SendPackage>(self.send_package(call.parse()?, &context).await)
-            }
-            JoinBarrier::NAME => {
-                encode_reply::<JoinBarrier>(self.join_barrier(call.parse()?, &context).await)
-            }
-            _ => Err(Error::forbidden("other hosts are not allowed to do that")),
-        }
+        })
     }
 }
 

@@ -67,6 +67,7 @@ pub use transport::{gates::boot_time, tunnels::TunnelOptions};
 use certificates::server::Certificates;
 use control::{draining::Draining, hand_over, server::Server, socket::Control};
 use endpoints::hub::Hub;
+use futures::future::BoxFuture;
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{Result, Time};
 use routing::state_file::SavedRoutes;
@@ -102,29 +103,31 @@ pub struct Options {
 /// Serves until `shutdown`, then stops accepting and ends every session. It also returns after it
 /// was replaced and its last connection has ended. Fails with a conflict if another gateway owns
 /// the socket. A port that is in use is only reported in the status.
-pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
-    start(options, vec![], shutdown).await
+pub fn run(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
+    Box::pin(start(options, vec![], shutdown))
 }
 
 /// Does the same as [`run`], but replaces the serving gateway. The old gateway keeps its
 /// connections, and keeps serving if this fails. One that is too old to hand over is stopped with
 /// its connections.
-pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()> {
-    if Client::new(&options.socket).describe().await?.is_none() {
-        // This raises the limit of open files.
-        session_limit(options.max_sessions);
-        let sockets = hand_over::take_by_force(&options.socket).await?;
-        return start(options, sockets, shutdown).await;
-    }
-    let (hub, certificates) = open(&options, SavedRoutes::empty(&options.state_file))?;
-    let _threads = hub.network.threads.stop.clone().drop_guard();
-    let (control, draining) = hand_over::take(&options.socket, &hub).await?;
-    tracing::info!(
-        "process {} has replaced the gateway at {}",
-        std::process::id(),
-        options.socket.display()
-    );
-    serve(hub, certificates, control, draining, shutdown).await
+pub fn replace(options: Options, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
+    Box::pin(async move {
+        if Client::new(&options.socket).describe().await?.is_none() {
+            // This raises the limit of open files.
+            session_limit(options.max_sessions);
+            let sockets = hand_over::take_by_force(&options.socket).await?;
+            return start(options, sockets, shutdown).await;
+        }
+        let (hub, certificates) = open(&options, SavedRoutes::empty(&options.state_file))?;
+        let _threads = hub.network.threads.stop.clone().drop_guard();
+        let (control, draining) = hand_over::take(&options.socket, &hub).await?;
+        tracing::info!(
+            "process {} has replaced the gateway at {}",
+            std::process::id(),
+            options.socket.display()
+        );
+        serve(hub, certificates, control, draining, shutdown).await
+    })
 }
 
 async fn start(options: Options, sockets: Vec<OwnedFd>, shutdown: CancellationToken) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::{
     verbs::CancelCalls,
 };
 use async_trait::async_trait;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, future::BoxFuture};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorCode, Result, claim::LeadershipClaim};
 use parking_lot::Mutex;
@@ -319,20 +319,22 @@ pub async fn serve(
 
 /// Serves connections from other hosts until the channel closes. Each connection comes with the
 /// handler for its caller.
-pub async fn serve_connections(
+pub fn serve_connections(
     connections: mpsc::Receiver<(Box<dyn PeerStream>, Arc<dyn VerbHandler>)>,
-) -> Result<()> {
-    let connections = ReceiverStream::new(connections)
-        .map(|(io, handler)| Ok::<_, std::io::Error>(CallerConnection(io, handler)));
-    let server = Server::builder()
-        .http2_keepalive_interval(Some(PING_INTERVAL))
-        .http2_keepalive_timeout(Some(PING_TIMEOUT));
-    let mut server = server.initial_connection_window_size(CONNECTION_WINDOW);
-    server
-        .add_service(AgentService::default())
-        .serve_with_incoming(connections)
-        .await
-        .map_err(Error::internal)
+) -> BoxFuture<'static, Result<()>> {
+    Box::pin(async move {
+        let connections = ReceiverStream::new(connections)
+            .map(|(io, handler)| Ok::<_, std::io::Error>(CallerConnection(io, handler)));
+        let server = Server::builder()
+            .http2_keepalive_interval(Some(PING_INTERVAL))
+            .http2_keepalive_timeout(Some(PING_TIMEOUT));
+        let mut server = server.initial_connection_window_size(CONNECTION_WINDOW);
+        server
+            .add_service(AgentService::default())
+            .serve_with_incoming(connections)
+            .await
+            .map_err(Error::internal)
+    })
 }
 
 struct CallerConnection(Box<dyn PeerStream>, Arc<dyn VerbHandler>);

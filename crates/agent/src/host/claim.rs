@@ -12,6 +12,7 @@ use crate::{
     },
     node::registry::instance_id,
 };
+use futures::future::BoxFuture;
 use mainstay_drivers::{progress::Progress, runtime::StopMode};
 use mainstay_model::{
     Result,
@@ -63,23 +64,25 @@ impl Agent {
 
     /// Cuts this host off from the other hosts, which now know another machine under this host's
     /// identity. Call it in place of [`Agent::run_failover`].
-    pub async fn retire(&self) -> Result<()> {
-        self.claims.retire();
-        if self.failover.setup.lock().coordination.hosts.len() < 2 {
-            return Ok(());
-        }
-        self.stop_etcd().await?;
-        for record in self.registry.all() {
-            // Nobody renews the lease of such a primary, and another node takes over.
-            if !self.failover.saved_state(&record.plan.id)?.candidates.is_empty() {
-                self.config.runtime.stop(&instance_id(&record.plan.id), StopMode::Kill).await?;
+    pub fn retire(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.claims.retire();
+            if self.failover.setup.lock().coordination.hosts.len() < 2 {
+                return Ok(());
             }
-        }
-        let context = CallContext {
-            generation: 0,
-            progress: Progress::default(),
-            streams: CallStreams::pair().0,
-        };
-        self.set_tunnels(SetTunnels { tunnels: Default::default() }, &context).await.map(drop)
+            self.stop_etcd().await?;
+            for record in self.registry.all() {
+                // Nobody renews the lease of such a primary, and another node takes over.
+                if !self.failover.saved_state(&record.plan.id)?.candidates.is_empty() {
+                    self.config.runtime.stop(&instance_id(&record.plan.id), StopMode::Kill).await?;
+                }
+            }
+            let context = CallContext {
+                generation: 0,
+                progress: Progress::default(),
+                streams: CallStreams::pair().0,
+            };
+            self.set_tunnels(SetTunnels { tunnels: Default::default() }, &context).await.map(drop)
+        })
     }
 }

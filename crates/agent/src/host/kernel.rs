@@ -2,6 +2,7 @@
 //! This needs no control plane.
 
 use crate::{agent::Agent, node::registry::instance_id};
+use futures::future::BoxFuture;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ErrorCode, kernel::KernelReport};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -11,30 +12,32 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl Agent {
     /// Checks and restores the rules and limits regularly, and never returns. Probes report the
     /// result of the latest check.
-    pub async fn keep_rules_and_limits(self: Arc<Self>) {
-        loop {
-            let firewall_problems = self.restore_missing_firewall_tables().await;
-            let mut reports = BTreeMap::new();
-            for record in self.registry.all() {
-                let limits = self
-                    .config
-                    .runtime
-                    .check_limits(&instance_id(&record.plan.id))
-                    .await
-                    .unwrap_or_default();
-                let firewall_problem = firewall_problems.get(&record.plan.cluster).cloned();
-                reports.insert(
-                    record.plan.id,
-                    KernelReport {
-                        firewall_problem,
-                        limits_problem: limits.problem,
-                        memory_kills: limits.kills,
-                    },
-                );
+    pub fn keep_rules_and_limits(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                let firewall_problems = self.restore_missing_firewall_tables().await;
+                let mut reports = BTreeMap::new();
+                for record in self.registry.all() {
+                    let limits = self
+                        .config
+                        .runtime
+                        .check_limits(&instance_id(&record.plan.id))
+                        .await
+                        .unwrap_or_default();
+                    let firewall_problem = firewall_problems.get(&record.plan.cluster).cloned();
+                    reports.insert(
+                        record.plan.id,
+                        KernelReport {
+                            firewall_problem,
+                            limits_problem: limits.problem,
+                            memory_kills: limits.kills,
+                        },
+                    );
+                }
+                *self.kernel_reports.lock() = reports;
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            *self.kernel_reports.lock() = reports;
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
+        })
     }
 
     /// Sets a node's rules and limits before its server starts. A failure does not stop the start:

@@ -13,6 +13,7 @@ use crate::{
         state::{AppliedState, FailoverNode, Setup},
     },
 };
+use futures::future::BoxFuture;
 use mainstay_coordination::{DurableState, Etcd, FailoverMachine, Timing};
 use mainstay_gateway::boot_time;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, fleet::AGENT_PORT, leader::ETCD_PORT};
@@ -26,28 +27,30 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Agent {
     /// Runs all background loops, and never returns. They are idle on a host without other hosts.
-    pub async fn run_failover(self: Arc<Self>) {
-        let lease_thread = LeaseThread::start();
-        *self.failover.lease_runtime.lock() = Some(lease_thread.handle());
-        self.connect_peers();
-        let etcd_member = async {
-            loop {
-                if self.failover.setup.lock().own.is_some() {
-                    let _lock = self.failover.setup_lock.lock().await;
-                    let _ = self.reconcile_etcd().await.inspect_err(|e| {
-                        tracing::warn!("this host's member of etcd does not run: {e}")
-                    });
+    pub fn run_failover(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let lease_thread = LeaseThread::start();
+            *self.failover.lease_runtime.lock() = Some(lease_thread.handle());
+            self.connect_peers();
+            let etcd_member = async {
+                loop {
+                    if self.failover.setup.lock().own.is_some() {
+                        let _lock = self.failover.setup_lock.lock().await;
+                        let _ = self.reconcile_etcd().await.inspect_err(|e| {
+                            tracing::warn!("this host's member of etcd does not run: {e}")
+                        });
+                    }
+                    sleep(RETRY_INTERVAL).await;
                 }
-                sleep(RETRY_INTERVAL).await;
-            }
-        };
-        let key_poller = lease_thread.handle().spawn(self.clone().poll_leader_keys());
-        tokio::join!(
-            async { resume_panic(key_poller.await) },
-            self.run_failover_machines(),
-            etcd_member,
-            self.serve_health()
-        );
+            };
+            let key_poller = lease_thread.handle().spawn(self.clone().poll_leader_keys());
+            tokio::join!(
+                async { resume_panic(key_poller.await) },
+                self.run_failover_machines(),
+                etcd_member,
+                self.serve_health()
+            );
+        })
     }
 
     /// Returns a new client of another host's agent. It connects when it is first used.
