@@ -129,8 +129,11 @@ pub fn is_about_health(kind: AlertKind) -> bool {
 /// Computes a cluster's remedies from the latest probes, without probing again.
 async fn for_cluster(app: &App, id: &ClusterId) -> Vec<Remedy> {
     let lookup = async {
-        remedies::find(app, &clusters::view_from_last_probes(app, clusters::get(app, id).await?).await?)
-            .await
+        remedies::find(
+            app,
+            &clusters::view_from_last_probes(app, clusters::get(app, id).await?).await?,
+        )
+        .await
     };
     or_none(Box::pin(lookup).await)
 }

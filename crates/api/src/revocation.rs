@@ -26,7 +26,9 @@ struct Recipient {
 impl Recipient {
     /// If access cannot be checked, the response continues until the next check.
     async fn has_access(&self) -> bool {
-        people::is_still_authorized(&self.app, &self.actor, &self.project, self.role).await.unwrap_or(true)
+        people::is_still_authorized(&self.app, &self.actor, &self.project, self.role)
+            .await
+            .unwrap_or(true)
     }
 }
 

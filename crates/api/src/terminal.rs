@@ -202,8 +202,13 @@ fn not_allowed() -> ConsoleEnded {
 }
 
 async fn has_access(session: &mut TerminalSession) -> Result<bool, Error> {
-    people::is_still_authorized(&session.app, &session.caller.actor, &session.caller.project.id, Role::Admin)
-        .await
+    people::is_still_authorized(
+        &session.app,
+        &session.caller.actor,
+        &session.caller.project.id,
+        Role::Admin,
+    )
+    .await
 }
 
 async fn send(socket: &mut WebSocket, output: &ConsoleOutput) -> Result<(), ConsoleEnded> {

@@ -1,9 +1,7 @@
 //! Exit codes, and the only mapping from errors to exit codes.
 
 use mainstay_api_types::{Operation, OperationStatus};
-use mainstay_model::{
-    Error, ErrorCode, ErrorKind, error::sanitize, open_enum::OpenEnum,
-};
+use mainstay_model::{Error, ErrorCode, ErrorKind, error::sanitize, open_enum::OpenEnum};
 
 /// The exit codes. Scripts depend on these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,8 @@
 //!
 //! `cargo run --release -p mainstay-control --example retention`
 use mainstay_control::plan::backups::retention::{
-    Class, Clock, DeletionBlockers, Policy, RetentionItem, RetentionStatus, Rules, ScheduleInfo, plan,
+    Class, Clock, DeletionBlockers, Policy, RetentionItem, RetentionStatus, Rules, ScheduleInfo,
+    plan,
 };
 use mainstay_model::{
     BackupId, ScheduleId, StorageId, Time,
@@ -52,7 +53,8 @@ fn main() {
     let mut kept = 0;
     let mut gone = 0;
     for (policy, items) in &clusters {
-        let plan = plan(policy, items, &DeletionBlockers::default(), Clock { now, last: Some(now) });
+        let plan =
+            plan(policy, items, &DeletionBlockers::default(), Clock { now, last: Some(now) });
         (kept, gone) = (kept + plan.keep.len(), gone + plan.delete.len());
     }
     println!(

@@ -155,7 +155,7 @@ impl Etcd {
                     ProstCodec::<Req, Resp>::default(),
                 )
                 .await;
-            answer.map(tonic::Response::into_inner).map_err(failure)
+            answer.map(tonic::Response::into_inner).map_err(error_from_status)
         };
         tokio::time::timeout(self.timeout, answer)
             .await

@@ -365,7 +365,9 @@ impl World {
                     .into_iter()
                     .for_each(|answer| self.send(to, from, Message::Answer(epoch, answer)));
             }
-            Message::Answer(epoch, answer) => node.lead.on_election_reply(id.unwrap(), epoch, answer),
+            Message::Answer(epoch, answer) => {
+                node.lead.on_election_reply(id.unwrap(), epoch, answer)
+            }
             Message::Done(life, work) if node.life == life => {
                 let outcome = self.work(to, work)?;
                 self.nodes[to].lead.on_action_finished(outcome, now);

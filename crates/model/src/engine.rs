@@ -1,7 +1,8 @@
 //! The catalogue entry of an engine as users see it.
 
-use crate::{open_enum::OpenEnum, 
+use crate::{
     Action, amount, build::EngineBuild, cluster::ClusterMode, migration::MigrationProfile,
+    open_enum::OpenEnum,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,9 @@
 //! A cluster's maintenance window, what Mainstay did in it, and the updates that wait.
 
-use crate::{open_enum::OpenEnum, Action, NodeId, OperationId, Time, cluster::VersionConfig, timing::RecurringWindow};
+use crate::{
+    Action, NodeId, OperationId, Time, cluster::VersionConfig, open_enum::OpenEnum,
+    timing::RecurringWindow,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,12 +1,13 @@
 //! A node: one running engine instance of a cluster.
 
-use crate::{open_enum::OpenEnum, 
+use crate::{
     Action, ClusterId, HostId, Message, NodeId, Time,
     cluster::SocketAddress,
     engine::{PendingSetting, RefusedSettings},
     health::HealthFindings,
     kernel::KernelReport,
     node_limit::{LimitEffect, NodeLimit},
+    open_enum::OpenEnum,
     shard::ShardState,
 };
 use serde::{Deserialize, Serialize};

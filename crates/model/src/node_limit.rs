@@ -1,7 +1,7 @@
 //! The resources that a database server can exhaust: connections, memory, transaction IDs, the
 //! values of a sequence, its disk.
 
-use crate::{open_enum::OpenEnum, Action, amount};
+use crate::{Action, amount, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -147,9 +147,9 @@ impl NodeLimit {
     /// `its 40 connections`.
     pub fn subject(&self) -> String {
         let Some(name) = self.name.known() else {
-return format!("its {}", self.name.text(LimitName::as_str));
-};
-match name {
+            return format!("its {}", self.name.text(LimitName::as_str));
+        };
+        match name {
             LimitName::Connections => format!("its {} connections", self.max),
             LimitName::Memory => format!("its {} of memory", amount::approximate_size(self.max)),
             LimitName::TransactionIds => "its transaction IDs".into(),

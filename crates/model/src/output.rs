@@ -3,10 +3,11 @@
 //! Results are stored, and scripts read them. A new field needs a default, because earlier releases
 //! stored results without it.
 
-use crate::{open_enum::{OpenEnum, OpenObject}, 
+use crate::{
     BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time,
     migration::{MigrationNouns, SourceEffect},
     node::PositionUnit,
+    open_enum::{OpenEnum, OpenObject},
     restore::DeltaBytes,
     route::MovedSessions,
 };

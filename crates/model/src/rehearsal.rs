@@ -1,7 +1,7 @@
 //! The report of a rehearsal: a disaster recovery from the kit and the off-site storages, whose
 //! result is checked and deleted.
 
-use crate::{open_enum::OpenEnum, Action, RehearsalId, Time, backup::Check};
+use crate::{Action, RehearsalId, Time, backup::Check, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -118,10 +118,15 @@ impl Rehearsal {
     /// Why the rehearsal did not pass: its own error and those of its clusters. `None` if there are
     /// none.
     pub fn failure(&self) -> Option<String> {
-        let failed =
-            self.clusters.iter().filter(|cluster| cluster.result != RehearsalResult::Passed && cluster.result != RehearsalResult::Skipped);
+        let failed = self.clusters.iter().filter(|cluster| {
+            cluster.result != RehearsalResult::Passed && cluster.result != RehearsalResult::Skipped
+        });
         let reasons = failed.map(|cluster| {
-            format!("{}: {}", cluster.cluster, cluster.reason.as_deref().unwrap_or(cluster.result.text(RehearsalResult::as_str)))
+            format!(
+                "{}: {}",
+                cluster.cluster,
+                cluster.reason.as_deref().unwrap_or(cluster.result.text(RehearsalResult::as_str))
+            )
         });
         let all: Vec<String> = self.error.clone().into_iter().chain(reasons).collect();
         (!all.is_empty()).then(|| all.join("; "))
@@ -189,7 +194,12 @@ impl RehearsedCluster {
     fn section(&self) -> Vec<String> {
         let mut lines = vec![
             String::new(),
-            format!("## {}/{}: {}", self.project, self.cluster, self.result.text(RehearsalResult::as_str)),
+            format!(
+                "## {}/{}: {}",
+                self.project,
+                self.cluster,
+                self.result.text(RehearsalResult::as_str)
+            ),
             String::new(),
         ];
         lines.extend(self.backup.iter().map(|backup| format!("- Backup: {backup}")));

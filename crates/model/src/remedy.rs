@@ -1,7 +1,7 @@
 //! Remedies: the next steps that bring an unhealthy cluster back. They are computed on demand and
 //! never stored.
 
-use crate::{open_enum::OpenEnum, Action, ActionKind, Message, Time};
+use crate::{Action, ActionKind, Message, Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -144,7 +144,11 @@ impl Remedy {
         } else {
             format!(", which {}", self.describe_loss())
         };
-        match self.command.as_ref().filter(|_| self.action.known().is_none_or(RemedyAction::is_request)) {
+        match self
+            .command
+            .as_ref()
+            .filter(|_| self.action.known().is_none_or(RemedyAction::is_request))
+        {
             Some(command) => format!("{title} with `{command}`{loss}"),
             None => title,
         }
@@ -167,8 +171,9 @@ pub fn repair_hint(cluster: &str) -> Message {
 /// The next step for `cluster repair --yes`: the first that loses no writes, and needs neither
 /// manual work nor a decision. It skips `tried`: the steps performed, and the expired waits.
 pub fn next_unattended<'a>(remedies: &'a [Remedy], tried: &[Remedy]) -> Option<&'a Remedy> {
-    let is_harmless =
-        |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.known_action().needs_decision();
+    let is_harmless = |remedy: &&Remedy| {
+        remedy.loss == RemedyLoss::None && !remedy.known_action().needs_decision()
+    };
     let is_new = |remedy: &&Remedy| !tried.iter().any(|earlier| earlier.is_same_as(remedy));
     remedies
         .iter()

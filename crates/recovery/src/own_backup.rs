@@ -147,7 +147,8 @@ impl Candidates {
             if !self.is_chosen_by_user {
                 own.backup.refuse_newer_unchecked(own_backups(&self.found))?;
             }
-            let reference = recovery::recovery_key_ref(&own.storage, &own.project, &own.repository, key);
+            let reference =
+                recovery::recovery_key_ref(&own.storage, &own.project, &own.repository, key);
             match files::download(storages, &reference, &own.backup.snapshot, dir).await {
                 Ok(()) => return Ok(own.clone()),
                 Err(e) if is_damage(&e) => {

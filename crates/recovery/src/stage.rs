@@ -107,7 +107,8 @@ pub async fn stage(
     .await?;
     let mut warnings = candidates.warnings;
     let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere };
-    warnings.extend(control_plane_key::reconcile_after_recovery(&database, &used, made_at, now).await?);
+    warnings
+        .extend(control_plane_key::reconcile_after_recovery(&database, &used, made_at, now).await?);
     if kit.storages.iter().all(|spec| spec.place != own.storage.place) {
         warnings.push(format!(
             "Mainstay's newest backup is in storage {}, which only an older backup has led to; keep \
@@ -133,7 +134,8 @@ pub async fn stage(
         local: request.local_storage,
     };
     let report =
-        reconcile::reconcile_database(&database, storages, &origin, recovery::describe_backup, now).await?;
+        reconcile::reconcile_database(&database, storages, &origin, recovery::describe_backup, now)
+            .await?;
     let last_seen = coverage::last_upload(&database).await?.map_or(made_at, |at| at.max(made_at));
     let OwnBackup { backup, storage, .. } = own;
     Ok((StagedSelfBackup { store: database, backup, storage, warnings, last_seen }, report))

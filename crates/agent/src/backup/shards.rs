@@ -255,7 +255,7 @@ fn merge_metadata(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
         shards.iter().map(|shard| shard.metadata.node.as_str()).collect::<Vec<_>>().join(", ");
     metadata.memory_bytes = shards.iter().map(|shard| shard.metadata.memory_bytes).sum();
     metadata.as_of = shards.iter().filter_map(|shard| shard.metadata.as_of).min();
-    Ok(BackupMetadata { shards, ..facts })
+    Ok(BackupMetadata { shards, ..metadata })
 }
 
 #[cfg(test)]

@@ -242,7 +242,7 @@ impl FileSink for PipeSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         for part in bytes.chunks(FILE_BUFFER_BYTES / 2) {
             let should_stop = || self.pipe.is_closed() || self.progress.is_cancelled();
-            let chunk = self.budget.chunk(part, should_stop).ok_or_else(abandoned)?;
+            let chunk = self.budget.chunk(part, should_stop).ok_or_else(abandoned_error)?;
             self.pipe.push(chunk);
         }
         Ok(())

@@ -232,7 +232,10 @@ impl Agent {
         let installs = self.installs.clone();
         let owned_build = build.clone();
         blocking(move || {
-            installs.cache.drop_damaged(&owned_build).and_then(|()| installs.prepare_install(&owned_build))
+            installs
+                .cache
+                .drop_damaged(&owned_build)
+                .and_then(|()| installs.prepare_install(&owned_build))
         })
         .await?;
         self.fetch_packages(build, progress).await?;
@@ -430,9 +433,10 @@ impl Agent {
             ));
         }
         let installs = self.installs.clone();
-        let removed =
-            blocking(move || installs.discard(&build).and_then(|()| installs.cache.remove_build(&build)))
-                .await;
+        let removed = blocking(move || {
+            installs.discard(&build).and_then(|()| installs.cache.remove_build(&build))
+        })
+        .await;
         self.engine_cache.invalidate();
         removed.map(|()| Done {})
     }

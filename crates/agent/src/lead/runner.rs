@@ -14,7 +14,7 @@ use crate::{
     agent::Agent,
     lead::{lease_thread::resume_panic, state::FailoverNode},
 };
-use mainstay_coordination::{Action, Engine, FailoverMachine, HangDetector, OwnGate, LifeSign};
+use mainstay_coordination::{Action, Engine, FailoverMachine, HangDetector, LifeSign, OwnGate};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, NodeId, Result,

@@ -414,7 +414,7 @@ impl Agent {
             exact: Default::default(),
             estimates: Default::default(),
             stop: None,
-            ..facts.clone()
+            ..metadata.clone()
         };
         let metadata =
             if staged.verb.replay.is_some() || is_merged { &without_counts } else { metadata };

@@ -33,6 +33,8 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
     assert!(refused.message.contains("refuses"), "{refused}");
     assert!(refused.message.contains("space exceeded"), "{refused}");
     etcd.health(0).await.unwrap();
-    eventually("the alarm is seen", async || etcd.member_problem(0).await.unwrap().contains("etcd is full"))
-        .await;
+    eventually("the alarm is seen", async || {
+        etcd.member_problem(0).await.unwrap().contains("etcd is full")
+    })
+    .await;
 }

@@ -51,7 +51,8 @@ pub(crate) async fn attach(
             .and_then(|entry| entry.experimental_note()),
     );
     if query.is_true("dry_run") {
-        let (examined, is_new) = attach::plan_attach(&shared.app, &caller.project, &attachment).await?;
+        let (examined, is_new) =
+            attach::plan_attach(&shared.app, &caller.project, &attachment).await?;
         let cluster = examined.cluster;
         let outcome = if is_new { "can be attached" } else { "can get these settings" };
         let summary = format!(

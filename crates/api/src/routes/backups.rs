@@ -327,7 +327,12 @@ pub(crate) async fn drill(
         ));
         return dry_run.locking(backup.id.as_str()).planned(&shared).await;
     }
-    accepted(&shared, &backups::start_restore_test(&shared.app, &caller.actor, &backup).await?, None).await
+    accepted(
+        &shared,
+        &backups::start_restore_test(&shared.app, &caller.actor, &backup).await?,
+        None,
+    )
+    .await
 }
 
 pub(crate) async fn undelete(
@@ -384,8 +389,11 @@ pub(crate) async fn commands(
     Path(id): Path<String>,
 ) -> Answer {
     let backup = find_backup(&shared, &caller, &id).await?;
-    let copies: Vec<_> =
-        backups::manual_restore_commands(&shared.app, &backup).await?.into_iter().map(kit::commands).collect();
+    let copies: Vec<_> = backups::manual_restore_commands(&shared.app, &backup)
+        .await?
+        .into_iter()
+        .map(kit::commands)
+        .collect();
     let commands = copies
         .iter()
         .find(|copy| copy.error.is_none())

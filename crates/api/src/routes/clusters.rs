@@ -47,7 +47,7 @@ use mainstay_control::{
         nodes,
     },
     services::{
-        clusters::{require_not_deleted, require_managed, require_running, require_unprotected},
+        clusters::{require_managed, require_not_deleted, require_running, require_unprotected},
         hosts::engines,
     },
 };
@@ -152,7 +152,10 @@ pub(crate) async fn create(
             }
             None => DryRunPlan::of::<create_cluster::CreateCluster>(summary).also(format!(
                 "hosts of the nodes: {}",
-                create::choose_hosts(&shared.app, &caller.project, &planned, &new).await?.names.join(", ")
+                create::choose_hosts(&shared.app, &caller.project, &planned, &new)
+                    .await?
+                    .names
+                    .join(", ")
             )),
         };
         let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
@@ -160,9 +163,12 @@ pub(crate) async fn create(
             .into_iter()
             .chain(new.require_tls.then(|| "clients must use TLS".into()))
             .fold(dry_run, DryRunPlan::also);
-        let window =
-            maintenance_window::for_new_cluster(&shared.app, &planned.engine, &new.maintenance_window)
-                .await?;
+        let window = maintenance_window::for_new_cluster(
+            &shared.app,
+            &planned.engine,
+            &new.maintenance_window,
+        )
+        .await?;
         let dry_run =
             window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
         let sentence = |setting: mainstay_model::engine::RecommendedSetting| {
@@ -239,8 +245,12 @@ pub(crate) async fn patch(
     let mut cluster = on_cluster::find(&shared, &caller, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     if let Some(replication) = body.replication {
-        mainstay_control::services::nodes::replication::validate_mode(&shared.app, &cluster, replication)
-            .await?;
+        mainstay_control::services::nodes::replication::validate_mode(
+            &shared.app,
+            &cluster,
+            replication,
+        )
+        .await?;
     }
     let lifetime =
         body.expires.as_deref().map(mainstay_model::cluster_copy::parse_lifetime).transpose()?;
@@ -383,7 +393,10 @@ async fn plan_deletion(
         .warning(deletion_warnings(shared, cluster, body, machines).await?)
         .also(describe_final_backup(body))
         .also(describe_remaining_backups(shared, body, remaining, removed))
-        .number("connections_cut", impact::count_endpoint_sessions(&shared.app, &cluster.id, false).await)
+        .number(
+            "connections_cut",
+            impact::count_endpoint_sessions(&shared.app, &cluster.id, false).await,
+        )
         .number("backups_left", Some(remaining))
         .number("backups_removed", Some(removed))
         .locking(cluster.id.as_str())
@@ -433,7 +446,9 @@ fn describe_remaining_backups(
 
 pub(crate) async fn stop(on: OnCluster) -> Answer {
     let check = async |cluster: &Cluster| {
-        require_not_deleted(cluster).and(require_managed(cluster)).and_then(|()| require_unprotected(cluster, "stopped"))
+        require_not_deleted(cluster)
+            .and(require_managed(cluster))
+            .and_then(|()| require_unprotected(cluster, "stopped"))
     };
     on.run::<stop::StopCluster, _, _>(
         "all nodes will stop and client connections will be closed",
@@ -456,7 +471,8 @@ pub(crate) async fn start(on: OnCluster) -> Answer {
 
 pub(crate) async fn start_empty(on: OnCluster, Body(body): Body<dto::Confirm>) -> Answer {
     let app = &on.shared.app;
-    let check = async |cluster: &Cluster| clusters::start_empty::require_no_data(app, cluster).await;
+    let check =
+        async |cluster: &Cluster| clusters::start_empty::require_no_data(app, cluster).await;
     let submit = async |cluster: &Cluster| {
         clusters::start_empty::start(app, &on.caller.actor, cluster, body.confirm.as_deref()).await
     };
@@ -485,12 +501,14 @@ pub(crate) async fn reindex(on: OnCluster) -> Answer {
         clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await
     };
     let summary = "indexes whose sort order has changed will be rebuilt; queries of a table will wait while one of its indexes is rebuilt";
-    on.run::<reindex::Reindex, _, _>(summary, async |cluster| require_running(cluster), submit).await
+    on.run::<reindex::Reindex, _, _>(summary, async |cluster| require_running(cluster), submit)
+        .await
 }
 
 pub(crate) async fn rotate(on: OnCluster) -> Answer {
-    let submit =
-        async |cluster: &Cluster| clusters::rotate_credentials(&on.shared.app, &on.caller.actor, cluster).await;
+    let submit = async |cluster: &Cluster| {
+        clusters::rotate_credentials(&on.shared.app, &on.caller.actor, cluster).await
+    };
     on.run::<rotate_password::Rotate, _, _>(
         "the password will be changed; the old one will no longer work",
         async |cluster| require_running(cluster),
@@ -503,7 +521,8 @@ pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
     let submit = async |cluster: &Cluster| {
         clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await
     };
-    let check = async |cluster: &Cluster| clusters::require_movable_endpoint(&on.shared.app, cluster);
+    let check =
+        async |cluster: &Cluster| clusters::require_movable_endpoint(&on.shared.app, cluster);
     on.run::<move_endpoint::MoveEndpoint, _, _>(
         "the address of the endpoint will change and open connections will be closed",
         check,
@@ -555,7 +574,8 @@ pub(crate) async fn resync(on: OnCluster, Body(body): Body<dto::Resync>) -> Answ
     let dry_run = dry_run
         .warning(nodes::rebuild_warnings(app, &cluster, &chosen).await?)
         .number("bytes_to_copy", bytes);
-    let dry_run = dry_run.number("connections_cut", impact::count_node_connections(app, &topology, &chosen).await);
+    let dry_run = dry_run
+        .number("connections_cut", impact::count_node_connections(app, &topology, &chosen).await);
     dry_run.locking(cluster.id.as_str()).planned(&on.shared).await
 }
 

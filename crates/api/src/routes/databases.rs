@@ -101,7 +101,10 @@ pub(crate) async fn delete(
                 .collect(),
         );
         let dry_run = dry_run.warning(
-            slots::database_deletion_warning(&shared.app, &cluster.id, &name).await?.into_iter().collect(),
+            slots::database_deletion_warning(&shared.app, &cluster.id, &name)
+                .await?
+                .into_iter()
+                .collect(),
         );
         return dry_run.without(&["create"]).locking(cluster.id.as_str()).planned(shared).await;
     }

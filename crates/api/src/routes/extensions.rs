@@ -61,7 +61,8 @@ async fn set(on: OnCluster, change: ExtensionChange<'_>) -> Answer {
             format!("extension {} and its database objects will be removed{location}", change.name)
         }
     };
-    let check = async |cluster: &Cluster| extensions::find_available(app, cluster, change).await.map(drop);
+    let check =
+        async |cluster: &Cluster| extensions::find_available(app, cluster, change).await.map(drop);
     let submit = async |cluster: &Cluster| extensions::set(app, actor, cluster, change).await;
     on.run::<SetExtension, _, _>(&summary, check, submit).await
 }

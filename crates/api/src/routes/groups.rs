@@ -122,7 +122,8 @@ pub(crate) async fn backups(
 ) -> Answer {
     let group = get(&shared, &caller, &id).await?;
     let backup_page =
-        groups::list_backups(&shared.app, &caller.project.id, Some(&group.id), &query.paging()?).await?;
+        groups::list_backups(&shared.app, &caller.project.id, Some(&group.id), &query.paging()?)
+            .await?;
     Ok(page(backup_page, views::group_backup).into_response())
 }
 

@@ -39,7 +39,9 @@ pub(super) fn access(
     let fingerprint = fingerprint.filter(|text| !text.trim().is_empty());
     Ok(Access {
         login: SshLogin::parse(&login, fingerprint.as_deref())?,
-        one_time_credential: ssh_key.map(SshCredential::Key).or(password.map(SshCredential::Password)),
+        one_time_credential: ssh_key
+            .map(SshCredential::Key)
+            .or(password.map(SshCredential::Password)),
     })
 }
 

@@ -45,8 +45,10 @@ pub(crate) async fn set(on: OnCluster, Body(body): Body<dto::SetMaintenanceWindo
 }
 
 fn plan(cluster: &str, window: Option<&MaintenanceWindow>, is_open: bool) -> dto::Plan {
-    let description =
-        window.map_or("the cluster has no maintenance window".into(), maintenance_window::describe_window);
+    let description = window.map_or(
+        "the cluster has no maintenance window".into(),
+        maintenance_window::describe_window,
+    );
     let summary = vec![
         format!("the maintenance window of {cluster} will change").into(),
         format!("after that, {description}").into(),

@@ -18,7 +18,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
     app::SignedInUser,
-    requests::people::{self, SESSION_IDLE_SECONDS, Profile, projects},
+    requests::people::{self, Profile, SESSION_IDLE_SECONDS, projects},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, SessionId,
@@ -184,7 +184,8 @@ pub(crate) async fn end_others(
     let person = visitor.person()?;
     on(&visitor, person);
     let ended =
-        people::end_other_sessions(&shared.app, person.user_id(), Some(person.session_id())).await?;
+        people::end_other_sessions(&shared.app, person.user_id(), Some(person.session_id()))
+            .await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 

@@ -80,7 +80,8 @@ pub(crate) async fn add(
     Body(body): Body<dto::AddMember>,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    let user = people::find_user(&shared.app, &body.user).await.map_err(|e| e.with_field("user"))?;
+    let user =
+        people::find_user(&shared.app, &body.user).await.map_err(|e| e.with_field("user"))?;
     let member = people::add_member(&shared.app, &project, &user, body.role).await?;
     Ok((StatusCode::CREATED, Json(one(&shared.app, &project.id, member.user.id.as_str()).await?))
         .into_response())

@@ -36,7 +36,8 @@ pub(crate) async fn show(
             .into());
         }
     };
-    let chart = requests::monitoring::metrics::chart_until(&shared.app, &cluster, range, until).await?;
+    let chart =
+        requests::monitoring::metrics::chart_until(&shared.app, &cluster, range, until).await?;
     let marks = requests::monitoring::activity::graph_markers(
         &shared.app,
         &cluster,

@@ -277,15 +277,18 @@ pub(crate) async fn remove(
                 (Some(machines), warnings.into_iter().map(Message::from).collect())
             },
         )?,
-        false => {
-            (None, machines::idle_warnings(&shared.app, std::slice::from_ref(&removed_node.id)).await?)
-        }
+        false => (
+            None,
+            machines::idle_warnings(&shared.app, std::slice::from_ref(&removed_node.id)).await?,
+        ),
     };
     warnings.extend(nodes::too_few_copies_warning(&shared.app, &removed_node.id));
     if query.is_true("dry_run") {
         let node = nodes::find_removable(&shared.app, &topology, &node).await?;
         let replicas_left = impact::replicas_without(&topology, &node.id);
-        let clients = impact::count_node_connections(&shared.app, &topology, std::slice::from_ref(&node.id)).await;
+        let clients =
+            impact::count_node_connections(&shared.app, &topology, std::slice::from_ref(&node.id))
+                .await;
         let shard_warning = cluster.shard_of(&node.id).filter(|_| replicas_left == 0);
         let shard_warning = shard_warning.map(|shard| {
             format!(
@@ -314,7 +317,10 @@ pub(crate) async fn remove(
             )
             .number("connections_cut", clients)
             .number("replicas_left", Some(replicas_left))
-            .number("backups_left", Some(impact::count_restorable_backups(&shared.app, &cluster.id).await?))
+            .number(
+                "backups_left",
+                Some(impact::count_restorable_backups(&shared.app, &cluster.id).await?),
+            )
             .locking(cluster.id.as_str())
             .planned(&shared)
             .await;
@@ -345,7 +351,8 @@ pub(crate) async fn promote(
         if cluster.is_sharded() {
             let dry_run = plan_shard_promotion(
                 node,
-                &nodes::choose_promotion(&shared.app, &topology, node, body.allow_data_loss).await?,
+                &nodes::choose_promotion(&shared.app, &topology, node, body.allow_data_loss)
+                    .await?,
             );
             return dry_run.locking(cluster.id.as_str()).planned(&shared).await;
         }
@@ -367,9 +374,11 @@ pub(crate) async fn promote(
             Promotion::Reinstated => plan_reinstatement(&cluster, node),
         };
         let unlogged_warning = unlogged::warning(&shared.app, &topology).await?;
-        let dry_run = dry_run
-            .warning(unlogged_warning.into_iter().chain(lost_slots).collect())
-            .number("connections_cut", impact::count_endpoint_sessions(&shared.app, &cluster.id, true).await);
+        let dry_run =
+            dry_run.warning(unlogged_warning.into_iter().chain(lost_slots).collect()).number(
+                "connections_cut",
+                impact::count_endpoint_sessions(&shared.app, &cluster.id, true).await,
+            );
         return dry_run.locking(cluster.id.as_str()).planned(&shared).await;
     }
     let operation = nodes::promote(

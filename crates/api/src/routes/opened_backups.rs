@@ -50,7 +50,8 @@ pub(crate) async fn contents(
     Path(id): Path<String>,
     query: Query,
 ) -> Answer {
-    let opened = open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
+    let opened =
+        open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
     Ok(Json(opened.contents(&shared.app).await?).into_response())
 }
 
@@ -75,7 +76,8 @@ pub(crate) async fn file(
 ) -> Answer {
     let name = query.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
     let format = query.word("as")?.unwrap_or(ExportFormat::Csv);
-    let opened = open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
+    let opened =
+        open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
     caller.on("operation", &id, "open_backup");
     let chunks = opened.export(&shared.app, name.into(), format).await?;
     let extension = if format == ExportFormat::Csv { "csv" } else { "sql" };

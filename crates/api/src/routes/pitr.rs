@@ -45,8 +45,9 @@ pub(crate) async fn set(on: OnCluster, Body(body): Body<dto::SetPointInTime>) ->
         }
     };
     let settings = wish(body);
-    let check =
-        async |cluster: &Cluster| pitr::resolve_config(&on.shared.app, cluster, &settings).await.map(drop);
+    let check = async |cluster: &Cluster| {
+        pitr::resolve_config(&on.shared.app, cluster, &settings).await.map(drop)
+    };
     let submit = async |cluster: &Cluster| {
         pitr::set(&on.shared.app, &on.caller.actor, cluster, &settings).await
     };

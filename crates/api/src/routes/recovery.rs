@@ -59,7 +59,9 @@ async fn source_as_of(
     time: Option<String>,
 ) -> Result<RecoverySource> {
     match time {
-        Some(time) => from.as_of(&shared.app, deleted::parse_past_time(&time, shared.app.now())?).await,
+        Some(time) => {
+            from.as_of(&shared.app, deleted::parse_past_time(&time, shared.app.now())?).await
+        }
         None => Ok(from),
     }
 }

@@ -36,8 +36,12 @@ async fn plan_resize(
     cluster: &Cluster,
     size: dto::NodeSize,
 ) -> Result<PlannedResize> {
-    resize::plan(&shared.app, cluster, resize::choose_size(&shared.app, cluster, &wish(size)).await?)
-        .await
+    resize::plan(
+        &shared.app,
+        cluster,
+        resize::choose_size(&shared.app, cluster, &wish(size)).await?,
+    )
+    .await
 }
 
 fn resize_dry_run(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'static> {

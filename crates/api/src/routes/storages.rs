@@ -239,7 +239,13 @@ pub(crate) async fn chosen(
     body: dto::AddStorage,
 ) -> Result<NewStorage> {
     let new = new_storage(body)?;
-    requests::storages::require_allowed_directory(&shared.app, &caller.actor, &caller.project.id, &new.place).await?;
+    requests::storages::require_allowed_directory(
+        &shared.app,
+        &caller.actor,
+        &caller.project.id,
+        &new.place,
+    )
+    .await?;
     Ok(new)
 }
 
@@ -327,7 +333,8 @@ pub(crate) async fn set(
         )
         .into());
     }
-    let host_key = body.host_key.as_deref().map(requests::storages::normalize_host_key).transpose()?;
+    let host_key =
+        body.host_key.as_deref().map(requests::storages::normalize_host_key).transpose()?;
     if body.session_token.is_some() && row.kind != "s3" {
         return Err(Error::invalid(
             "session_token",

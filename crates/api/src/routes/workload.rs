@@ -145,8 +145,12 @@ pub(crate) async fn largest(
     Path(id): Path<String>,
 ) -> Answer {
     Ok(Json(
-        inspect::list_largest_items(&shared.app, &find(&shared, &caller, &id).await?, caller.is_viewer())
-            .await?,
+        inspect::list_largest_items(
+            &shared.app,
+            &find(&shared, &caller, &id).await?,
+            caller.is_viewer(),
+        )
+        .await?,
     )
     .into_response())
 }

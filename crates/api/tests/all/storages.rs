@@ -49,7 +49,12 @@ async fn a_secret_goes_in_and_never_comes_out() {
         let row = storages::resolve(&s.app, &s.project.id, name).await.unwrap();
         // The agent gets it; the row, the replies and the audit do not.
         assert_eq!(
-            storages::spec_with_credentials(&s.app.store, &row).await.unwrap().secret.unwrap().reveal(),
+            storages::spec_with_credentials(&s.app.store, &row)
+                .await
+                .unwrap()
+                .secret
+                .unwrap()
+                .reveal(),
             secret
         );
         let seen = [

@@ -15,8 +15,7 @@ use crate::{
 use futures::future::LocalBoxFuture;
 use mainstay_api_types::BuildOnHosts;
 use mainstay_builds::{
-    ARCH, Cache, Catalogue, Channel, Installs, download, require_supported, unpack_to,
-    write_bundle,
+    ARCH, Cache, Catalogue, Channel, Installs, download, require_supported, unpack_to, write_bundle,
 };
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{

@@ -259,7 +259,8 @@ async fn view_with(
     {
         overview.last_good = app.last_good_backup(source).await?;
     }
-    let drills = LatestRestoreTests { newest: overview.newest_drill, passed: overview.passed_drill };
+    let drills =
+        LatestRestoreTests { newest: overview.newest_drill, passed: overview.passed_drill };
     let cluster = shards::with_probed_primaries(app, cluster);
     let nodes: Vec<NodeView> =
         overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();

@@ -152,8 +152,8 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         ),
     };
     let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
-    let lacks_database =
-        is_standby && !store::lease::is_standby_connected(&mut *app.store.read().await?, &host.id).await?;
+    let lacks_database = is_standby
+        && !store::lease::is_standby_connected(&mut *app.store.read().await?, &host.id).await?;
     let database_problem = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
     let status_reason = status_reason
         .or(lacks_database.then(|| database_problem.into()))

@@ -183,7 +183,11 @@ pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<Node
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, id_or_name)?.clone();
     probe::probe_cluster(app, &topology).await?;
-    Ok(requests::clusters::node_view(app, &shards::with_probed_primaries(app, topology.cluster), node))
+    Ok(requests::clusters::node_view(
+        app,
+        &shards::with_probed_primaries(app, topology.cluster),
+        node,
+    ))
 }
 
 pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, OperationId)> {

@@ -299,9 +299,14 @@ async fn prepare_new(
         Some(node) => services::hosts::placement::name_if_free(app, &cluster, &node.host).await?,
         None => None,
     };
-    let nodes =
-        services::clusters::new_node_records(app, &mut cluster, deployment.shards, 1, host.as_slice())
-            .await?;
+    let nodes = services::clusters::new_node_records(
+        app,
+        &mut cluster,
+        deployment.shards,
+        1,
+        host.as_slice(),
+    )
+    .await?;
     let accounts = services::clusters::new_accounts(app, &cluster).await?;
     let row =
         Restore { until: planned.until, ..new_running_row(app, &planned.backup.id, &cluster) };

@@ -23,7 +23,7 @@ use crate::{
     services::{
         backups::{damage, own_history, self_backup},
         people::projects,
-        storages::{self, LOCAL_STORAGE_NAME, CREDENTIALS_SECRET, comparison, undeletable},
+        storages::{self, CREDENTIALS_SECRET, LOCAL_STORAGE_NAME, comparison, undeletable},
     },
 };
 use mainstay_drivers::storage::{
@@ -71,7 +71,13 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
             Err(e) if e.kind == mainstay_model::ErrorKind::NotFound => {
                 store::storages::insert(
                     &mut tx,
-                    &storages::new_storage_record(&project.id, LOCAL_STORAGE_NAME, &place, None, app.now())?,
+                    &storages::new_storage_record(
+                        &project.id,
+                        LOCAL_STORAGE_NAME,
+                        &place,
+                        None,
+                        app.now(),
+                    )?,
                 )
                 .await?;
             }
@@ -94,8 +100,11 @@ fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
 /// Creates the storage `local` of a new project.
 pub(crate) async fn insert_local(app: &App, tx: &mut Tx, project: &Project) -> Result<()> {
     let place = StorageLocation::Local { path: local_path(app, project) };
-    store::storages::insert(tx, &storages::new_storage_record(&project.id, LOCAL_STORAGE_NAME, &place, None, app.now())?)
-        .await
+    store::storages::insert(
+        tx,
+        &storages::new_storage_record(&project.id, LOCAL_STORAGE_NAME, &place, None, app.now())?,
+    )
+    .await
 }
 
 /// Fails if the caller may not use this directory. Administrators may use any directory except
@@ -175,7 +184,8 @@ async fn add_with_purpose(
     validate_offsite(&new.place, new.offsite)?;
     locations::validate_egress(&new.place, &app.options.own_addresses).await?;
     require_unique(app, project, &name, &new.place, purpose).await?;
-    let row = storages::new_storage_record(project, name.as_str(), &new.place, new.region, app.now())?;
+    let row =
+        storages::new_storage_record(project, name.as_str(), &new.place, new.region, app.now())?;
     let row = StorageRow { limits: new.limits, offsite: new.offsite, ..row };
     let secret = new.secret.clone();
     let storage = StorageSpec {
@@ -193,7 +203,14 @@ async fn add_with_purpose(
     let mut tx = app.store.begin_write().await?;
     store::storages::insert(&mut tx, &row).await?;
     if let Some(secret) = &new.secret {
-        store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), CREDENTIALS_SECRET, secret).await?;
+        store::secrets::put(
+            &mut tx,
+            app.store.sealer(),
+            row.id.as_str(),
+            CREDENTIALS_SECRET,
+            secret,
+        )
+        .await?;
     }
     store::commit(tx).await?;
     Ok((row, report))
@@ -329,7 +346,14 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     };
     store::storages::update(&mut tx, &row).await?;
     if let Some(secret) = &secret {
-        store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), CREDENTIALS_SECRET, secret).await?;
+        store::secrets::put(
+            &mut tx,
+            app.store.sealer(),
+            row.id.as_str(),
+            CREDENTIALS_SECRET,
+            secret,
+        )
+        .await?;
     }
     crate::services::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
     store::commit(tx).await?;
@@ -341,7 +365,10 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
 
 /// Whether a check failed for another reason than a lack of space or damage that new backups avoid.
 pub(crate) fn is_broken(report: &StorageReport) -> bool {
-    report.rows.iter().any(|r| r.failed() && r.name != SPACE_CHECK && r.name != damage::DAMAGE_CHECK)
+    report
+        .rows
+        .iter()
+        .any(|r| r.failed() && r.name != SPACE_CHECK && r.name != damage::DAMAGE_CHECK)
 }
 
 const SPACE_CHECK: &str = "space";
@@ -401,8 +428,10 @@ pub async fn set_limits(
     store::commit(tx).await?;
     app.write_queue.set_limit(&row);
     // If this fails, the agent gets the limits with the next request.
-    if let Err(e) =
-        app.agent.call(&LimitStorage { storage: storages::spec_with_credentials(&app.store, &row).await? }).await
+    if let Err(e) = app
+        .agent
+        .call(&LimitStorage { storage: storages::spec_with_credentials(&app.store, &row).await? })
+        .await
     {
         tracing::warn!("running transfers to storage {} keep their previous speed: {e}", row.name);
     }
@@ -446,8 +475,10 @@ fn health_check_of(app: &App, report: &StorageReport) -> LastHealthCheck {
 
 /// Checks the storage now and saves the result, also if the check itself fails.
 pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
-    let checked =
-        app.agent.call(&CheckStorage { storage: storages::spec_with_credentials(&app.store, row).await? }).await;
+    let checked = app
+        .agent
+        .call(&CheckStorage { storage: storages::spec_with_credentials(&app.store, row).await? })
+        .await;
     let undeletable_row = undeletable_check(app, row).await?;
     let damaged = damage::damage_check(&mut *app.store.read().await?, row).await?;
     let is_reached = checked
@@ -506,7 +537,10 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
 async fn undeletable_check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     let left =
         store::undeletable_objects::of_storage(&mut *app.store.read().await?, &row.id).await?;
-    Ok(undeletable::leftovers_check(&left, self_backup::deletion_refusal(app, row).await?.as_deref()))
+    Ok(undeletable::leftovers_check(
+        &left,
+        self_backup::deletion_refusal(app, row).await?.as_deref(),
+    ))
 }
 
 /// Fails if the storage has parts of a WAL archive that are still needed.

@@ -117,7 +117,7 @@ pub(crate) async fn join_request(app: &App, topology: &Topology, node: &Node) ->
     Ok(JoinNode { plan: topology.plan(node)?, upstream: topology.peer(primary)?, from })
 }
 
-pub(crate) fn by_host<'a>(
+pub(crate) fn group_by_host<'a>(
     nodes: impl IntoIterator<Item = &'a Node>,
 ) -> BTreeMap<Option<HostId>, Vec<&'a Node>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();

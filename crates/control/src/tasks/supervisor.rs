@@ -27,7 +27,7 @@ const WAKE_DELAY: Duration = Duration::from_secs(2);
 type Run = for<'a> fn(&'a App) -> BoxFuture<'a, Result<()>>;
 
 /// Runs `task` once, records its result, and logs an error.
-pub async fn activate<T>(
+pub async fn run_supervised<T>(
     app: &App,
     task: &'static str,
     run: impl Future<Output = Result<T>>,

@@ -15,7 +15,9 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     unless_stopped,
-    users::{validate_changed_scope, validate_scope, is_mainstay_name, reserved, unmanaged_user_exists},
+    users::{
+        is_mainstay_name, reserved, unmanaged_user_exists, validate_changed_scope, validate_scope,
+    },
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize, text::pluralize};
 

@@ -28,7 +28,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{
-    require_backup_not_newer, chown_to_node_user, environment, remove_dir, remove_file,
+    chown_to_node_user, environment, remove_dir, remove_file, require_backup_not_newer,
 };
 use mainstay_model::{
     Error, ErrorCode,

@@ -4,7 +4,7 @@ use crate::{
     tls::{ca, echoing, now, secured, trusting},
     world::*,
 };
-use mainstay_gateway::{Authority, TlsSettings, TlsOptions};
+use mainstay_gateway::{Authority, TlsOptions, TlsSettings};
 use mainstay_model::{
     cluster::SocketAddress,
     connection::{ConnectionOutcome, EndpointKind},

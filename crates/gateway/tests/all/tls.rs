@@ -1,7 +1,7 @@
 //! Clients that speak TLS, those that do not, and those that fail at it.
 
 use crate::world::*;
-use mainstay_gateway::{Authority, TlsSettings, TlsOptions};
+use mainstay_gateway::{Authority, TlsOptions, TlsSettings};
 use mainstay_model::{
     Time,
     route::{ClientTls, ClusterRoute, EncryptionRequest, RouteTarget},

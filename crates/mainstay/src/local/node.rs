@@ -36,8 +36,10 @@ fn connect_to_agent(common: &Common, args: &LocalNode) -> Outcome<AgentClient> {
 pub(crate) async fn open(common: &Common, args: &LocalNode) -> Outcome<()> {
     let node =
         connect_to_agent(common, args)?.call(&StartNodeLocally { name: args.node.clone() }).await?;
-    let database = node.database.map(|name| format!("/{}", percent_encode(&name))).unwrap_or_default();
-    let url = format!("{}://{}@{}{database}", node.url_scheme, percent_encode(&node.user), node.address);
+    let database =
+        node.database.map(|name| format!("/{}", percent_encode(&name))).unwrap_or_default();
+    let url =
+        format!("{}://{}@{}{database}", node.url_scheme, percent_encode(&node.user), node.address);
     let login = Login {
         node: node.name,
         engine: node.engine,

@@ -15,7 +15,7 @@ use crate::server::{
     embedded::Server,
     now,
 };
-use mainstay_agent::{SELF_BACKUP_DIR, DATABASE_FILE, recovery};
+use mainstay_agent::{DATABASE_FILE, SELF_BACKUP_DIR, recovery};
 use mainstay_control::{
     requests::restores::{
         disaster::{
@@ -362,7 +362,8 @@ impl PlannedRecovery {
         )
         .await;
         let backed_up =
-            self_backup::check(&server.app, &self.data_dir.join(SELF_BACKUP_DIR), &mut None, true).await;
+            self_backup::check(&server.app, &self.data_dir.join(SELF_BACKUP_DIR), &mut None, true)
+                .await;
         let failed = self_backup::list(&server.app)
             .await
             .unwrap_or_default()

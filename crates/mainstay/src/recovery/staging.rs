@@ -100,14 +100,16 @@ pub(super) fn publish(staging: Staging) -> Result<bool> {
     if !agent.join(INSTALLATION_FILE).exists() {
         std::fs::rename(staging.join(INSTALLATION_FILE), agent.join(INSTALLATION_FILE))?;
     }
-    if dir.join(KEY_FILE).exists() && std::fs::read(dir.join(KEY_FILE))? != std::fs::read(staging.join(KEY_FILE))?
+    if dir.join(KEY_FILE).exists()
+        && std::fs::read(dir.join(KEY_FILE))? != std::fs::read(staging.join(KEY_FILE))?
     {
         std::fs::rename(dir.join(KEY_FILE), dir.join("key.before-recovery"))?;
     }
     std::fs::copy(staging.join(KEY_FILE), staging.join("key.new"))?;
-    for (from, to) in
-        [(staging.join("key.new"), dir.join(KEY_FILE)), (staging.join(DATABASE_FILE), dir.join(DATABASE_FILE))]
-    {
+    for (from, to) in [
+        (staging.join("key.new"), dir.join(KEY_FILE)),
+        (staging.join(DATABASE_FILE), dir.join(DATABASE_FILE)),
+    ] {
         File::open(&from)?.sync_all()?;
         std::fs::rename(&from, &to)?;
         File::open(dir)?.sync_all()?;

@@ -28,7 +28,8 @@ pub(crate) async fn find_repositories(
     spec: &StorageSpec,
     key: &Secret,
 ) -> Result<Vec<DiscoveredRepository>> {
-    recovery::discover_repositories(&open_storages(ReadOnly::default())?.storages, spec, key, now()).await
+    recovery::discover_repositories(&open_storages(ReadOnly::default())?.storages, spec, key, now())
+        .await
 }
 
 pub(crate) async fn find_incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {

@@ -126,7 +126,10 @@ impl ControlPlaneConfig {
             &serde_json::to_vec(&control_plane.own).map_err(Error::internal)?,
         )?;
         if data_dir.join(DATABASE_FILE).exists() {
-            std::fs::rename(data_dir.join(DATABASE_FILE), data_dir.join(format!("{DATABASE_FILE}.moved")))?;
+            std::fs::rename(
+                data_dir.join(DATABASE_FILE),
+                data_dir.join(format!("{DATABASE_FILE}.moved")),
+            )?;
         }
         Ok(Some(control_plane))
     }
@@ -271,7 +274,8 @@ async fn move_to_postgres(
     let postgres = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
     let sqlite =
         Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE_FILE))?, sealer).await?;
-    let first = become_first::copy_to_shared_store(&sqlite, &postgres, config.host_address, now()).await;
+    let first =
+        become_first::copy_to_shared_store(&sqlite, &postgres, config.host_address, now()).await;
     tokio::join!(sqlite.close(), postgres.close());
     let first = first?;
     Authority::open(&tls::authority_dir(data_dir), now())?;

@@ -216,7 +216,8 @@ pub fn sealer(data_dir: &Path) -> Result<Sealer> {
 }
 
 fn new_key(data_dir: &Path, path: &Path) -> Result<Sealer> {
-    if data_dir.join("mainstay.db").exists() || data_dir.join(mainstay_agent::STANDBY_FILE).exists() {
+    if data_dir.join("mainstay.db").exists() || data_dir.join(mainstay_agent::STANDBY_FILE).exists()
+    {
         let message = format!(
             "{} is missing; without this key, the stored secrets cannot be read; restore the file from your backup",
             path.display()

@@ -185,7 +185,9 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
 /// may use the agent's runtime.
 async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Result<()> {
     // The control plane is on another host, or may have moved there.
-    if super::membership::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY_FILE).exists() {
+    if super::membership::has_joined(data_dir)
+        || data_dir.join(mainstay_agent::STANDBY_FILE).exists()
+    {
         return Ok(());
     }
     let last_start = read_last_start(data_dir)?;

@@ -54,7 +54,9 @@ async fn request_hand_over(data_dir: &Path) -> Result<Vec<String>> {
             shutdown::MAX_HANDOVER_DURATION.as_secs()
         ))
     };
-    timeout(shutdown::MAX_HANDOVER_DURATION, control.call(&HandOverPrimaries {})).await.map_err(timed_out)?
+    timeout(shutdown::MAX_HANDOVER_DURATION, control.call(&HandOverPrimaries {}))
+        .await
+        .map_err(timed_out)?
 }
 
 /// Handles [`HandOverPrimaries`] from `host`, where `None` is the first host.

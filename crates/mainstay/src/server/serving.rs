@@ -81,8 +81,8 @@ pub(super) async fn serve_agent_with(
         .with_read_only(config.read_only.clone())
         .with_borg(borg)
         .with_nodes_dir(data_dir.join("nodes"));
-    let local_storages =
-        local_storages.with_other_host_dir(control_plane.and_then(ControlPlaneConfig::remote_origin));
+    let local_storages = local_storages
+        .with_other_host_dir(control_plane.and_then(ControlPlaneConfig::remote_origin));
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {
             let guard = Arc::new(ClaimGuard::new(

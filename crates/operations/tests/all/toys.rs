@@ -1,8 +1,8 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_operations::{Wording, 
-    Operation, OperationOutcome, OperationRegistry, Step, StepContext, StepTable, Tx, Undo,
+use mainstay_operations::{
+    Operation, OperationOutcome, OperationRegistry, Step, StepContext, StepTable, Tx, Undo, Wording,
 };
 use serde::{Deserialize, Serialize};
 use std::{

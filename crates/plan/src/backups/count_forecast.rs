@@ -27,7 +27,7 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Co
     let item = |created_at: Time| RetentionItem {
         id: BackupId::new(),
         class: Class::Schedule(schedule.clone()),
-        lane: RetentionStatus::Good,
+        status: RetentionStatus::Good,
         drilled: false,
         created_at,
         bytes: 0,
@@ -35,7 +35,7 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Co
         group: None,
         rules: Rules::of(retention, created_at),
         storages: vec![],
-        places: vec![],
+        copies: vec![],
     };
     let items: Vec<RetentionItem> =
         slots(timing, now)?.take_while(|run| *run <= at).map(item).collect();

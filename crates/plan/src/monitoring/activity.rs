@@ -142,12 +142,12 @@ fn crash_event(entry: &AuditEntry) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_operations::Wording;
     use serde_json::json;
     use {
         mainstay_model::AuditId, mainstay_model::AuditResult, mainstay_model::ClusterId,
         mainstay_model::OperationId, mainstay_model::ProjectId, mainstay_model::alert::AlertKind,
     };
-    use mainstay_operations::Wording;
 
     const BACK_UP: Wording = Wording::new("Back up", "could not back up {}").named("backup");
 

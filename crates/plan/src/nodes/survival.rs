@@ -105,7 +105,7 @@ fn shard_problem(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::shards::tests::{looks, sharded};
+    use crate::nodes::shards::tests::{probes_of, sharded};
     use mainstay_model::{cluster::ClusterMode, node::EngineState};
 
     #[test]

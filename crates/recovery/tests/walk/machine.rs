@@ -2,7 +2,7 @@
 //! program does.
 
 use crate::storages::{Buckets, MachineStorages};
-use mainstay_agent::{SELF_BACKUP_DIR, DATABASE_FILE, INSTALLATION_FILE};
+use mainstay_agent::{DATABASE_FILE, INSTALLATION_FILE, SELF_BACKUP_DIR};
 use mainstay_control::{
     App,
     requests::{

@@ -309,13 +309,16 @@ async fn capture_to_all(
         repositories.push(repositories::repository(&cx.app, &topology.cluster, storage).await?);
     }
     let mut earlier_backups = cx.app.cluster_backups(&state.cluster).await?;
-    let expected =
-        storages.iter().map(|storage| preflight::expected_added_bytes(&earlier_backups, storage)).collect();
+    let expected = storages
+        .iter()
+        .map(|storage| preflight::expected_added_bytes(&earlier_backups, storage))
+        .collect();
     let provenance =
         histories::provenance(&mut *cx.app.store.read().await?, &state.cluster).await?;
     // Two restores of one backup reach the same positions with other data.
     let lineage = &provenance.lineage;
-    earlier_backups.retain(|earlier| history_number_of(lineage, earlier) == Some(lineage.live_number()));
+    earlier_backups
+        .retain(|earlier| history_number_of(lineage, earlier) == Some(lineage.live_number()));
     let shards = shard_steps::sources(topology)?;
     let lag_limits = if shards.is_empty() { throttle_limits(cx, topology, &plan)? } else { None };
     let is_full = state.full || state.cold.is_some();
@@ -325,7 +328,8 @@ async fn capture_to_all(
     let label = backups::snapshot_label(backup);
     let barrier = state.barrier.clone();
     let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
-    let cold = state.cold.map(|capture_mode| cold::build_sources(topology, capture_mode)).transpose()?;
+    let cold =
+        state.cold.map(|capture_mode| cold::build_sources(topology, capture_mode)).transpose()?;
     let verb = CaptureBackup {
         plan,
         repositories,
@@ -478,7 +482,8 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
     let is_restoring =
         store::clusters::get(tx, &state.cluster).await?.phase == Some(ClusterStatus::Restoring);
     let is_new_data = is_restoring && backup.kind != BackupKind::PreRestore;
-    let previous = backups::comparison_baseline(tx, last_good, &restores).await?.filter(|_| !is_new_data);
+    let previous =
+        backups::comparison_baseline(tx, last_good, &restores).await?.filter(|_| !is_new_data);
     let source_doubt = unverified::distrust_reason(tx, state.source.as_ref()).await?;
     for (storage, result) in &state.results {
         if let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) {
@@ -489,7 +494,8 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
         backup.data_bytes = Some(stored.data_bytes);
         backup.engine_version = stored.facts.pinned_version();
         backup.checks.clone_from(&stored.checks);
-        let doubt = suspicious::suspicion_reason(stored.data_bytes, &stored.facts, previous.as_ref());
+        let doubt =
+            suspicious::suspicion_reason(stored.data_bytes, &stored.facts, previous.as_ref());
         let doubt = source_doubt.or(doubt);
         let damage = damage::describe_damage(&stored.facts);
         backup.verification = if doubt.is_some() || damage.is_some() {
@@ -498,7 +504,11 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
             Verification::Verified
         };
         if let Some(damage) = damage {
-            backup.checks.push(mainstay_model::backup::Check::new(damage::PAGE_CHECKSUMS_CHECK, false, damage));
+            backup.checks.push(mainstay_model::backup::Check::new(
+                damage::PAGE_CHECKSUMS_CHECK,
+                false,
+                damage,
+            ));
         } else if let Some(reason) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
             cx.app.signals.restore_test_ended.notify_one();

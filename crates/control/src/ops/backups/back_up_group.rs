@@ -37,8 +37,12 @@ pub(crate) async fn begin_parts(
 ) -> Result<()> {
     let id = format!("{}/{}", group_backup.id, group_backup.round);
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
-    let barrier =
-        GroupBarrier { id, members, gather_ms: app.options.group_barrier_ms, hold_ms: MAX_WRITE_PAUSE_MS };
+    let barrier = GroupBarrier {
+        id,
+        members,
+        gather_ms: app.options.group_barrier_ms,
+        hold_ms: MAX_WRITE_PAUSE_MS,
+    };
     group_backup.parts.clear();
     for (cluster, mut backup) in rows {
         backup.part_of = Some(group_backup.id.clone());

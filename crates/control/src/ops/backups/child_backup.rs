@@ -8,8 +8,8 @@ use crate::{
     },
     services::{
         backups::{
-            DEFAULT_RETENTION_DAYS, cluster_storages, cold::ColdCapture, copies, new_copy_records,
-            copy_queue, get, new_backup_record,
+            DEFAULT_RETENTION_DAYS, cluster_storages, cold::ColdCapture, copies, copy_queue, get,
+            new_backup_record, new_copy_records,
         },
         storages,
     },
@@ -37,7 +37,14 @@ pub(crate) async fn begin_for_pitr(
 ) -> Result<BackupId> {
     let copies = new_copy_records(tx, &pitr_config.storages).await?;
     let days = pitr_config.keep_days.max(DEFAULT_RETENTION_DAYS);
-    let backup = new_backup_record(app, cluster, BackupKind::Scheduled, BEGINS_WINDOW.into(), Some(days), copies);
+    let backup = new_backup_record(
+        app,
+        cluster,
+        BackupKind::Scheduled,
+        BEGINS_WINDOW.into(),
+        Some(days),
+        copies,
+    );
     begin(app, tx, cluster, &backup, "mainstay").await?;
     Ok(backup.id)
 }

@@ -85,8 +85,7 @@ pub(crate) async fn delete_repositories(
 ) -> Result<()> {
     let row = cx.app.cluster(cluster).await?;
     for storage in backups::storages_used(&cx.app, cluster).await? {
-        let Some(repository) = repositories::find_repository(&cx.app, &row, &storage).await?
-        else {
+        let Some(repository) = repositories::find_repository(&cx.app, &row, &storage).await? else {
             continue;
         };
         undeletable::track_refusal(

@@ -137,7 +137,8 @@ async fn store_end(
         archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
     };
     let end = End { app, topology, line: &end.chain, position: &end.position, until: end.until };
-    let offsite = cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?;
+    let offsite =
+        cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?;
     let deadline_of = |storage| {
         if offsite.contains(storage) {
             deadline.min(Instant::now() + offsite_limit)

@@ -437,8 +437,8 @@ mod tests {
     #[test]
     fn every_number_has_an_address_of_its_own() {
         let block = IpAddr::from([127, 70, 255, 0]);
-        let some =
-            [2, 254, 255, store::addresses::MAX_HOST_NUMBER].map(|number| in_block(block, number).unwrap());
+        let some = [2, 254, 255, store::addresses::MAX_HOST_NUMBER]
+            .map(|number| in_block(block, number).unwrap());
         assert_eq!(some, ["127.70.255.2", "127.70.255.254", "127.134.0.1", "127.134.254.254"]);
         for number in 1..=store::addresses::MAX_HOST_NUMBER {
             assert_eq!(number_in(block, &in_block(block, number).unwrap()), Some(number));

@@ -354,7 +354,10 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
     let source = if state.source.is_some() { Some(source(cx, state).await?) } else { None };
     let survey = call_agent(cx, CheckMigration { plan, source }).await?;
-    migration::require_no_blockers(&migration::apply_source_trust(survey.checks, state.trusts_source))?;
+    migration::require_no_blockers(&migration::apply_source_trust(
+        survey.checks,
+        state.trusts_source,
+    ))?;
     state.before = survey.source_state;
     Ok(())
 }

@@ -235,8 +235,11 @@ pub(crate) async fn install(
     remote: &dyn RemoteMachine,
     name: &str,
 ) -> Result<()> {
-    plan::hosts::machines::require_installable(&remote.inspect().await?, plan::hosts::machines::ARCH)
-        .map_err(|e| e.context(name))?;
+    plan::hosts::machines::require_installable(
+        &remote.inspect().await?,
+        plan::hosts::machines::ARCH,
+    )
+    .map_err(|e| e.context(name))?;
     let progress = Progress::default();
     progress.start_phase(&format!("copying Mainstay to {name}"));
     let reporter = async {

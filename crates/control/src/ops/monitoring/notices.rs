@@ -48,8 +48,11 @@ async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()
     }
     let Some(draft) = draft_notice(ended, tx).await? else { return Ok(()) };
     let is_restored = draft.good && draft.kind == NotificationKind::RestoreDone;
-    let notice =
-        services::monitoring::notices::build_notification(&project, with_emptied(draft, ended), app.now());
+    let notice = services::monitoring::notices::build_notification(
+        &project,
+        with_emptied(draft, ended),
+        app.now(),
+    );
     // Staging copies are created for each pull request and refreshed as often as every hour.
     if is_restored && is_about_staging_copy(ended, tx).await? {
         return services::monitoring::notices::post_routine(tx, &notice).await;
@@ -113,7 +116,13 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
         }
         undelete_cluster::UndeleteCluster::KIND => {
             let action = "restore from the recycle bin";
-            plan::monitoring::notices::operation_draft(NotificationKind::RestoreDone, cluster, id, action, end)
+            plan::monitoring::notices::operation_draft(
+                NotificationKind::RestoreDone,
+                cluster,
+                id,
+                action,
+                end,
+            )
         }
         back_up_group::BackUpGroup::KIND => {
             let group_backup = store::groups::backup(
@@ -182,13 +191,15 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
             "migration",
             end,
         ),
-        resync::Resync::KIND | resync_node::ResyncNode::KIND => plan::monitoring::notices::operation_draft(
-            NotificationKind::ResyncDone,
-            cluster,
-            id,
-            "resync",
-            end,
-        ),
+        resync::Resync::KIND | resync_node::ResyncNode::KIND => {
+            plan::monitoring::notices::operation_draft(
+                NotificationKind::ResyncDone,
+                cluster,
+                id,
+                "resync",
+                end,
+            )
+        }
         major::UpgradeCluster::KIND => plan::monitoring::notices::operation_draft(
             NotificationKind::UpgradeDone,
             cluster,

@@ -215,9 +215,9 @@ pub async fn hand_over_jobs(
     {
         return Ok(());
     }
-    let staying = topology
-        .primary_first()
-        .find(|other| &other.id != node && services::nodes::multi_primary::is_serving(&cx.app, other));
+    let staying = topology.primary_first().find(|other| {
+        &other.id != node && services::nodes::multi_primary::is_serving(&cx.app, other)
+    });
     let Some(staying) = staying else { return Ok(()) };
     let verb = TakeOverJobs { plan: topology.plan(staying)?, leaving: topology.peer_of(node)? };
     if let Err(e) = call_agent(cx, verb).await {

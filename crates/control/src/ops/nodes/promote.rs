@@ -302,7 +302,9 @@ async fn promote(cx: &StepContext<App>, state: &State) -> Result<()> {
 async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
     let Err(e) = new_primary::follow(cx, &state.cluster).await else { return Ok(()) };
     let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);
-    if !did_not_start || !rolling_update::roll_back_version(&cx.app, &state.cluster, &state.old).await? {
+    if !did_not_start
+        || !rolling_update::roll_back_version(&cx.app, &state.cluster, &state.old).await?
+    {
         return Err(e);
     }
     tracing::warn!(node = %state.old, "the old primary gets its old version again: {e}");

@@ -115,7 +115,8 @@ impl Operation for RecoverCluster {
         state: &mut State,
     ) -> Result<()> {
         if !matches!(end, OperationOutcome::Stuck(_)) {
-            store::secrets::delete_owner(tx, &recovery_keys::restore_key_owner(&state.new.restore)).await?;
+            store::secrets::delete_owner(tx, &recovery_keys::restore_key_owner(&state.new.restore))
+                .await?;
         }
         RestoreNew.finished(end, cx, tx, &mut state.new).await
     }
@@ -181,7 +182,8 @@ fn choose<'a>(discovered: &'a DiscoveredRepository, state: &State) -> Result<&'a
     if !state.exactly {
         let none =
             || Error::integrity("the repository has no complete backup; try another storage");
-        return suspicious::require_default_backup(&discovered.backups, &discovered.name)?.ok_or_else(none);
+        return suspicious::require_default_backup(&discovered.backups, &discovered.name)?
+            .ok_or_else(none);
     }
     let named = discovered.backups.iter().find(|backup| backup.backup == state.new.backup);
     let named = named.ok_or_else(|| Error::not_found("backup", state.new.backup.as_str()))?;
@@ -230,7 +232,8 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Res
     }
     wal_catalogue::sync_parts(tx, &state.cluster, &state.storage, discovered.wal_parts.clone())
         .await?;
-    store::kv::put(tx, &repositories::path_project_entry(&state.cluster), state.project.as_str()).await?;
+    store::kv::put(tx, &repositories::path_project_entry(&state.cluster), state.project.as_str())
+        .await?;
     let mut new = store::clusters::get(tx, &state.new.create.cluster).await?;
     new.setup.recovered_from = Some(state.cluster.clone());
     store::clusters::update(tx, &new).await?;

@@ -100,8 +100,14 @@ impl Coverages {
         for node in
             nodes.into_iter().filter(|node| Some(&node.id) != primary.as_ref() && !node.is_fenced())
         {
-            destroy::record_replaced_data(&cx.app, tx, &node, label("old", &cx.operation), &self.get(&node))
-                .await?;
+            destroy::record_replaced_data(
+                &cx.app,
+                tx,
+                &node,
+                label("old", &cx.operation),
+                &self.get(&node),
+            )
+            .await?;
             node_steps::record_fence(cx, tx, node).await?;
         }
         Ok(())

@@ -242,7 +242,8 @@ impl Operation for DeltaRestore {
         {
             let node = store::nodes::get(tx, &state.base.node).await?;
             for label in [delta_ahead::staged_label(cx), label("empty", &cx.operation)] {
-                destroy::record_replaced_data(&cx.app, tx, &node, label, &Coverage::Covered).await?;
+                destroy::record_replaced_data(&cx.app, tx, &node, label, &Coverage::Covered)
+                    .await?;
             }
         }
         in_place::record_outcome(end, cx, tx, &state.base).await?;

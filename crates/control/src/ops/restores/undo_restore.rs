@@ -215,8 +215,14 @@ impl Operation for UndoRestore {
             let coverage = Coverage::Unknown("the undo of a restore was abandoned halfway".into());
             for id in std::iter::once(&state.node).chain(&state.voters) {
                 let node = store::nodes::get(tx, id).await?;
-                destroy::record_replaced_data(&cx.app, tx, &node, label("undone", &cx.operation), &coverage)
-                    .await?;
+                destroy::record_replaced_data(
+                    &cx.app,
+                    tx,
+                    &node,
+                    label("undone", &cx.operation),
+                    &coverage,
+                )
+                .await?;
             }
             return wal_catalogue::end_chain(
                 tx,

@@ -8,7 +8,7 @@ use crate::{
     app::call_agent,
     services::{
         backups::own_history,
-        storages::{self, REKEYED_NAME_SUFFIX, CREDENTIALS_SECRET},
+        storages::{self, CREDENTIALS_SECRET, REKEYED_NAME_SUFFIX},
     },
 };
 use mainstay_model::{
@@ -155,8 +155,11 @@ pub(crate) async fn switch(
         ..row.clone()
     };
     store::storages::insert(tx, &after).await?;
-    if let Some(secret) = store::secrets::get(tx, app.store.sealer(), old.as_str(), CREDENTIALS_SECRET).await? {
-        store::secrets::put(tx, app.store.sealer(), new.as_str(), CREDENTIALS_SECRET, &secret).await?;
+    if let Some(secret) =
+        store::secrets::get(tx, app.store.sealer(), old.as_str(), CREDENTIALS_SECRET).await?
+    {
+        store::secrets::put(tx, app.store.sealer(), new.as_str(), CREDENTIALS_SECRET, &secret)
+            .await?;
     }
     rename_copies(tx, old, &before).await?;
     crate::services::backups::cluster_storages::substitute(tx, old, new).await?;

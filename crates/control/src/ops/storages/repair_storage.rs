@@ -130,14 +130,17 @@ async fn repair_all(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let ids = store::clusters::ids(&mut *cx.app.store.read().await?).await?;
     for id in ids {
         let cluster = cx.app.cluster(&id).await?;
-        if !damage::snapshots_in_storage(&cx.app, &id, &state.storage, SnapshotFilter::All).await?.is_empty()
+        if !damage::snapshots_in_storage(&cx.app, &id, &state.storage, SnapshotFilter::All)
+            .await?
+            .is_empty()
         {
             let repaired = repair(cx, &cluster, state).await;
             note_failure(state, &cluster, repaired)?;
         }
         copy_missing(cx, &cluster, state).await?;
         for snapshot in
-            damage::snapshots_in_storage(&cx.app, &id, &state.storage, SnapshotFilter::Damaged).await?
+            damage::snapshots_in_storage(&cx.app, &id, &state.storage, SnapshotFilter::Damaged)
+                .await?
         {
             match describe_loss(&cx.app, &cluster, &snapshot).await? {
                 Some(description) => state.lost.push((snapshot.backup, description)),
@@ -165,7 +168,8 @@ fn note_failure(state: &mut State, cluster: &Cluster, result: Result<()>) -> Res
 async fn repair(cx: &StepContext<App>, cluster: &Cluster, state: &mut State) -> Result<()> {
     let app = &cx.app;
     let storage = state.storage.clone();
-    let list_damaged = || damage::snapshots_in_storage(app, &cluster.id, &storage, SnapshotFilter::Damaged);
+    let list_damaged =
+        || damage::snapshots_in_storage(app, &cluster.id, &storage, SnapshotFilter::Damaged);
     state.note(&list_damaged().await?);
     let scrubbed = scrub(cx, cluster, &storage, SnapshotFilter::All, ScrubDepth::Data).await?;
     count_as_scrub(app, cluster, &storage, scrubbed.damaged.is_empty()).await?;

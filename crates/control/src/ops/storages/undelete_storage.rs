@@ -72,7 +72,10 @@ async fn undelete(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let row = cx.app.storage(&state.storage).await?;
     state.done = call_agent(
         cx,
-        UndeleteObjects { storage: storages::spec_with_credentials(&cx.app.store, &row).await?, as_of: state.as_of },
+        UndeleteObjects {
+            storage: storages::spec_with_credentials(&cx.app.store, &row).await?,
+            as_of: state.as_of,
+        },
     )
     .await?;
     if let Err(e) = recheck(cx, &row).await {

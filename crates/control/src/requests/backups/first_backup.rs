@@ -96,8 +96,14 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     };
     let copies = backups::new_copy_records(tx, &storages).await?;
     let days = Some(DEFAULT_RETENTION_DAYS);
-    let backup =
-        backups::new_backup_record(app, cluster, BackupKind::Scheduled, description.into(), days, copies);
+    let backup = backups::new_backup_record(
+        app,
+        cluster,
+        BackupKind::Scheduled,
+        description.into(),
+        days,
+        copies,
+    );
     let operation = child_backup::begin(app, tx, cluster, &backup, &Actor::mainstay().name).await?;
     let next_progress =
         FirstBackup { attempts: progress.attempts + 1, last: Some((operation, app.now())) };

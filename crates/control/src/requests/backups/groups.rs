@@ -206,7 +206,8 @@ pub(crate) async fn begin_scheduled(
     schedule: &Schedule,
 ) -> Result<GroupBackupId> {
     let group = store::groups::get(tx, group).await?;
-    let mut group_backup = group_backups::new_group_backup_record(app, &group, format!("schedule {}", schedule.name));
+    let mut group_backup =
+        group_backups::new_group_backup_record(app, &group, format!("schedule {}", schedule.name));
     group_backup.schedule = Some(schedule.id.clone());
     group_backup.retention = Some(schedule.retention.clone());
     group_backup.retention_days = schedule.retention.days;

@@ -88,9 +88,9 @@ pub(crate) async fn view_by_id(
             .map(|t| t.sentence.clone());
         storages.push(StorageArchiveView { storage_name: row.name.to_string(), to, error });
     }
-    let pending_reason = config
-        .as_ref()
-        .and_then(|_| pitr::describe_pending_window(&catalogue.bases, &catalogue.parts, archive.chain.as_ref()));
+    let pending_reason = config.as_ref().and_then(|_| {
+        pitr::describe_pending_window(&catalogue.bases, &catalogue.parts, archive.chain.as_ref())
+    });
     let error = archive.last_error.filter(|_| config.is_some()).map(|t| t.sentence);
     Ok(View {
         spans: pitr::recovery_windows(&catalogue.bases, &catalogue.parts),

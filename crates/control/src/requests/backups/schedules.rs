@@ -86,7 +86,8 @@ pub(crate) fn timing_rules(app: &App) -> schedule::Rules {
 /// The time zone of the server's machine; UTC if it has none.
 pub fn machine_zone() -> String {
     let zone = TimeZone::try_system().ok();
-    let name = zone.as_ref().and_then(TimeZone::iana_name).filter(|n| schedule::find_time_zone(n).is_ok());
+    let name =
+        zone.as_ref().and_then(TimeZone::iana_name).filter(|n| schedule::find_time_zone(n).is_ok());
     // Debian's name for UTC.
     name.filter(|n| *n != "Etc/UTC").unwrap_or("UTC").into()
 }
@@ -109,8 +110,11 @@ pub(crate) async fn describe_first_schedule(
 ) -> Result<String> {
     // This transaction is never committed.
     let mut tx = app.store.begin_write().await?;
-    let usual =
-        cluster_storages::load_ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
+    let usual = cluster_storages::load_ids(&mut tx, cluster)
+        .await?
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     let request = SetSchedule { storages: request.storages.or(Some(usual)), ..request };
     let (schedule, _) =
         apply_request(app, &mut tx, &cluster.project, cluster.into(), request).await?;
@@ -150,7 +154,8 @@ async fn assign_storages(
     if row.setup.copy.is_some() {
         row.setup.storages.clear();
     } else if row.setup.storages.is_empty() {
-        row.setup.storages = cluster_storages::defaults_for_new_cluster(tx, &row.project, of_schedule).await?;
+        row.setup.storages =
+            cluster_storages::defaults_for_new_cluster(tx, &row.project, of_schedule).await?;
     }
     store::clusters::update(tx, &row).await
 }

@@ -72,7 +72,9 @@ pub async fn plan_attach(
         }
     };
     let cluster = &mut topology.cluster;
-    cluster.settings.extend(plan::clusters::settings::validate_and_normalize(&entry, &attachment.settings)?);
+    cluster
+        .settings
+        .extend(plan::clusters::settings::validate_and_normalize(&entry, &attachment.settings)?);
     cluster.settings.retain(|_, value| !value.is_empty());
     cluster.read_write = validate_addresses(app, &entry, &cluster.settings).await?;
     if let Some((user, password)) = attachment.login.clone() {

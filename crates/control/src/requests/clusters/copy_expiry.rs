@@ -3,7 +3,7 @@
 use crate::{
     App,
     ops::clusters::delete::cluster::DeleteCluster,
-    services::clusters::{require_not_deleted, change_copy, require_copy_config},
+    services::clusters::{change_copy, require_copy_config, require_not_deleted},
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster};
 use mainstay_operations::Operation;

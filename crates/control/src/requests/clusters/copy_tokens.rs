@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     requests::clusters::test_copies::{self, NewCopy},
-    services::clusters::{require_not_deleted, require_managed, plans},
+    services::clusters::{plans, require_managed, require_not_deleted},
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, amount,

@@ -297,7 +297,8 @@ pub async fn choose_hosts(
     new: &NewCluster,
 ) -> Result<Placement> {
     let cluster = clusters::new_cluster_record(app, project, deployment);
-    clusters::choose_hosts(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await
+    clusters::choose_hosts(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts)
+        .await
 }
 
 pub async fn create(
@@ -391,8 +392,12 @@ async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Resu
     match &new.storages {
         Some(named) => cluster_storages::resolve(&mut conn, &project.id, named).await,
         None => {
-            cluster_storages::defaults_for_new_cluster(&mut conn, &project.id, new.schedule.storages.as_deref())
-                .await
+            cluster_storages::defaults_for_new_cluster(
+                &mut conn,
+                &project.id,
+                new.schedule.storages.as_deref(),
+            )
+            .await
         }
     }
 }

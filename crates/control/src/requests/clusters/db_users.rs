@@ -9,7 +9,7 @@ use crate::{
     requests::submit::submit,
     services::{
         clusters::{
-            require_managed, load_serving_topology, slots,
+            load_serving_topology, require_managed, slots,
             topology::{self, Topology},
         },
         hosts::{engines, placement::USER_OPTIONS_PROTOCOL},
@@ -272,7 +272,9 @@ pub async fn set(
 }
 
 pub async fn list_databases(app: &App, cluster: &Cluster) -> Result<Vec<Database>> {
-    app.agent.call(&ListDatabases { plan: load_serving_topology(app, cluster).await?.primary_plan()? }).await
+    app.agent
+        .call(&ListDatabases { plan: load_serving_topology(app, cluster).await?.primary_plan()? })
+        .await
 }
 
 pub async fn validate_new_database(app: &App, cluster: &Cluster, name: &str) -> Result<()> {

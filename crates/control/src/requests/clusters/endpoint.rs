@@ -5,7 +5,7 @@ use crate::{
     Actor, App,
     ops::clusters::move_endpoint,
     requests::submit::submit,
-    services::clusters::{require_not_deleted, require_managed},
+    services::clusters::{require_managed, require_not_deleted},
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result,

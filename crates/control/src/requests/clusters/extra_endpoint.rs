@@ -5,7 +5,7 @@ use crate::{
     ops::clusters::set_extra_endpoint,
     requests::submit::submit,
     services::{
-        clusters::{require_not_deleted, require_managed},
+        clusters::{require_managed, require_not_deleted},
         hosts::engines,
     },
 };

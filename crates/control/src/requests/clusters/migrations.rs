@@ -11,9 +11,8 @@ use crate::{
     requests::clusters,
     services::{
         clusters::{
-            require_running,
+            require_running, require_unchanged,
             topology::{self, Topology},
-            require_unchanged,
         },
         hosts::engines,
     },

@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::clusters::set_pooling,
     requests::submit::submit,
-    services::clusters::{require_not_deleted, pooling::with_host_context},
+    services::clusters::{pooling::with_host_context, require_not_deleted},
 };
 use mainstay_model::{
     Error, OperationId, Result,

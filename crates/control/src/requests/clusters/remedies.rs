@@ -20,7 +20,9 @@ use crate::{
         },
     },
     plan::{
-        clusters::remedies::{self, LockingOperation, NodeFacts, RemedyFacts, RestorePoint, UnreachableHost},
+        clusters::remedies::{
+            self, LockingOperation, NodeFacts, RemedyFacts, RestorePoint, UnreachableHost,
+        },
         nodes::safe_to_destroy::Coverage,
     },
     requests::{

@@ -6,7 +6,7 @@ use crate::{
     plan,
     services::{
         self,
-        clusters::{require_running, topology, require_unchanged, unlogged},
+        clusters::{require_running, require_unchanged, topology, unlogged},
         hosts::engines,
         monitoring::probe,
     },
@@ -51,9 +51,11 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
         let topology = topology::load(app, &cluster.id).await?;
         probe::probe_cluster(app, &topology).await?;
         if let Ok(plan) = topology.primary_plan() {
-            let reply =
-                tokio::time::timeout(unlogged::REPLY_TIMEOUT, app.agent.call(&ShowSettings { plan }))
-                    .await;
+            let reply = tokio::time::timeout(
+                unlogged::REPLY_TIMEOUT,
+                app.agent.call(&ShowSettings { plan }),
+            )
+            .await;
             in_force = reply.ok().and_then(Result::ok).unwrap_or_default();
         }
     }

@@ -6,7 +6,7 @@ use crate::{
     requests::backups::{self, copy_to_storage},
     services::{
         self,
-        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, new_copy_records, new_backup_record},
+        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, new_backup_record, new_copy_records},
         clusters,
     },
 };
@@ -87,7 +87,14 @@ async fn first_backup(
 ) -> Result<Backup> {
     let storages = cluster_storages::load_ids(tx, cluster).await?;
     let copies = new_copy_records(tx, &storages).await?;
-    Ok(new_backup_record(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies))
+    Ok(new_backup_record(
+        app,
+        cluster,
+        BackupKind::Scheduled,
+        description,
+        Some(DEFAULT_RETENTION_DAYS),
+        copies,
+    ))
 }
 
 async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId) -> Result<()> {

@@ -5,7 +5,7 @@ use crate::{
     ops::clusters::set_tls,
     plan::monitoring::connections::plain_text_clients,
     requests::submit::submit,
-    services::clusters::{require_not_deleted, gateways},
+    services::clusters::{gateways, require_not_deleted},
 };
 use mainstay_model::{
     Error, ErrorCode, Message, OperationId, Result, cluster::Cluster, connection::PlainTextClient,

@@ -30,7 +30,8 @@ pub async fn copy_to_shared_store(
         .await?
         .into_iter()
         .find(|host| host.member.is_none());
-    let first_row = first_row.unwrap_or_else(|| crate::services::hosts::new_host_record_at(now, String::new()));
+    let first_row =
+        first_row.unwrap_or_else(|| crate::services::hosts::new_host_record_at(now, String::new()));
     let missing = || {
         Error::invalid(
             "host_address",

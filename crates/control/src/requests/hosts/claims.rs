@@ -7,7 +7,7 @@
 
 use crate::{
     App, app,
-    plan::hosts::claims::{Start, decide, claim_above},
+    plan::hosts::claims::{Start, claim_above, decide},
     requests::{people::tokens, restores::reconcile::RECOVERED_AT},
     services::{
         backups::{histories::FirstBackup, own_history},

@@ -7,7 +7,7 @@ use crate::{
         hosts::with_machines::{Machines, RemovesNodes},
         nodes::remove_node::RemoveNode,
     },
-    plan::hosts::destruction::{obstacle, describe_kept_machine},
+    plan::hosts::destruction::{describe_kept_machine, obstacle},
     requests::hosts::{machines::require_destroyable, remove},
     services::hosts::{
         self,

@@ -131,7 +131,9 @@ pub async fn free(
     let before = total_bytes(app, &topology, &hosts).await?;
     let mut failures: Vec<Error> = vec![];
     for host in &hosts {
-        let nodes = services::hosts::disk_use::wal_consumers_on_host(app, &[&topology], host.as_ref()).await?;
+        let nodes =
+            services::hosts::disk_use::wal_consumers_on_host(app, &[&topology], host.as_ref())
+                .await?;
         failures.extend(
             app.agent
                 .on(host.as_ref())

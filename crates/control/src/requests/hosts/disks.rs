@@ -72,7 +72,9 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         }
         for (_, row) in directories.iter().filter(|(path, _)| disk.places.contains(path)) {
             let limits = thresholds.effective(&row.project, None);
-            ProjectOnDisk::find_or_insert(&mut all, &row.project, &limits).storages.push(row.name.to_string());
+            ProjectOnDisk::find_or_insert(&mut all, &row.project, &limits)
+                .storages
+                .push(row.name.to_string());
         }
         all
     };

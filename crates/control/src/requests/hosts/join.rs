@@ -8,7 +8,7 @@ use crate::{
     services::{
         hosts::{
             self,
-            host_tokens::{self, Invitation, StoredHostToken, hash, save_all, load_unexpired},
+            host_tokens::{self, Invitation, StoredHostToken, hash, load_unexpired, save_all},
         },
         nodes::leaders,
         people::projects,
@@ -137,7 +137,15 @@ fn host_row(
     let drained = token.host.is_some();
     let region = token.region.clone();
     let labels = token.labels.clone();
-    Ok(Host { id, address, listen_address, region, labels, drained, ..hosts::new_host_record(app, name) })
+    Ok(Host {
+        id,
+        address,
+        listen_address,
+        region,
+        labels,
+        drained,
+        ..hosts::new_host_record(app, name)
+    })
 }
 
 fn audit_entry(at: Time, host: &Host, by: &str, from: IpAddr) -> AuditEntry {

@@ -61,7 +61,11 @@ pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     let mut messages = if app.agent.is_single_host() {
         vec!["no primary is handed over, as there is no other host".to_string()]
     } else {
-        shutdowns::record_announcement(app, key.clone(), MAX_HANDOVER_DURATION.as_secs().cast_signed());
+        shutdowns::record_announcement(
+            app,
+            key.clone(),
+            MAX_HANDOVER_DURATION.as_secs().cast_signed(),
+        );
         let announced = HostShutdown { app, host, hosts: &all, announced_at: Instant::now() };
         let result = announced.hand_over_all().await;
         shutdowns::record_announcement(app, key, STOPS_WITHIN_SECONDS);
@@ -197,7 +201,7 @@ impl HostShutdown<'_> {
 
     /// The first replica on another host that can be promoted without loss. Drained hosts come
     /// last, and other regions before them.
-    async fn successor<'t>(&self, topology: &'t Topology, old: &Node) -> Result<&'t Node> {
+    async fn choose_successor<'t>(&self, topology: &'t Topology, old: &Node) -> Result<&'t Node> {
         let mut replicas: Vec<&Node> = topology.replicas().collect();
         replicas.retain(|node| {
             node.host != old.host

@@ -112,7 +112,8 @@ fn spec_as_secret(spec: &NotifierSpec) -> Result<Secret> {
 
 pub(crate) async fn decrypt_spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
     let text =
-        store::notifiers::get_destination(&mut *app.store.read().await?, app.store.sealer(), id).await?;
+        store::notifiers::get_destination(&mut *app.store.read().await?, app.store.sealer(), id)
+            .await?;
     // Without the original error, as that would quote the secret.
     serde_json::from_str(text.reveal()).map_err(|_| {
         Error::integrity(format!("the address of notification channel {id} is not readable"))
@@ -312,8 +313,13 @@ pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Resul
     retry_now(app, &mut row);
     store::notifiers::update(&mut tx, &row).await?;
     if let Some(spec) = &spec {
-        store::notifiers::set_destination(&mut tx, app.store.sealer(), &row.id, &spec_as_secret(spec)?)
-            .await?;
+        store::notifiers::set_destination(
+            &mut tx,
+            app.store.sealer(),
+            &row.id,
+            &spec_as_secret(spec)?,
+        )
+        .await?;
     }
     store::commit(tx).await?;
     Ok(row)

@@ -81,11 +81,12 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     let mut warnings = plan::nodes::shards::warnings(count as usize, nodes_per_shard - 1);
     // A sharded cluster has its clients, and loses only its failover.
     if !converts {
-        warnings = warnings.split_off(if count < plan::nodes::shards::MIN_SHARDS_FOR_FAILOVER as u32 {
-            1
-        } else {
-            warnings.len()
-        });
+        warnings =
+            warnings.split_off(if count < plan::nodes::shards::MIN_SHARDS_FOR_FAILOVER as u32 {
+                1
+            } else {
+                warnings.len()
+            });
     }
     let large_keys = large_key_warnings(app, &topology, &moves).await?;
     warnings.extend(placed.warnings.into_iter().chain(large_keys).map(Message::from));
@@ -101,7 +102,9 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
         keys_to_move: (!converts).then(|| {
             moves
                 .iter()
-                .map(|slot_move| slot_map::estimate_moved_amount(&states, slot_move, |from| from.keys))
+                .map(|slot_move| {
+                    slot_map::estimate_moved_amount(&states, slot_move, |from| from.keys)
+                })
                 .sum()
         }),
         removed: topology

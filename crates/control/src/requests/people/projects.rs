@@ -36,9 +36,13 @@ async fn ensure_recovery_key(
     tx: &mut mainstay_operations::Tx,
     project: &ProjectId,
 ) -> Result<()> {
-    if store::secrets::get(tx, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET).await?.is_none() {
+    if store::secrets::get(tx, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET)
+        .await?
+        .is_none()
+    {
         let key = recovery_keys::new_key();
-        store::secrets::put(tx, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET, &key).await?;
+        store::secrets::put(tx, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET, &key)
+            .await?;
     }
     Ok(())
 }
@@ -51,6 +55,7 @@ pub async fn list(app: &App) -> Result<Vec<Project>> {
 pub async fn recovery_key(app: &App, project: &ProjectId) -> Result<Secret> {
     let mut conn = app.store.read().await?;
     let key =
-        store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET).await?;
+        store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), PROJECT_KEY_SECRET)
+            .await?;
     key.ok_or_else(|| Error::internal("the project has no recovery key"))
 }

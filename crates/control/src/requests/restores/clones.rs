@@ -27,8 +27,9 @@ pub(crate) async fn plan(
     // The verification compares the node's files with that backup.
     let Some(backup) = last.filter(|backup| {
         let facts = backup.metadata.as_ref();
-        facts.is_some_and(|facts| facts.node == node.name && damage::describe_damage(facts).is_none())
-            && copy_verification::comparable_copy(backup).is_some()
+        facts.is_some_and(|facts| {
+            facts.node == node.name && damage::describe_damage(facts).is_none()
+        }) && copy_verification::comparable_copy(backup).is_some()
     }) else {
         return Ok(None);
     };

@@ -114,8 +114,9 @@ impl Overwrite {
             let days = app.options.replaced_data_days;
             plan.notes
                 .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
-            let volatile =
-                engines::properties(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
+            let volatile = engines::properties(app, &cluster.engine)
+                .await?
+                .and_then(|facts| facts.volatile_tables);
             plan.warn_all(volatile.map(|tables| {
                 format!("an undo does not bring back the rows of {tables}, as no backup has them")
             }));

@@ -81,8 +81,12 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         "restore them into a cluster without shards",
     )?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
-    crate::services::clusters::masking::require_unmasked_data_allowed(app, &target, Some(&backup.cluster))
-        .await?;
+    crate::services::clusters::masking::require_unmasked_data_allowed(
+        app,
+        &target,
+        Some(&backup.cluster),
+    )
+    .await?;
     crate::services::clusters::require_accepts_backup_of(app, &target, &backup.cluster).await?;
     require_engine_for_rows(&backup, &target.engine, &target.version)?;
     require_extract_support(app, &backup.engine).await?;

@@ -62,7 +62,8 @@ pub(super) async fn replica_warnings(
     };
     let mut warnings = vec![];
     for replica in topology.replicas() {
-        let risk = destroy::coverage_from_last_probes(app, topology, replica).await?.risk(&replica.name);
+        let risk =
+            destroy::coverage_from_last_probes(app, topology, replica).await?.risk(&replica.name);
         warnings.extend(risk.map(|risk| format!("{risk}; its old data will be {fate}")));
     }
     Ok(warnings)

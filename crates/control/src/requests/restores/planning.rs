@@ -257,8 +257,12 @@ async fn plan_in_place(
     let accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
     let returning =
-        services::restores::db_users::users_added_by_restore(app, backup, plan.until, &accounts).await?;
-    plan.warn_all(crate::plan::restores::db_users::returning_users_warning(target.name.as_str(), &returning));
+        services::restores::db_users::users_added_by_restore(app, backup, plan.until, &accounts)
+            .await?;
+    plan.warn_all(crate::plan::restores::db_users::returning_users_warning(
+        target.name.as_str(),
+        &returning,
+    ));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
     plan.warn_all(
         engine_warnings(
@@ -408,7 +412,8 @@ async fn newer_release(
     if version == cluster.version {
         return Ok(None);
     }
-    services::hosts::builds::require_installed(app, &version, &[topology.primary()?.host.clone()]).await?;
+    services::hosts::builds::require_installed(app, &version, &[topology.primary()?.host.clone()])
+        .await?;
     let upgrade_plan = app
         .agent
         .call(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) })

@@ -78,7 +78,9 @@ impl RecoverySource {
 
     async fn spec(&self, app: &App) -> Result<StorageSpec> {
         match self {
-            RecoverySource::Storage(row) => services::storages::spec_with_credentials(&app.store, row).await,
+            RecoverySource::Storage(row) => {
+                services::storages::spec_with_credentials(&app.store, row).await
+            }
             RecoverySource::Place(new) => requests::storages::unsaved_spec(new),
         }
     }
@@ -208,7 +210,6 @@ pub async fn recover(
     let source = Source {
         repository,
         backup: &backup.backup,
-        /// Whether the user has named the backup.
         exactly: request.backup.is_some(),
         replays_wal: request.replays_wal,
         storage: &storage.id,
@@ -265,8 +266,14 @@ async fn submit(
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
     schedules::insert_first(app, &mut tx, &cluster, schedules::SetSchedule::default()).await?;
     store::restores::insert(&mut tx, &row).await?;
-    store::secrets::put(&mut tx, app.store.sealer(), &recovery_keys::restore_key_owner(&row.id), RESTORE_KEY_SECRET, key)
-        .await?;
+    store::secrets::put(
+        &mut tx,
+        app.store.sealer(),
+        &recovery_keys::restore_key_owner(&row.id),
+        RESTORE_KEY_SECRET,
+        key,
+    )
+    .await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     store::commit(tx).await?;
     app.runner.wake();

@@ -9,7 +9,9 @@
 use crate::{
     Actor, App,
     ops::{restores::set_recovery_keys, submit},
-    services::restores::recovery_keys::{self, AdditionalKey, DEFAULT_KEY_NAME, PROJECT_KEY_SECRET},
+    services::restores::recovery_keys::{
+        self, AdditionalKey, DEFAULT_KEY_NAME, PROJECT_KEY_SECRET,
+    },
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time,
@@ -149,7 +151,8 @@ pub async fn add(
 pub async fn rotate(app: &App, by: &Actor, project: &Project) -> Result<(Secret, OperationId)> {
     let mut tx = app.store.begin_write().await?;
     let key = new_key();
-    store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), PROJECT_KEY_SECRET, &key).await?;
+    store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), PROJECT_KEY_SECRET, &key)
+        .await?;
     recovery_keys::forget_kit(&mut tx, &project.id).await?;
     Ok((key, submit(app, by, project, tx).await?))
 }
@@ -157,7 +160,9 @@ pub async fn rotate(app: &App, by: &Actor, project: &Project) -> Result<(Secret,
 pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Result<OperationId> {
     if name == DEFAULT_KEY_NAME {
         let rotate = ActionKind::RotateRecoveryKey.target(&project.name);
-        let why = format!("the recovery key {DEFAULT_KEY_NAME} cannot be removed; replace it with {rotate}");
+        let why = format!(
+            "the recovery key {DEFAULT_KEY_NAME} cannot be removed; replace it with {rotate}"
+        );
         return Err(Error::conflict(ErrorCode::FirstKey, why).with_action(rotate));
     }
     let mut tx = app.store.begin_write().await?;

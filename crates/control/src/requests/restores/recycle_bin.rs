@@ -82,7 +82,9 @@ pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
         )
     };
     let chosen = chosen.ok_or_else(none)?;
-    crate::services::hosts::engines::require_managed_engine(app, chosen).await.map(|()| chosen.clone())
+    crate::services::hosts::engines::require_managed_engine(app, chosen)
+        .await
+        .map(|()| chosen.clone())
 }
 
 /// Whether the cluster gets its previous address again. Otherwise clients need a new connection

@@ -221,7 +221,14 @@ async fn replace_missing_of_cluster(
         let copies = backups::new_copy_records(&mut tx, &storages).await?;
         let description = format!("replaces a backup that is missing in storage {}", row.name);
         let days = Some(DEFAULT_RETENTION_DAYS);
-        let backup = backups::new_backup_record(app, &cluster, BackupKind::Scheduled, description, days, copies);
+        let backup = backups::new_backup_record(
+            app,
+            &cluster,
+            BackupKind::Scheduled,
+            description,
+            days,
+            copies,
+        );
         child_backup::begin(app, &mut tx, &cluster, &backup, &Actor::mainstay().name).await?;
     }
     store::commit(tx).await?;

@@ -66,7 +66,9 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
             || attempts == MAX_SEARCHES
             || expected_repositories(app, row).await? == before
         {
-            return Ok(deleted.map(|deleted| deletions::deletion_check(row.name.as_str(), &deleted)));
+            return Ok(
+                deleted.map(|deleted| deletions::deletion_check(row.name.as_str(), &deleted))
+            );
         }
     }
 }
@@ -136,11 +138,16 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     let is_same = |other: &StorageLocation| other.as_of().is_none() && other.is_same_as(&place);
     let rows = storages::list(app, &row.project).await?;
     match rows.iter().find(|other| {
-        other.edition == row.edition && location::location_of(other).is_ok_and(|other| is_same(&other))
+        other.edition == row.edition
+            && location::location_of(other).is_ok_and(|other| is_same(&other))
     }) {
         None => Ok(time),
         Some(other) => {
-            let run = format!("mainstay storage undelete {} {}", other.name, deletions::format_as_of_flag(time));
+            let run = format!(
+                "mainstay storage undelete {} {}",
+                other.name,
+                deletions::format_as_of_flag(time)
+            );
             Err(Error::conflict(
                 ErrorCode::StorageTwice,
                 format!("storage {} writes to this bucket; run `{run}`", other.name),

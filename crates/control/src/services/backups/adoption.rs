@@ -107,8 +107,11 @@ async fn failed_plausibility_check(
     let baseline =
         backups::comparison_baseline(tx, older.into_iter().find(was_good), &restores).await?;
     let metadata = backup.metadata.clone().unwrap_or_default();
-    let suspicion =
-        suspicious::suspicion_reason(backup.data_bytes.unwrap_or_default(), &metadata, baseline.as_ref());
+    let suspicion = suspicious::suspicion_reason(
+        backup.data_bytes.unwrap_or_default(),
+        &metadata,
+        baseline.as_ref(),
+    );
     Ok(suspicion.map(check))
 }
 

@@ -56,9 +56,9 @@ pub(crate) async fn defaults_for_new_cluster(
     schedule_storages: Option<&[String]>,
 ) -> Result<Vec<StorageId>> {
     let all = store::storages::list(conn, project).await?;
-    let offsite = all
-        .iter()
-        .filter(|row| !is_local(row) && location::accepts_new_backups(row) && location::is_offsite(row));
+    let offsite = all.iter().filter(|row| {
+        !is_local(row) && location::accepts_new_backups(row) && location::is_offsite(row)
+    });
     let offsite: Vec<&StorageRow> = match schedule_storages {
         Some(names) => offsite
             .filter(|row| {

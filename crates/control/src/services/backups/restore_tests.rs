@@ -60,8 +60,14 @@ pub(crate) async fn plan_wal_replay(
 ) -> Result<Option<WalReplay>> {
     let Some(until) = until else { return Ok(None) };
     let parts = allowed_wal(app, backup, storage).await?;
-    let chosen =
-        pitr::choose_source(std::slice::from_ref(backup), &parts, Some(backup), None, until, app.now())?;
+    let chosen = pitr::choose_source(
+        std::slice::from_ref(backup),
+        &parts,
+        Some(backup),
+        None,
+        until,
+        app.now(),
+    )?;
     wal_catalogue::require_parts(app, &chosen).await?;
     wal_catalogue::build_replay(app, &chosen, until).await.map(Some)
 }

@@ -132,7 +132,8 @@ pub async fn choose_for_restore(
         .is_some_and(|c| c.pitr.is_some() && c.deleted_at.is_none());
     drop(conn);
     let chain = catalogue.archive.as_ref().and_then(|a| a.chain.as_ref()).filter(|_| is_archiving);
-    let chosen = pitr::choose_source(&catalogue.bases, &catalogue.parts, named, chain, until, app.now());
+    let chosen =
+        pitr::choose_source(&catalogue.bases, &catalogue.parts, named, chain, until, app.now());
     if catalogue.parts.is_empty() && chosen.is_err() {
         let engine = app.cluster(cluster).await?.engine;
         require_pitr(app, &engine).await?;
@@ -151,9 +152,14 @@ pub async fn choose_for_restore(
     for storage in nearest_first(app, &catalogue.parts).await? {
         let parts_in_storage: Vec<WalPart> =
             catalogue.parts.iter().filter(|part| part.storage == storage).cloned().collect();
-        let Ok(chosen) =
-            pitr::choose_source(&catalogue.bases, &parts_in_storage, named, chain, until, app.now())
-        else {
+        let Ok(chosen) = pitr::choose_source(
+            &catalogue.bases,
+            &parts_in_storage,
+            named,
+            chain,
+            until,
+            app.now(),
+        ) else {
             continue;
         };
         match require_parts(app, &chosen).await {
@@ -223,7 +229,11 @@ pub(crate) fn accept_unverified(base: &mut Backup) {
     }
 }
 
-pub(crate) async fn build_replay(app: &App, chosen: &RecoverySource, until: Time) -> Result<WalReplay> {
+pub(crate) async fn build_replay(
+    app: &App,
+    chosen: &RecoverySource,
+    until: Time,
+) -> Result<WalReplay> {
     let base = &chosen.base;
     let repository = repositories::repository_of_backup(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();

@@ -48,9 +48,10 @@ pub async fn offered(app: &App) -> Result<OfferedPlans> {
         .filter(|known| !known.host.drained)
         .filter_map(|known| known.last_seen.resources)
         .collect();
-    let sized = plans
-        .into_iter()
-        .map(|plan| SizePlan { unavailable: sizes::describe_shortage_on_all_hosts(&plan, &host, &others), ..plan });
+    let sized = plans.into_iter().map(|plan| SizePlan {
+        unavailable: sizes::describe_shortage_on_all_hosts(&plan, &host, &others),
+        ..plan
+    });
     Ok(OfferedPlans {
         plans: std::iter::once(sizes::whole_machine_plan(&host)).chain(sized).collect(),
         warning,

@@ -5,7 +5,7 @@
 
 use crate::{
     App,
-    plan::clusters::slots::{SeenSlots, usable_names, loss_warning},
+    plan::clusters::slots::{SeenSlots, loss_warning, usable_names},
     services::clusters::topology::{self, Topology},
 };
 use futures::future::join_all;

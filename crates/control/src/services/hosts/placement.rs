@@ -179,7 +179,10 @@ async fn choose_ignoring_hostless(
     let beside: Vec<Option<HostId>> =
         cluster_nodes.into_iter().filter(stays).map(|n| n.host).collect();
     let together = engines::needs_single_host(app, cluster).await?;
-    placement::place(&candidates, &PlacementRequest { count, existing_hosts: &beside, named, together })
+    placement::place(
+        &candidates,
+        &PlacementRequest { count, existing_hosts: &beside, named, together },
+    )
 }
 
 /// Returns all hosts as candidates for the cluster's new nodes, and the nodes that the cluster

@@ -64,7 +64,10 @@ pub async fn change(app: &App, change: impl FnOnce(&mut StoredFailover)) -> Resu
 }
 
 pub(crate) async fn replication_mode(app: &App, cluster: &Cluster) -> Result<ReplicationMode> {
-    Ok(leader::effective_replication(cluster, app.engine_supports(&cluster.engine, "synchronous").await?))
+    Ok(leader::effective_replication(
+        cluster,
+        app.engine_supports(&cluster.engine, "synchronous").await?,
+    ))
 }
 
 /// Predicts what happens if the cluster's primary fails. `None` if there is only one host.

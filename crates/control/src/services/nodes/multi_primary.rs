@@ -30,7 +30,11 @@ pub fn successor<'a>(app: &App, topology: &'a Topology, current: &NodeId) -> Opt
 
 /// Returns the node that clients must be sent to before this node is removed. `None` if they can
 /// stay where they are.
-pub fn instead_of<'a>(app: &App, topology: &'a Topology, node: &NodeId) -> Option<&'a NodeId> {
+pub fn successor_before_removal<'a>(
+    app: &App,
+    topology: &'a Topology,
+    node: &NodeId,
+) -> Option<&'a NodeId> {
     let cluster = &topology.cluster;
     let takes_clients = cluster.is_multi_primary() && cluster.primary.as_ref() == Some(node);
     successor(app, topology, node).filter(|_| takes_clients).map(|next| &next.id)

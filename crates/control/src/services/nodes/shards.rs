@@ -52,7 +52,9 @@ pub fn serving_shard_states(
         .setup
         .shards
         .iter()
-        .filter_map(|shard| Some((shard.number, shards::primary_state(shard, &observations)?.clone())))
+        .filter_map(|shard| {
+            Some((shard.number, shards::primary_state(shard, &observations)?.clone()))
+        })
         .collect())
 }
 

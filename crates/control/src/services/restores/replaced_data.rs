@@ -35,7 +35,8 @@ pub(crate) enum ReplacedData {
 pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<ReplacedData>> {
     let end_of_time = Time(i64::MAX);
     let restores =
-        store::restores::with_expired_replaced_data(&mut *app.store.read().await?, end_of_time).await?;
+        store::restores::with_expired_replaced_data(&mut *app.store.read().await?, end_of_time)
+            .await?;
     let restores = restores.into_iter().filter(|restore| restore.target == cluster.id);
     let mut all: Vec<ReplacedData> =
         restores.map(|restore| ReplacedData::Restore(Box::new(restore))).collect();

@@ -12,7 +12,7 @@ use crate::{
     plan::{
         backups::histories::provenance,
         storages::{
-            comparison::{self, Differences, Entry, ComparisonState, Records},
+            comparison::{self, ComparisonState, Differences, Entry, Records},
             location,
         },
     },

@@ -58,7 +58,7 @@ pub(crate) async fn history(
     load(conn, &key(storage, cluster)).await
 }
 
-async fn change<T>(
+async fn update_history<T>(
     app: &App,
     storage: &StorageId,
     cluster: &ClusterId,

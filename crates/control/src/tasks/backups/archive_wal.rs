@@ -11,7 +11,7 @@ use crate::{
         backups::{child_backup, restore_test::Drill},
         restores::{extract::Extract, open_backup::OpenBackup},
     },
-    plan::backups::pitr::{base_to_copy, suspicious_base, lacks_base},
+    plan::backups::pitr::{base_to_copy, lacks_base, suspicious_base},
     requests::backups::pitr,
     services::{
         backups::{

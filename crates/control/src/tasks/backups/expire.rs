@@ -59,7 +59,9 @@ async fn clusters_to_check(app: &App) -> Result<BTreeSet<ClusterId>> {
     let notes: HashMap<ClusterId, Notes> =
         store::retention::all_notes(&mut conn).await?.into_iter().collect();
     let can_be_skipped = |id: &ClusterId| {
-        notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_storage_comparison_due(n, now))
+        notes
+            .get(id)
+            .is_some_and(|n| n.warnings.is_empty() && !sweep::is_storage_comparison_due(n, now))
     };
     clusters.extend(
         store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !can_be_skipped(id)),

@@ -36,8 +36,10 @@ async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
     let (backup_id, storage_id) = entry;
     let mut tx = app.store.begin_write().await?;
     let backup = store::backups::get(&mut tx, backup_id).await.optional()?;
-    let storage =
-        store::storages::get(&mut tx, storage_id).await.optional()?.filter(location::accepts_new_backups);
+    let storage = store::storages::get(&mut tx, storage_id)
+        .await
+        .optional()?
+        .filter(location::accepts_new_backups);
     if backup.as_ref().is_some_and(|backup| backup.status == BackupStatus::Running) {
         return Ok(());
     }
@@ -48,7 +50,11 @@ async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
         app.runner
             .submit_in(
                 &mut tx,
-                copy_to_storage::required_submission(&backup, &storage.id, &Actor::mainstay().name)?,
+                copy_to_storage::required_submission(
+                    &backup,
+                    &storage.id,
+                    &Actor::mainstay().name,
+                )?,
             )
             .await?;
     }

@@ -136,7 +136,12 @@ pub async fn start_next_test(app: &App) -> Result<()> {
                 *free_bytes.insert(app.agent.call(&DescribeAgent {}).await?.host.disk_free_bytes)
             }
         };
-        match test_schedule::describe_space_shortage(app.now(), &test.backup, free_bytes, &test.history) {
+        match test_schedule::describe_space_shortage(
+            app.now(),
+            &test.backup,
+            free_bytes,
+            &test.history,
+        ) {
             Some(why) => record_skipped(app, &test.backup, why).await?,
             None if start_test(app, &cluster, &test).await? => return Ok(()),
             None => {}
@@ -190,8 +195,9 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<DueTest>> {
     let history =
         store::restore_test_results::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
     let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
-    let why_due =
-        |backup: &Backup| test_schedule::due_reason(app.now(), backup, &history, keys_changed, rules(app));
+    let why_due = |backup: &Backup| {
+        test_schedule::due_reason(app.now(), backup, &history, keys_changed, rules(app))
+    };
     let Some(why) = why_due(backup) else { return Ok(None) };
     let budgets = read_budget::budgets(&mut conn, &cluster.project).await?;
     drop(conn);
@@ -226,9 +232,9 @@ async fn choose_copy(
 ) -> Result<Option<StoredCopy>> {
     let mut conn = app.store.read().await?;
     let budgets = read_budget::budgets(&mut conn, &backup.project).await?;
-    if let Some(free) =
-        test_schedule::choose_copy_among(backup, history, |copy| !budgets.contains_key(&copy.storage))
-    {
+    if let Some(free) = test_schedule::choose_copy_among(backup, history, |copy| {
+        !budgets.contains_key(&copy.storage)
+    }) {
         return Ok(Some(free.clone()));
     }
     let mut allowed = HashSet::new();
@@ -241,7 +247,8 @@ async fn choose_copy(
             allowed.insert(storage);
         }
     }
-    Ok(test_schedule::choose_copy_among(backup, history, |copy| allowed.contains(&copy.storage)).cloned())
+    Ok(test_schedule::choose_copy_among(backup, history, |copy| allowed.contains(&copy.storage))
+        .cloned())
 }
 
 async fn record_skipped(app: &App, backup: &Backup, why: String) -> Result<()> {
@@ -263,8 +270,8 @@ async fn random_restore_time(
     storage: &StorageId,
 ) -> Result<Option<Time>> {
     let parts = restore_tests::allowed_wal(app, backup, Some(storage)).await?;
-    let Some(span) =
-        pitr::recovery_window_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>())
+    let Some(span) = pitr::recovery_window_of(backup, &parts)
+        .filter(|_| backup.is_good() && rand::random::<bool>())
     else {
         return Ok(None);
     };
@@ -316,7 +323,8 @@ async fn submit(
     }
     let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
     let submitted =
-        requests::backups::start_restore_test_with(app, &Actor::mainstay(), backup, until, storage).await;
+        requests::backups::start_restore_test_with(app, &Actor::mainstay(), backup, until, storage)
+            .await;
     if submitted.is_err() {
         read_budget::release(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await?;
     }

@@ -93,8 +93,11 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let Some(copy) = due_copies.into_iter().find(|c| !is_superseded(c, backup, &others)) else {
         return Ok(());
     };
-    let needed_bytes =
-        preflight::bytes_needed_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
+    let needed_bytes = preflight::bytes_needed_for_copy(
+        &others,
+        &copy.storage,
+        backup.data_bytes.unwrap_or_default(),
+    );
     if let Err(e) = start_copy(app, backup, copy, needed_bytes).await
         && !matches!(e.kind, ErrorKind::Conflict | ErrorKind::NotFound)
     {

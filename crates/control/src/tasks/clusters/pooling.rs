@@ -18,7 +18,8 @@ pub async fn all(app: &App) -> Result<()> {
         .collect();
     app.pooler_problems
         .retain(|id| clusters.binary_search_by_key(&id, |cluster| &cluster.id).is_ok());
-    let ensure_pooler = async |id| pooling::ensure_running(app, &topology::load(app, id).await?).await;
+    let ensure_pooler =
+        async |id| pooling::ensure_running(app, &topology::load(app, id).await?).await;
     // A failure is recorded and shown with the cluster.
     futures::future::join_all(clusters.iter().map(|cluster| ensure_pooler(&cluster.id))).await;
     Ok(())

@@ -20,8 +20,11 @@ pub async fn all(app: &App) -> Result<()> {
 /// window. It also waits for that if it would not end in this one.
 async fn start_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     let Some(scheduled) = &cluster.setup.planned_upgrade else { return Ok(()) };
-    let has_time =
-        schedule::fits_in_window(&scheduled.window, app.now(), scheduled.pause_seconds.unwrap_or(0.0))?;
+    let has_time = schedule::fits_in_window(
+        &scheduled.window,
+        app.now(),
+        scheduled.pause_seconds.unwrap_or(0.0),
+    )?;
     if !has_time || app.runner.lock_holder(cluster.id.as_str()).await?.is_some() {
         return Ok(());
     }

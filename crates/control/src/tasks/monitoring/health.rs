@@ -94,7 +94,9 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
         |c: &AlertCondition| active_alerts.iter().any(|a| a.condition.is_about(c.kind, &c.object));
     alerts::settle_where(
         app,
-        |c: &AlertCondition| kinds.contains(&c.kind) || (damaged_nodes::owns_alert(c) && was_open(c)),
+        |c: &AlertCondition| {
+            kinds.contains(&c.kind) || (damaged_nodes::owns_alert(c) && was_open(c))
+        },
         &conditions,
     )
     .await?;

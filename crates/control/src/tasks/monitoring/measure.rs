@@ -4,7 +4,9 @@
 use crate::{
     App,
     app::recent_metrics::NodeSample,
-    plan::monitoring::metrics::{BUCKET_SECONDS, HOUR, hourly_merge_cutoff, merge_into_hours, deletion_cutoff},
+    plan::monitoring::metrics::{
+        BUCKET_SECONDS, HOUR, deletion_cutoff, hourly_merge_cutoff, merge_into_hours,
+    },
     services::{
         clusters::topology::cached_clusters,
         hosts::{self, TrafficByAddress},
@@ -94,9 +96,9 @@ async fn store_averages(app: &App) -> Result<()> {
     for bucket in buckets {
         store::metrics::put(&mut tx, &bucket).await?;
     }
-    for hour in
-        merge_into_hours(&store::metrics::take_before(&mut tx, BUCKET_SECONDS, hourly_merge_cutoff(now)).await?)
-    {
+    for hour in merge_into_hours(
+        &store::metrics::take_before(&mut tx, BUCKET_SECONDS, hourly_merge_cutoff(now)).await?,
+    ) {
         store::metrics::put(&mut tx, &hour).await?;
     }
     store::metrics::take_before(&mut tx, HOUR, deletion_cutoff(now)).await?;

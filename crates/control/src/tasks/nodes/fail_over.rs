@@ -53,7 +53,7 @@ impl Outages {
     fn note(&self, primary: &NodeId, seen: &NodeObservation, now: Time) -> Outage {
         let mut all = self.0.lock();
         let outage = all.entry(primary.clone()).or_insert_with(|| Outage::new(seen));
-        outage.note(seen, now);
+        outage.record_probe(seen, now);
         outage.clone()
     }
 }

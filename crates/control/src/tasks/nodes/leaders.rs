@@ -261,7 +261,8 @@ async fn sync_cluster(
         back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
     let replication = leaders::replication_mode(app, cluster).await?;
-    let is_failover_possible = failover_obstacle(cluster, &nodes, stored.coordination.has_etcd()).is_none();
+    let is_failover_possible =
+        failover_obstacle(cluster, &nodes, stored.coordination.has_etcd()).is_none();
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
     match leader_record {

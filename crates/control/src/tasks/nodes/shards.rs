@@ -102,7 +102,9 @@ async fn reconcile(
     }
     let may_move =
         is_idle && crate::services::hosts::shutdowns::nodes_shutting_down(app, topology).is_empty();
-    let Some(node) = plan::nodes::shards::replica_to_promote_for_spread(seen, &probes).filter(|_| may_move) else {
+    let Some(node) =
+        plan::nodes::shards::replica_to_promote_for_spread(seen, &probes).filter(|_| may_move)
+    else {
         imbalanced_since.remove(&seen.id);
         return Ok(());
     };

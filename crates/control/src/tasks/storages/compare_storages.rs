@@ -41,8 +41,8 @@ async fn compare_and_refill(app: &App, row: &StorageRow) -> Result<()> {
         return Ok(());
     }
     // Nothing is written to a versioned bucket whose deletions can still be undone.
-    let may_write =
-        location::accepts_new_backups(row) && !storages::is_broken(&storages::check(app, row).await?);
+    let may_write = location::accepts_new_backups(row)
+        && !storages::is_broken(&storages::check(app, row).await?);
     if may_write && contents::replace_missing(app, row, &findings).await? {
         return Ok(());
     }

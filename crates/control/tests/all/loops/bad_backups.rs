@@ -180,7 +180,8 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     assert!(all.len() == 4, "{new:?}");
     assert!(new.is_good(), "{new:?}");
     assert!(base(new).is_none(), "{new:?}");
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &all[1]).await.unwrap();
+    let id =
+        requests::backups::start_restore_test(fixture.app(), &test_actor(), &all[1]).await.unwrap();
     fixture.control.await_success(&id).await.unwrap();
     assert_eq!(
         services::backups::get(fixture.app(), &made[1].id).await.unwrap().verification,

@@ -38,7 +38,9 @@ async fn submit_verb(app: &App, verb: &str, shop: &Cluster) -> Result<OperationI
         "pitr on" => {
             pitr::set(app, &by, shop, &pitr::PitrRequest { on: true, ..Default::default() }).await
         }
-        "pitr off" | "pitr off again" => pitr::set(app, &by, shop, &pitr::PitrRequest::default()).await,
+        "pitr off" | "pitr off again" => {
+            pitr::set(app, &by, shop, &pitr::PitrRequest::default()).await
+        }
         "restore to a moment" => {
             let to = Some("shop".into());
             let until = Some(app.now().to_string());

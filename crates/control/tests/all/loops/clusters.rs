@@ -243,7 +243,10 @@ async fn a_backup_keeps_out_only_what_would_disturb_it() {
         .await_success(&clusters::set_allow_list(app, &by, &shop, list).await.unwrap())
         .await
         .unwrap();
-    control.await_success(&clusters::rotate_credentials(app, &by, &shop).await.unwrap()).await.unwrap();
+    control
+        .await_success(&clusters::rotate_credentials(app, &by, &shop).await.unwrap())
+        .await
+        .unwrap();
     assert_eq!(clusters::stop(app, &by, &shop).await.unwrap_err().code, "operation_in_progress");
     world.fakes.faults.release("engine.capture");
     control.await_success(&backup).await.unwrap();

@@ -105,11 +105,12 @@ async fn expiry_survives_a_restart_and_can_be_changed() {
     s.copy("repeated", 1).await;
     copy_expiry::set(&s.control.app, &s.copy("kept", 1).await, None).await.unwrap();
     assert_eq!(s.copy("kept", 1).await.expires_at(), None);
-    let protected = clusters::update_switches(&s.control.app, &s.copy("protected", 1).await, |row| {
-        row.protected = true
-    })
-    .await
-    .unwrap();
+    let protected =
+        clusters::update_switches(&s.control.app, &s.copy("protected", 1).await, |row| {
+            row.protected = true
+        })
+        .await
+        .unwrap();
     assert_eq!(
         copy_expiry::set(&s.control.app, &s.shop, Some(1)).await.unwrap_err().code,
         "no_copy"
@@ -118,7 +119,9 @@ async fn expiry_survives_a_restart_and_can_be_changed() {
     s.control.stop().await;
     s.control = s.world.start_control().await.unwrap();
     assert_eq!(s.after(2).await, ["shop", "repeated", "kept", "protected"]);
-    clusters::update_switches(&s.control.app, &protected, |row| row.protected = false).await.unwrap();
+    clusters::update_switches(&s.control.app, &protected, |row| row.protected = false)
+        .await
+        .unwrap();
     assert_eq!(s.after(2).await, ["shop", "kept"]);
     s.control.close().await;
 }

@@ -300,7 +300,14 @@ async fn nothing_goes_while_the_other_storage_is_away_or_much_would_go_at_once()
         "nobody knows whether the others are there"
     );
     fixture.world.fakes.faults.switch("storage.gone.second", false);
-    assert_eq!(retention::preview_current_policy(fixture.app(), &fixture.shop.id).await.unwrap().copies.len(), 6);
+    assert_eq!(
+        retention::preview_current_policy(fixture.app(), &fixture.shop.id)
+            .await
+            .unwrap()
+            .copies
+            .len(),
+        6
+    );
     assert_eq!(retention::apply(fixture.app(), &fixture.shop).await.unwrap().copies, 6);
     fixture.world.fakes.faults.switch("storage.gone.second", true);
     fixture.days(4).await;

@@ -305,7 +305,9 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     assert!(!fixture.reload(&fixture.backup).await.is_good());
 
     fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+        .await
+        .unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     assert!(fixture.reload(&fixture.backup).await.is_good());
 }
@@ -425,7 +427,8 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert_eq!(typed.code, "confirmation_mismatch");
 
         let node = nodes::find(&shop, "shop-2").unwrap();
-        let Promotion::Forced(loss) = nodes::choose_promotion(app, &shop, node, true).await.unwrap()
+        let Promotion::Forced(loss) =
+            nodes::choose_promotion(app, &shop, node, true).await.unwrap()
         else {
             panic!("it was handed over")
         };

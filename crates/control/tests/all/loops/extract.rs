@@ -12,7 +12,7 @@ use mainstay_control::{
     requests::restores::{
         RestoreRequest,
         extract::{ExtractRequest, plan, run},
-        open::{open, find_opened},
+        open::{find_opened, open},
     },
 };
 use mainstay_model::{OperationId, Result, backup_contents::ExportFormat};

@@ -195,7 +195,10 @@ async fn the_bin_is_emptied_when_its_time_is_over() {
         recycle_bin::resolve(fixture.app(), &project(fixture.app()).await.unwrap().id, "shop")
             .await
             .unwrap();
-    assert!(recycle_bin::choose_backup(fixture.app(), &deleted).await.unwrap().kind == BackupKind::Final);
+    assert!(
+        recycle_bin::choose_backup(fixture.app(), &deleted).await.unwrap().kind
+            == BackupKind::Final
+    );
     assert_eq!(fixture.backups().await.len(), 2, "the earlier ones are kept with it");
     let pinned = requests::backups::set_pinned(fixture.app(), &fixture.backups().await[0], true)
         .await

@@ -327,7 +327,11 @@ async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
     store::wal::put_part(&mut tx, &old).await.unwrap();
     store::commit(tx).await.unwrap();
     assert_eq!(
-        (count().await, pitr::delete_expired_wal(&control.app, &shop).await.unwrap(), count().await),
+        (
+            count().await,
+            pitr::delete_expired_wal(&control.app, &shop).await.unwrap(),
+            count().await
+        ),
         (before + 1, 1, before)
     );
     control.close().await;

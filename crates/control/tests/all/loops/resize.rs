@@ -38,7 +38,8 @@ impl Scenario for Resize {
             memory_bytes: Some(MEMORY_BYTES),
             storage_bytes: Some(1 << 30),
         };
-        let planned = resize::plan(app, &shop, resize::choose_size(app, &shop, &request).await?).await?;
+        let planned =
+            resize::plan(app, &shop, resize::choose_size(app, &shop, &request).await?).await?;
         resize::resize(app, &test_actor(), &shop, planned).await
     }
     fn kept_backup_kind(&self) -> Option<BackupKind> {

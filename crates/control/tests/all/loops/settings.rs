@@ -139,9 +139,10 @@ impl Scenario for MoveEndpoint {
     }
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (cluster, _) = self.0.open(world, control).await?;
-        let cluster =
-            clusters::update_switches(&control.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
-                .await?;
+        let cluster = clusters::update_switches(&control.app, &cluster, |c| {
+            c.read_write.host = ELSEWHERE.into()
+        })
+        .await?;
         // Which has the gateway told.
         control
             .await_success(
@@ -246,7 +247,8 @@ impl Scenario for ExtraEndpointOff {
     async fn prepare(&self, world: &World, control: &ControlPlane) -> Result<()> {
         let (cluster, _) = self.0.open(world, control).await?;
         let cluster =
-            clusters::update_switches(&control.app, &cluster, |c| c.setup.extra_port = Some(1)).await?;
+            clusters::update_switches(&control.app, &cluster, |c| c.setup.extra_port = Some(1))
+                .await?;
         // A new allow-list sends the route to the gateway.
         let list = vec![entry("127.0.0.0/8")];
         let operation =

@@ -121,9 +121,13 @@ async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
     stand_in_order(&control, &all, 0).await;
     control
         .await_success(
-            &requests::clusters::rotate_credentials(&control.app, &test_actor(), &fixture.clusters[1])
-                .await
-                .unwrap(),
+            &requests::clusters::rotate_credentials(
+                &control.app,
+                &test_actor(),
+                &fixture.clusters[1],
+            )
+            .await
+            .unwrap(),
         )
         .await
         .unwrap();

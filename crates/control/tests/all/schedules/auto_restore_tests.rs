@@ -3,7 +3,9 @@
 
 use crate::schedules::plan::at;
 use mainstay_control::{
-    plan::backups::test_schedule::{Rules, choose_backup, due_reason, describe_space_shortage, choose_copy},
+    plan::backups::test_schedule::{
+        Rules, choose_backup, choose_copy, describe_space_shortage, due_reason,
+    },
     requests::restores::reconcile::{self, Origin},
     tasks::backups::restore_tests,
 };
@@ -19,7 +21,8 @@ use mainstay_operations::{OperationFilter, OperationView};
 use mainstay_store::{self as store, Paging};
 use mainstay_world::{ControlPlane, World, await_end};
 
-const RULES: Rules = Rules { interval_days: 7, min_backup_age_seconds: 3600, retry_seconds: 86_400 };
+const RULES: Rules =
+    Rules { interval_days: 7, min_backup_age_seconds: 3600, retry_seconds: 86_400 };
 const DAY: i64 = 86_400;
 
 struct Scene {
@@ -151,7 +154,8 @@ fn when_it_is_due() {
     use RestoreTestOutcome::*;
     let now = at("2026-11-20T12:00:00Z");
     let b = backup();
-    let is_due = |history: &[RestoreTestRecord]| due_reason(now, &b, history, None, RULES).is_some();
+    let is_due =
+        |history: &[RestoreTestRecord]| due_reason(now, &b, history, None, RULES).is_some();
     let ago = |days: i64, result, version| record(now.plus_seconds(-days * DAY), result, version);
     assert!(is_due(&[]), "the first");
     assert!(!is_due(&[ago(6, Passed, "15.4")]), "weekly");
@@ -166,7 +170,11 @@ fn when_it_is_due() {
         is_due(&[ago(-400, Passed, "15.4"), ago(8, Passed, "15.4")]),
         "what a wrong clock dated is not believed"
     );
-    assert_eq!(due_reason(now, &b, &[], None, Rules { interval_days: 0, ..RULES }), None, "switched off");
+    assert_eq!(
+        due_reason(now, &b, &[], None, Rules { interval_days: 0, ..RULES }),
+        None,
+        "switched off"
+    );
     let keys = |hours: i64, last: RestoreTestRecord| {
         due_reason(now, &b, &[last], Some(now.plus_seconds(-hours * 3600)), RULES).is_some()
     };
@@ -183,7 +191,8 @@ fn a_suspicious_one_is_due_at_once_and_tried_again_the_next_day() {
         backup: b.id.clone(),
         ..record(now.plus_seconds(-hours * 3600), result, "15.4")
     };
-    let is_due = |history: &[RestoreTestRecord]| due_reason(now, &b, history, None, RULES).is_some();
+    let is_due =
+        |history: &[RestoreTestRecord]| due_reason(now, &b, history, None, RULES).is_some();
     assert!(is_due(&[]), "whatever was drilled before");
     assert!(
         is_due(&[record(now.plus_seconds(-60), RestoreTestOutcome::Passed, "15.4")]),
@@ -191,7 +200,11 @@ fn a_suspicious_one_is_due_at_once_and_tried_again_the_next_day() {
     );
     assert!(!is_due(&[of(1, RestoreTestOutcome::NotDone)]));
     assert!(is_due(&[of(24, RestoreTestOutcome::NotDone)]));
-    assert_eq!(due_reason(now, &b, &[], None, Rules { interval_days: 0, ..RULES }), None, "switched off");
+    assert_eq!(
+        due_reason(now, &b, &[], None, Rules { interval_days: 0, ..RULES }),
+        None,
+        "switched off"
+    );
 }
 
 /// Most of the data was deleted on purpose. The doubt ends with a drill, by itself, and what comes
@@ -303,7 +316,9 @@ async fn a_recovery_forgets_no_suspicion() {
         place: &StorageLocation::Local { path: folder.clone() },
         local: &folder,
     };
-    reconcile::reconcile_database(store, &*scene.world.fakes.storages, &origin, found, now).await.unwrap();
+    reconcile::reconcile_database(store, &*scene.world.fakes.storages, &origin, found, now)
+        .await
+        .unwrap();
     let proofs: Vec<Verification> =
         scene.world.backups().await.unwrap().iter().map(|b| b.verification).collect();
     assert_eq!(proofs, [Verification::Verified, Verification::Suspicious]);
@@ -324,7 +339,8 @@ async fn a_backup_that_a_recovery_cannot_read_is_not_damaged_and_is_found_later(
         local: &folder,
     };
     scene.world.fakes.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
-    let gaps = reconcile::reconcile_database(store, storages, &origin, found, now).await.unwrap().gaps;
+    let gaps =
+        reconcile::reconcile_database(store, storages, &origin, found, now).await.unwrap().gaps;
     assert_eq!((gaps.unread.len(), gaps.damage.len()), (1, 0), "{gaps:?}");
     reconcile::search_again(store, storages, &folder, found, now).await.unwrap();
     assert!(scene.world.backups().await.unwrap()[0].is_good());
@@ -346,7 +362,9 @@ async fn a_recovery_does_not_take_unreadable_test_results_for_none() {
     };
     // The only backup is known, so only the test results are read.
     scene.world.fakes.faults.fail("storage.facts", 1, Error::timed_out("no answer"));
-    let report = reconcile::reconcile_database(&app.store, storages, &origin, found, app.now()).await.unwrap();
+    let report = reconcile::reconcile_database(&app.store, storages, &origin, found, app.now())
+        .await
+        .unwrap();
     assert_eq!(report.gaps.unread.len(), 1, "{:?}", report.gaps);
 }
 
@@ -417,7 +435,11 @@ fn each_copy_is_tried_in_turn() {
     }
     assert_eq!(names, ["local", "far", "local", "far"]);
     b.copies[1].verified_at = None;
-    assert_eq!(choose_copy(&b, &history).unwrap().storage_name, "local", "only those that are good");
+    assert_eq!(
+        choose_copy(&b, &history).unwrap().storage_name,
+        "local",
+        "only those that are good"
+    );
     b.copies.clear();
     assert_eq!(choose_copy(&b, &history), None);
 }

@@ -224,11 +224,12 @@ async fn a_groups_schedule_makes_one_point_of_all_members() {
         await_end(&control.app.runner, &holder.id).await.unwrap().status,
         mainstay_operations::ExecutionStatus::Succeeded
     );
-    let made = groups::list_backups(&control.app, &project, Some(&group.id), &store::Paging::default())
-        .await
-        .unwrap()
-        .items
-        .remove(0);
+    let made =
+        groups::list_backups(&control.app, &project, Some(&group.id), &store::Paging::default())
+            .await
+            .unwrap()
+            .items
+            .remove(0);
     assert!(made.is_restorable(), "{made:?}");
     assert!(made.whole.schedule.as_ref() == Some(&schedule.id), "{made:?}");
     let rows: Vec<Vec<String>> =

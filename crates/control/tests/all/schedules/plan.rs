@@ -1,6 +1,6 @@
 //! The schedule planner: table tests for clock changes in real time zones, and property tests.
 use mainstay_control::plan::backups::schedule::{
-    self, Rules, ScheduleDecision, reset_due_times, decide, jitter, slots, upcoming,
+    self, Rules, ScheduleDecision, decide, jitter, reset_due_times, slots, upcoming,
 };
 use mainstay_model::{
     ClusterId, ClusterName, Name, ProjectId, ScheduleId, StorageId, Time,

@@ -18,9 +18,8 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    require_backup_not_newer,
     checksummed_source::{self, CHECKSUMS_FILE},
-    chown_to_node_user, remove_file,
+    chown_to_node_user, remove_file, require_backup_not_newer,
     staged::{StagingDirectory, new_backup_metadata, run_while_dir_grows},
 };
 use mainstay_model::backup::{BackupMetadata, Check};

@@ -419,7 +419,9 @@ pub fn is_same_value(parameter: &Parameter, wanted: &str, found: &str) -> bool {
         ParameterKind::Decimal { .. } => wanted.parse::<f64>().ok() == found.parse().ok(),
         // Some servers report a mode in place of "on".
         ParameterKind::Boolean => is_off(wanted) == is_off(found),
-        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => wanted.eq_ignore_ascii_case(found),
+        ParameterKind::Text { .. } | ParameterKind::Unknown(_) => {
+            wanted.eq_ignore_ascii_case(found)
+        }
         // Flags come back in the server's own order.
         ParameterKind::OneOf { .. } => {
             let plain = |text: &str| sorted(if text == "none" { "" } else { text });

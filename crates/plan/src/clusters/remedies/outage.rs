@@ -99,7 +99,7 @@ fn start_or_restart(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<
     }
 }
 
-fn followers<'a>(
+fn replicas_of<'a>(
     facts: &'a RemedyFacts,
     primary: &'a NodeFacts,
 ) -> impl Iterator<Item = &'a NodeFacts<'a>> {

@@ -40,7 +40,10 @@ pub(super) async fn backup_queries(p: Place) {
         backups::newest_good(&mut conn, &cluster.id, 2).await.unwrap(),
         std::slice::from_ref(&good)
     );
-    assert_eq!(backups::clusters_with_doubtful(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
+    assert_eq!(
+        backups::clusters_with_doubtful(&mut conn).await.unwrap(),
+        std::slice::from_ref(&cluster.id)
+    );
     let both: BTreeSet<_> = [&near.id, &far.id].into_iter().cloned().collect();
     assert_eq!(
         backups::storages_with_good(&mut conn, &cluster.id)
@@ -108,7 +111,10 @@ async fn a_copy_that_may_go_before_its_backup(tx: &mut sqlx::AnyConnection, good
     short.copies[0].expires_at = Some(at(0));
     backups::update(tx, &short).await.unwrap();
     assert_eq!(backups::get(tx, &good.id).await.unwrap(), short);
-    assert_eq!(backups::clusters_with_expired(tx, at(0)).await.unwrap(), BTreeSet::from([good.cluster.clone()]));
+    assert_eq!(
+        backups::clusters_with_expired(tx, at(0)).await.unwrap(),
+        BTreeSet::from([good.cluster.clone()])
+    );
     backups::update(tx, good).await.unwrap();
 }
 

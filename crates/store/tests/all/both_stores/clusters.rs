@@ -138,7 +138,8 @@ pub(super) async fn address_queries(p: Place) {
                 Ok(n)
             );
         }
-        let e = addresses::take(&mut tx, "late", addresses::MAX_HOST_NUMBER).await.expect_err("full");
+        let e =
+            addresses::take(&mut tx, "late", addresses::MAX_HOST_NUMBER).await.expect_err("full");
         assert_eq!((e.kind, e.code.as_str()), (ErrorKind::NoSpace, "no_address"));
         assert_eq!(addresses::take(&mut tx, "d", 2).await, Ok(2), "whoever has one keeps it");
     });

@@ -23,7 +23,10 @@ pub(super) async fn restore_queries(p: Place) {
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(restores::get(&mut conn, &one.id).await.unwrap(), one);
     assert_eq!(restores::with_expired_replaced_data(&mut conn, at(9)).await.unwrap(), []);
-    assert_eq!(restores::with_expired_replaced_data(&mut conn, at(10)).await.unwrap(), [one.clone()]);
+    assert_eq!(
+        restores::with_expired_replaced_data(&mut conn, at(10)).await.unwrap(),
+        [one.clone()]
+    );
     let none = restores::RestoreFilter::default;
     let filters = [
         (none(), vec![two.clone(), one.clone()]),

@@ -248,15 +248,20 @@ async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Re
     let cluster = store::clusters::get(tx, &state.cluster).await?;
     let name = cluster.name.as_str();
     if state.backup.is_none() {
-        if !undeletable::replace_with_repositories(tx, &state.cluster, name, &state.stays, now).await? {
+        if !undeletable::replace_with_repositories(tx, &state.cluster, name, &state.stays, now)
+            .await?
+        {
             store::secrets::delete_owner(tx, &repositories::keys_owner(&state.cluster)).await?;
         }
         return store::wal::delete_of_cluster(tx, &state.cluster).await;
     }
     for part in store::wal::parts(tx, &state.cluster).await? {
         if let Some(reason) = state.stays.get(&part.storage) {
-            store::undeletable_objects::put(tx, &undeletable::wal_part_record(&part, name, reason, now))
-                .await?;
+            store::undeletable_objects::put(
+                tx,
+                &undeletable::wal_part_record(&part, name, reason, now),
+            )
+            .await?;
         }
     }
     store::wal::delete_of_cluster(tx, &state.cluster).await?;

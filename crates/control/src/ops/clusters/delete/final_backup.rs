@@ -98,7 +98,8 @@ async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> R
     let description = "final backup before the cluster was deleted".to_string();
     let storages = copies::usual_storage_ids(&cx.app, cluster).await?;
     let row = cx.app.cluster(cluster).await?;
-    let optional = cluster_storages::load_offsite_ids(&mut *cx.app.store.read().await?, &row).await?;
+    let optional =
+        cluster_storages::load_offsite_ids(&mut *cx.app.store.read().await?, &row).await?;
     let new = child_backup::Child {
         kind: BackupKind::Final,
         description,

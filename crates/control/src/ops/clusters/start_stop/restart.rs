@@ -96,8 +96,10 @@ impl Operation for RestartCluster {
     ) -> Result<()> {
         let cluster = store::clusters::get(tx, &state.cluster).await?;
         if cluster.is_sharded() {
-            let shards =
-                crate::services::nodes::shards::with_probed_primaries(&cx.app, cluster).setup.shards.into_iter();
+            let shards = crate::services::nodes::shards::with_probed_primaries(&cx.app, cluster)
+                .setup
+                .shards
+                .into_iter();
             state.shards = shards
                 .map(|shard| {
                     (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))

@@ -82,7 +82,8 @@ impl Operation for RestartNode {
             Effect::Stop => call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop),
             Effect::Start => {
                 take_own_user(cx, state).await?;
-                rolling_update::record_new_version_starting(&cx.app, &state.cluster, &state.node).await?;
+                rolling_update::record_new_version_starting(&cx.app, &state.cluster, &state.node)
+                    .await?;
                 start(cx, state).await?;
                 rolling_update::disable_rollback_if_one_way(&cx.app, &state.cluster).await?;
                 check_settings(cx, state).await

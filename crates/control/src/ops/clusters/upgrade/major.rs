@@ -21,7 +21,7 @@ use crate::{
     services::{
         backups::histories::Replacement,
         clusters::{
-            preconditions, routes, require_running,
+            preconditions, require_running, routes,
             topology::{self, Topology},
         },
         nodes::destroy::{self, Coverage},
@@ -251,8 +251,14 @@ async fn abandon(
     is_recorded: bool,
 ) -> Result<()> {
     let node = store::nodes::get(tx, &state.node).await?;
-    destroy::record_replaced_data(&cx.app, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
-        .await?;
+    destroy::record_replaced_data(
+        &cx.app,
+        tx,
+        &node,
+        label("upgraded", &cx.operation),
+        &Coverage::Covered,
+    )
+    .await?;
     if cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
         state.coverages.fence_unrebuilt(cx, tx, &state.cluster).await?;
     }
@@ -261,7 +267,14 @@ async fn abandon(
         keep(cx, tx, &state.cluster, replaced_data(cx, state)).await
     } else if cx.may_have_run(Steps::Swap) {
         let coverage = Coverage::Unknown("an upgrade was abandoned halfway".into());
-        destroy::record_replaced_data(&cx.app, tx, &node, label("previous", &cx.operation), &coverage).await
+        destroy::record_replaced_data(
+            &cx.app,
+            tx,
+            &node,
+            label("previous", &cx.operation),
+            &coverage,
+        )
+        .await
     } else {
         Ok(())
     }
@@ -338,7 +351,9 @@ async fn upgrade(cx: &StepContext<App>, state: &mut State, topology: &Topology) 
 
 async fn drop_older(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     match &topology.cluster.setup.previous_version {
-        Some(older) => destroy::delete_expired_data(&cx.app, Some(cx), &older.node, &older.label).await,
+        Some(older) => {
+            destroy::delete_expired_data(&cx.app, Some(cx), &older.node, &older.label).await
+        }
         None => Ok(()),
     }
 }

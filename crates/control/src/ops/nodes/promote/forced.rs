@@ -233,8 +233,13 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
         observed.iter().map(|(replica, observation)| (*replica, observation)).collect();
     let cluster = topology.cluster.name.as_str();
     let max_lag = app.options.promote_max_lag_bytes;
-    candidate::require_best_replica(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag)
-        .map(|()| loss)
+    candidate::require_best_replica(
+        cluster,
+        (topology.node(node)?, &app.observed(node)),
+        &replicas,
+        max_lag,
+    )
+    .map(|()| loss)
 }
 
 /// Whether the node can be reinstated, by the latest probes.
@@ -275,8 +280,10 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         true => estimate(&cx.app, &topology, &state.node).await?,
         false => may_force(&cx.app, &topology, &state.node).await?,
     };
-    state.emptied =
-        unlogged::find(&cx.app, &topology).await.ok().and_then(|tables| damage::describe_emptied_tables(&tables));
+    state.emptied = unlogged::find(&cx.app, &topology)
+        .await
+        .ok()
+        .and_then(|tables| damage::describe_emptied_tables(&tables));
     let old = cx.app.observed(&state.old).state;
     if state.automatic && cx.app.observed(&state.old).is_serving() {
         return Err(Error::conflict(
@@ -410,8 +417,12 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
         } else {
             "crashed and did not start again"
         };
-        let outcome =
-            failover::describe_failover(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
+        let outcome = failover::describe_failover(
+            cluster.name.as_str(),
+            (&old.name, cause),
+            &new.name,
+            &lost,
+        );
         store::audit::append(tx, &audit_entry(now, &cluster, state, &outcome)).await?;
         cluster.failover = Some(LastFailover { at: now, from: old.id, outcome: Some(outcome) });
     }

@@ -378,7 +378,9 @@ async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -
     for _ in 0..3 {
         let topology = shard_steps::wait_until_settled(cx, cluster).await?;
         let moves = slot_map::moves(
-            &slot_map::current_map(&services::nodes::shards::serving_shard_states(&cx.app, &topology)?),
+            &slot_map::current_map(&services::nodes::shards::serving_shard_states(
+                &cx.app, &topology,
+            )?),
             wanted,
         );
         if moves.is_empty() {

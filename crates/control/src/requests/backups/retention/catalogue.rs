@@ -9,8 +9,9 @@ use crate::{
     plan::backups::{
         pitr,
         retention::{
-            self, Bin, Class, Clock, CopyItem, CopyPlan, Hold, KeepReason, DeletionBlockers, Policy,
-            RetentionInput, RetentionItem, RetentionPlan, RetentionStatus, Rules, ScheduleInfo,
+            self, Bin, Class, Clock, CopyItem, CopyPlan, DeletionBlockers, Hold, KeepReason,
+            Policy, RetentionInput, RetentionItem, RetentionPlan, RetentionStatus, Rules,
+            ScheduleInfo,
         },
         test_schedule::describe_retention_freeze,
     },
@@ -83,7 +84,9 @@ impl Catalogue {
             backups.iter().filter_map(|b| Some((b.id.clone(), Hold::Locked(b.locked_until(now)?)))),
         );
         // A backup that is in use keeps all its copies; a lock keeps only one.
-        holds.extend(store::restores::backups_in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)));
+        holds.extend(
+            store::restores::backups_in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)),
+        );
         let compared = store::clusters::backups_for_verification(conn).await?;
         holds.extend(compared.into_iter().map(|b| (b, Hold::InUse)));
         let is_being_copied =
@@ -101,8 +104,12 @@ impl Catalogue {
             bin: cluster.bin.as_ref().and_then(|b| b.until).map(|until| Bin(Some(until))),
         };
         let failed = store::restore_test_results::failed_since(conn, id).await?;
-        let pins = DeletionBlockers { held: holds, frozen: failed.is_some(), ..DeletionBlockers::default() };
-        let frozen = failed.as_ref().map(frozen);
+        let pins = DeletionBlockers {
+            held: holds,
+            frozen: failed.is_some(),
+            ..DeletionBlockers::default()
+        };
+        let frozen = failed.as_ref().map(describe_retention_freeze);
         Ok(Catalogue {
             cluster,
             policy,

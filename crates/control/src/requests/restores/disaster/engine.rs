@@ -23,8 +23,9 @@ pub(super) async fn ensure_version(
     options: &Options,
     watcher: &dyn Watcher,
 ) -> Result<String> {
-    let is_pinned =
-        engines::properties(app, &cluster.engine).await?.is_some_and(|facts| facts.needs_exact_version);
+    let is_pinned = engines::properties(app, &cluster.engine)
+        .await?
+        .is_some_and(|facts| facts.needs_exact_version);
     let cluster_version = plain_version(&cluster.version);
     let backup_version = plain_version(&backup.engine_version);
     let can_read_backup = if is_pinned {

@@ -270,8 +270,9 @@ impl RecoveryContext<'_> {
         plan.notes.extend(
             plan.best().and_then(|(_, backup)| describe_restore_losses(backup.metadata.as_ref()?)),
         );
-        plan.notes
-            .extend(plan.best().and_then(|(_, backup)| plan.inventory.missing_messages_warning(backup)));
+        plan.notes.extend(
+            plan.best().and_then(|(_, backup)| plan.inventory.missing_messages_warning(backup)),
+        );
         if matches!(plan.action, Action::NoBackup(_)) {
             let skipped = self.options.without_storages.iter();
             plan.notes.extend(
@@ -393,8 +394,8 @@ async fn align_group(
         .filter_map(|plan| if let Action::Done(at) = plan.action { Some(at) } else { None })
         .max();
     let backups = offsite::group_backups(conn, group).await?;
-    let common =
-        restore_points::consistent_group_points(&inventories, &backups, until).filter(|_| running.is_none());
+    let common = restore_points::consistent_group_points(&inventories, &backups, until)
+        .filter(|_| running.is_none());
     // A member that an earlier run restored to another time, or whose choice is damaged, breaks the
     // group.
     let is_consistent = |plan: &&mut ClusterPlan| match (

@@ -24,8 +24,11 @@ const LOST_ROOT_KEY: &str = "lost_storage_root";
 pub async fn record_lost_storage_root(database: &Store) -> Result<()> {
     let mut tx = database.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
-    let local =
-        rows.iter().find(|row| row.name.as_str() == LOCAL_STORAGE_NAME).map(location::location_of).transpose()?;
+    let local = rows
+        .iter()
+        .find(|row| row.name.as_str() == LOCAL_STORAGE_NAME)
+        .map(location::location_of)
+        .transpose()?;
     if let Some(root) = local.as_ref().and_then(|local| local.directory()?.parent()) {
         store::kv::put(&mut tx, LOST_ROOT_KEY, &root.to_string_lossy()).await?;
     }
@@ -185,7 +188,9 @@ pub async fn isolate(database: &Store) -> Result<()> {
 pub async fn offsite_specs(database: &Store, project: &ProjectId) -> Result<Vec<StorageSpec>> {
     let rows = store::storages::list(&mut *database.read().await?, project).await?;
     let mut specs = vec![];
-    for row in rows.iter().filter(|row| location::is_offsite(row) && location::accepts_new_backups(row)) {
+    for row in
+        rows.iter().filter(|row| location::is_offsite(row) && location::accepts_new_backups(row))
+    {
         specs.push(storages::spec_with_credentials(database, row).await?);
     }
     Ok(specs)
@@ -211,8 +216,14 @@ pub async fn import_storage_from_kit(
         None => store::storages::insert(&mut tx, &new).await.map(|()| new.id.clone())?,
     };
     if let Some(secret) = &spec.secret {
-        store::secrets::put(&mut tx, database.sealer(), id.as_str(), storages::CREDENTIALS_SECRET, secret)
-            .await?;
+        store::secrets::put(
+            &mut tx,
+            database.sealer(),
+            id.as_str(),
+            storages::CREDENTIALS_SECRET,
+            secret,
+        )
+        .await?;
     }
     store::commit(tx).await
 }

@@ -201,7 +201,8 @@ pub(crate) async fn open_repository(
     let project = path_project_id(&mut conn, &row.project, cluster).await?;
     let owner = repositories::keys_owner(cluster);
     let key =
-        store::secrets::get(&mut conn, database.sealer(), &owner, repositories::OWN_KEY_SECRET).await?;
+        store::secrets::get(&mut conn, database.sealer(), &owner, repositories::OWN_KEY_SECRET)
+            .await?;
     drop(conn);
     let Some(own) = key else { return Ok(None) };
     let repository = RepositoryRef {

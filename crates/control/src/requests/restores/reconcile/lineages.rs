@@ -8,7 +8,7 @@
 use crate::{
     plan::{
         backups::{
-            histories::{describe, lineage_of, provenance, branch_tips},
+            histories::{branch_tips, describe, lineage_of, provenance},
             restore_points::RestorePoint,
         },
         storages::location,

@@ -137,12 +137,17 @@ async fn inspect(
     (project, cluster, edition): &ListedRepository,
 ) -> Result<Content> {
     let mut conn = database.read().await?;
-    let key = store::secrets::get(&mut conn, database.sealer(), project.as_str(), PROJECT_KEY_SECRET).await?;
+    let key =
+        store::secrets::get(&mut conn, database.sealer(), project.as_str(), PROJECT_KEY_SECRET)
+            .await?;
     let own = own_history::provenance(&mut conn).await?;
     drop(conn);
     let Some(key) = key else { return Ok(Content::Locked) };
     let repository = RepositoryRef {
-        storage: StorageSpec { edition: *edition, ..storages::spec_with_credentials(database, row).await? },
+        storage: StorageSpec {
+            edition: *edition,
+            ..storages::spec_with_credentials(database, row).await?
+        },
         project: project.clone(),
         cluster: cluster.clone(),
         chunking: Chunking::ContentDefined,

@@ -6,13 +6,17 @@ use super::*;
 async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_does_not() {
     let fixture = set_up("memo", 0).await;
     fixture.world.fakes.faults.fail("engine.prepare", 1, broken());
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+        .await
+        .unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
     assert_eq!(fixture.reload(&fixture.backup).await.verification, Verification::Verified);
     fixture.assert_invariants().await;
 
     fixture.world.fakes.faults.switch("engine.check_finds_loss", true);
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+        .await
+        .unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Failed);
     let found = fixture.reload(&fixture.backup).await;
     assert!(!found.is_restorable());
@@ -27,7 +31,9 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
     assert!(found.verification == Verification::None);
     assert!(found.error.unwrap().starts_with("the restore test failed"));
     fixture.world.fakes.faults.switch("engine.check_finds_loss", false);
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+        .await
+        .unwrap();
     assert_eq!(fixture.end(&id).await.status, ExecutionStatus::Succeeded);
     let found = fixture.reload(&fixture.backup).await;
     assert!(found.is_good(), "{found:?}");
@@ -60,7 +66,9 @@ async fn what_users_assert_is_asked_of_each_drill() {
     };
     let drilled = async || {
         let id =
-            requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+            requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+                .await
+                .unwrap();
         let end = fixture.end(&id).await;
         let found = fixture.reload(&fixture.backup).await;
         let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())
@@ -95,7 +103,9 @@ async fn what_users_assert_is_asked_of_each_drill() {
 
     // One that cannot be answered now says nothing of the backup.
     fixture.world.fakes.faults.fail("engine.ask", 9, unavailable());
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+        .await
+        .unwrap();
     let end = fixture.end(&id).await;
     let found = fixture.reload(&fixture.backup).await;
     fixture.world.fakes.faults.clear();
@@ -124,7 +134,9 @@ async fn what_users_assert_is_asked_of_each_drill() {
     set(&[]).await;
     assert!(drilled().await.2.is_good());
     set(&[("understood", "?", "not empty")]).await;
-    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup).await.unwrap();
+    let id = requests::backups::start_restore_test(fixture.app(), &test_actor(), &fixture.backup)
+        .await
+        .unwrap();
     let end = fixture.end(&id).await;
     let found = fixture.reload(&fixture.backup).await;
     let record = restore_tests::list(fixture.app(), &fixture.cluster, &Paging::default())

@@ -237,7 +237,9 @@ fn number(kind: &ParameterKind, value: &str) -> Option<f64> {
         ParameterKind::Boolean => {
             parse_bool(value).or((value == "pglz").then_some(true)).map(f64::from)
         }
-        ParameterKind::OneOf { .. } | ParameterKind::Text { .. } | ParameterKind::Unknown(_) => None,
+        ParameterKind::OneOf { .. } | ParameterKind::Text { .. } | ParameterKind::Unknown(_) => {
+            None
+        }
     }
 }
 
