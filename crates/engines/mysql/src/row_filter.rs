@@ -13,7 +13,7 @@ use mainstay_model::{
     row_selection::{RowCondition, RowOperator, RowPredicate},
 };
 
-/// No value has more characters, since no packet is larger.
+/// A prefix length that includes all of any value, since the server's packets have at most 1 GiB.
 const FULL_LENGTH: usize = 1 << 30;
 
 impl SqlColumn for Column {
@@ -25,6 +25,8 @@ impl SqlColumn for Column {
         ident(&self.name)
     }
 
+    /// Returns the SQL condition that compares the column with `value`. JSON is compared as text,
+    /// and a binary column accepts a value such as `0x1f`.
     fn compare(&self, operator: RowOperator, value: &str) -> Result<String> {
         let left = if self.kind == "json" { as_text(self) } else { self.readable_expression() };
         let hex_digits = value
@@ -48,6 +50,7 @@ impl SqlColumn for Column {
     }
 }
 
+/// Returns an expression for the column's whole value as UTF-8 text.
 fn as_text(column: &Column) -> String {
     format!("CONVERT({} USING utf8mb4)", column.prefix_expression(FULL_LENGTH))
 }

@@ -19,7 +19,8 @@ use mainstay_engine_support::script::{OpenTransaction, Statement, StatementKind}
 use mainstay_model::{Error, ErrorCode};
 use std::collections::{BTreeSet, VecDeque};
 
-/// These settings change what a statement means or returns.
+/// The settings that the script's session takes from the source, because they change what a
+/// statement means or returns.
 const CLIENT_SETTINGS: [&str; 3] = [SQL_MODE, TIME_ZONE, "group_concat_max_len"];
 /// A statement that begins with one of these may have semicolons in its body.
 const COMPOUND_KEYWORDS: [&str; 9] =
@@ -43,9 +44,10 @@ impl ScriptRunner for MariaDb {
     }
 }
 
-/// Returns the changes, and the databases that the script has both selected and worked in. A
-/// statement that changes a definition ends the transaction, but the caller discards the data after
-/// an error anyway.
+/// Runs the script and commits it. Returns the changed rows, and the databases that count as
+/// masked: those that the script has both selected, by default or with `USE`, and worked in. The
+/// server commits early at a statement that changes a definition, which is harmless, as the caller
+/// discards the data after an error.
 async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, BTreeSet<String>)> {
     let mut session =
         connect::user_session(node, &session_settings(node, masking)?).await?.with_long_timeout();
@@ -73,11 +75,12 @@ async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, B
         changes.extend(statement.change(rows));
     }
     session.run("committing the script", "COMMIT").await?;
-    // A script that works nowhere fails later, unless its owner wants the data as it is.
+    // If the script has worked in no database, the default database counts as masked. Such a script
+    // is refused later, unless the user wants the data as it is.
     if targets.is_empty() {
         targets.insert(default_database);
     }
-    Ok((changes, &targets & &selected))
+    Ok((changes, targets.intersection(&selected).cloned().collect()))
 }
 
 /// Returns the `SET` statement for the script's session. It applies the source's settings, which
@@ -100,11 +103,11 @@ fn split(script: &str, backslash_escapes: bool) -> Result<VecDeque<Statement>> {
     splitter.backslash_escapes = backslash_escapes;
     let mut statements = VecDeque::new();
     let mut first_line = 1;
+    // The last statement may lack its delimiter, so the final `None` adds a line with only that.
     for (number, line) in (1..).zip(script.split('\n').map(Some).chain([None])) {
         if !splitter.is_unfinished() {
             first_line = number;
         }
-        // The last statement may lack its delimiter.
         let delimiter = String::from_utf8_lossy(&splitter.delimiter).into_owned();
         for text in splitter.push_console_line(line.unwrap_or(&delimiter)) {
             let code = without_comments(&text).join(";");
@@ -173,8 +176,9 @@ async fn execute(node: &Node, session: &mut Session, statement: &Statement) -> R
     }
 }
 
-/// MySQL's counters of a session include the internal tables of queries, and MariaDB lacks those of
-/// InnoDB.
+/// Returns a counter of written rows, which the caller reads before and after a statement. MariaDB
+/// has no InnoDB row counters, so its `Handler_` counters are used. On MySQL those would include
+/// the internal tables of queries.
 async fn written_rows(node: &Node, session: &mut Session) -> Result<u64> {
     let counters = match dialect(node).vendor {
         Vendor::MariaDb => "'Handler_write', 'Handler_update', 'Handler_delete'",
@@ -203,8 +207,10 @@ fn target_database(statement: &Statement, rows: u64, current: &str) -> Option<St
     if !is_work {
         return None;
     }
-    let start = upper.find("FROM").filter(|_| keyword == "DELETE").unwrap_or(0);
+    let start = if keyword == "DELETE" { upper.find("FROM").unwrap_or(0) } else { 0 };
     let mut rest = &code[start..];
+    // The first word after the keywords is a database if a dot follows it. Otherwise it is a table
+    // or routine in the current database.
     loop {
         let (name, after) = split_name(rest.trim_start());
         if after.trim_start().starts_with('.') {

@@ -19,13 +19,15 @@ const COLUMN_ADVICE: &str =
 const SEQUENCE_ADVICE: &str = "raise its MAXVALUE with ALTER SEQUENCE";
 const TABLES_PER_STATEMENT: usize = 500;
 
-/// InnoDB has the counters of the tables that are open, under the names of their files. For a
-/// sequence it has the number of changes.
+/// Selects the database, the name and an activity number of each open table: its auto-increment
+/// counter, or the number of changes for a sequence. InnoDB lists the tables by their file names,
+/// which the query decodes.
 const ACTIVITY_IN_MARIADB: &str = "
 SELECT CONVERT(CAST(SUBSTRING_INDEX(NAME, '/', 1) AS BINARY) USING filename),
        CONVERT(CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(NAME, '/', -1), '#', 1) AS BINARY) USING filename),
        IF(AUTOINC > 0, AUTOINC, MODIFIED_COUNTER) AS activity
   FROM information_schema.INNODB_SYS_TABLESTATS HAVING activity > 0 ORDER BY activity";
+/// Selects the same for MySQL, with the number of inserts as the activity number.
 const ACTIVITY_IN_MYSQL: &str = "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT FROM performance_schema.table_io_waits_summary_by_table WHERE COUNT_INSERT > 0";
 
 /// Returns the counter that is nearest to its maximum. Reading a counter opens its table, so only
@@ -36,6 +38,8 @@ pub(super) async fn nearest_to_maximum(
 ) -> Result<Option<NodeLimit>> {
     let mut session = statistics_session(node).await?.with_long_timeout();
     let is_mariadb = matches!(dialect(node).vendor, Vendor::MariaDb);
+    // Without the performance schema, MySQL reports no activity. An empty cache makes all tables
+    // due.
     if !is_mariadb && session.scalar(ACTION, "SELECT @@performance_schema").await? != "1" {
         *cache = SequenceCache::default();
     }
@@ -61,9 +65,11 @@ pub(super) async fn nearest_to_maximum(
             for table in batch {
                 let key = cache_key(database, table);
                 let counter = counters.remove(table).unwrap_or_default();
-                // The table is open now, so MariaDB lists its counter in the next round.
-                let expected = counter.next.filter(|_| is_mariadb).or(activity.get(&key).copied());
-                cache.record(key, expected, counter.limit);
+                // The cache needs the activity number that the next round sees if the table stays
+                // unused. Reading has opened the table, so MariaDB will list its counter.
+                let listed_counter = if is_mariadb { counter.next } else { None };
+                let expected_activity = listed_counter.or(activity.get(&key).copied());
+                cache.record(key, expected_activity, counter.limit);
             }
         }
     }
@@ -89,6 +95,8 @@ async fn read_activity(session: &mut Session, statement: &str) -> Result<HashMap
 struct Counter {
     /// The next value of an `AUTO_INCREMENT` column.
     next: Option<u64>,
+    /// How much of the range of the column or sequence is used. `None` for an unused column, and
+    /// for a sequence that cycles.
     limit: Option<NodeLimit>,
 }
 
@@ -107,6 +115,7 @@ async fn read_counters(
     );
     let mut counters: HashMap<String, Counter> = HashMap::new();
     for row in session.rows(ACTION, &values).await? {
+        // A row without a next value is that of a sequence.
         let Ok([Some(table), next]) = <[_; 2]>::try_from(row) else { continue };
         let next = next.and_then(|next| next.parse::<u64>().ok());
         let limit =

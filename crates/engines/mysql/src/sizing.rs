@@ -26,6 +26,8 @@ pub(super) struct RedoLog {
 pub(super) const MARIADB: RedoLog =
     RedoLog { name: "innodb_log_file_size", reason: "for backups while many changes are written" };
 
+/// Returns the memory for the buffer pool and the disk space for the redo log. A size that
+/// `settings` lacks is taken from the defaults in `parameters`.
 pub(super) fn resource_needs(
     log: &RedoLog,
     parameters: &[Parameter],
@@ -49,7 +51,8 @@ pub(super) fn resource_needs(
 
 /// Recommends half of the memory for the buffer pool, because sessions, temporary tables and
 /// backups need the rest. The redo log grows with the share too: a backup fails if the server
-/// overwrites the log before the storage has taken it.
+/// overwrites the log before the storage has taken it. A size is recommended only if it exceeds the
+/// default, and a monitoring setting only if it differs from the default.
 pub(super) fn recommended(
     log: &RedoLog,
     defaults: &[Parameter],
@@ -62,25 +65,25 @@ pub(super) fn recommended(
         "half of the {} of memory available to one node here",
         approximate_size(share.memory_bytes)
     );
-    let chosen = [(BUFFER_POOL, pool_bytes, reason), (log.name, log_bytes, log.reason.to_string())];
+    let sizes = [(BUFFER_POOL, pool_bytes, reason), (log.name, log_bytes, log.reason.to_string())];
     let exceeds_default = |name: &str, bytes: u64| {
         defaults.iter().any(|p| p.name == name && parse_size(&p.default) < Some(bytes))
     };
-    let chosen = chosen.into_iter().filter(|(name, bytes, _)| exceeds_default(name, *bytes));
+    let raised = sizes.into_iter().filter(|(name, bytes, _)| exceeds_default(name, *bytes));
     let monitoring = MONITORING
         .into_iter()
         .filter(|(name, value, _)| defaults.iter().any(|p| p.name == *name && p.default != *value));
     let monitoring = monitoring.map(|(name, value, reason)| (name, value.into(), reason.into()));
     let settings =
-        chosen.map(|(name, bytes, reason)| (name, format_size(bytes), reason)).chain(monitoring);
+        raised.map(|(name, bytes, reason)| (name, format_size(bytes), reason)).chain(monitoring);
     settings
         .map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
         .collect()
 }
 
-/// Returns the memory that `mariadb-backup --prepare` may use. With its default of 100 MB, it
-/// writes and reads the same pages again and again. The node's server may be running at the same
-/// time.
+/// Returns the memory that `mariadb-backup --prepare` may use, between 100 MiB and 1 GiB. With its
+/// default of 100 MiB, the tool writes and reads the same pages again and again. It gets only a
+/// quarter of the buffer pool, because the node's server may be running at the same time.
 pub(super) fn memory_to_prepare(settings: &BTreeMap<String, String>) -> u64 {
     (settings.get(BUFFER_POOL).and_then(|value| parse_size(value)).unwrap_or(0) / 4)
         .clamp(100 << 20, 1 << 30)

@@ -47,6 +47,7 @@ impl Default for Splitter {
 }
 
 impl Splitter {
+    /// Whether any bytes of the current statement have been collected.
     pub fn is_in_statement(&self) -> bool {
         !self.statement.is_empty()
     }
@@ -59,14 +60,19 @@ impl Splitter {
         self.state == LexerState::Comment
     }
 
+    /// Whether the console must read more lines: code awaits its delimiter, or a quote or a block
+    /// comment is open.
     pub fn is_unfinished(&self) -> bool {
         self.has_code || self.state != LexerState::Plain
     }
 
+    /// Returns the number of bytes that were collected for the current statement.
     pub fn len(&self) -> usize {
         self.statement.len()
     }
 
+    /// Discards the current statement and the lexer's state. The delimiter and the escape mode
+    /// stay.
     pub fn clear(&mut self) {
         *self = Splitter {
             delimiter: std::mem::take(&mut self.delimiter),
@@ -75,6 +81,7 @@ impl Splitter {
         };
     }
 
+    /// Makes the lexer treat everything up to the next `*/` as a comment.
     pub fn open_comment(&mut self) {
         self.state = LexerState::Comment;
     }
@@ -145,7 +152,8 @@ impl Splitter {
     }
 
     /// Reads the next span from the rest of a line, which is not empty and has no line end. Returns
-    /// its kind and its length.
+    /// its kind and its length. It tracks open quotes and comments, but the caller must append the
+    /// bytes to the statement.
     pub fn next_span(&mut self, rest: &[u8]) -> (Span, usize) {
         match (self.state, rest) {
             (LexerState::Comment, _) => (Span::Comment, self.comment_length(rest)),

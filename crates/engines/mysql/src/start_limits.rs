@@ -16,7 +16,9 @@ const MIN_RELAY_BYTES: u64 = 64 << 20;
 const MAX_RELAY_FILE_BYTES: u64 = 256 << 20;
 
 /// Returns the limits as configuration lines. They follow the size of the disk, not its free space.
+/// There are none if that size is unknown.
 pub(super) fn lines(node: &Node) -> Vec<ConfigLine> {
+    // The data directory may not exist yet, so its parents are tried too.
     let Some(disk) = node.paths.data.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok())
     else {
         return vec![];
@@ -40,6 +42,8 @@ pub(super) async fn lacks_relay_limit(node: &Node, session: &mut Session) -> sql
     Ok(is_unlimited && lines(node).iter().any(|(name, _)| *name == RELAY_LIMIT))
 }
 
+/// Limits the relay logs to a tenth of the disk, except in a multi-primary cluster, and MariaDB's
+/// temporary tables to a quarter.
 fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<ConfigLine> {
     let mut lines = vec![];
     if disk_bytes == 0 {

@@ -19,7 +19,8 @@ use mainstay_model::{
     health::{EngineWarning, EngineWarningKind},
 };
 
-/// Lists the tables as `shop.log (MyISAM)`. Views have no engine. `filter` is an SQL condition.
+/// Lists the tables whose rows are not replicated, each as `shop.log (MyISAM)`. `filter` is a
+/// further SQL condition. Views are left out, because their engine is NULL.
 async fn unreplicated_tables(
     node: &Node,
     session: &mut Session,
@@ -43,8 +44,9 @@ async fn unreplicated_tables(
     Ok(tables.collect())
 }
 
-/// Describes the rows that only `leaving` has. If that is another node, `node` knows its tables but
-/// not their rows, so any such table is an error.
+/// Describes the rows that only the node `leaving` has, or returns `None` if there are none. If
+/// `leaving` is another node than `node`, only the definitions of its tables are known here, so any
+/// unreplicated table is an error.
 pub(super) async fn describe_unreplicated_rows(
     node: &Node,
     leaving: &ClusterPeer,

@@ -38,8 +38,9 @@ pub(super) struct StreamFiles {
     field_bytes: Vec<u8>,
     /// How many bytes of content come before that field.
     content_to_skip: u64,
-    /// The type and path of the last chunk.
-    last_chunk: (u8, String),
+    /// The type of the last chunk: see [`StreamFiles::begin_chunk`].
+    last_chunk_type: u8,
+    last_chunk_path: String,
     has_definitions: bool,
     tables: BTreeSet<String>,
 }
@@ -51,7 +52,8 @@ impl StreamFiles {
             field_length: HEADER_BYTES,
             field_bytes: vec![],
             content_to_skip: 0,
-            last_chunk: (0, String::new()),
+            last_chunk_type: 0,
+            last_chunk_path: String::new(),
             has_definitions: false,
             tables: BTreeSet::new(),
         }
@@ -86,15 +88,15 @@ impl StreamFiles {
         }
     }
 
-    /// Whether a file that defines a table has begun.
+    /// Whether the stream has reached a `.frm` file, which holds the definition of a table.
     pub fn has_definitions(&self) -> bool {
         self.has_definitions
     }
 
     /// Returns the path of the file whose end marker is the last thing in the stream so far.
     pub fn last_completed_file(&self) -> Option<&str> {
-        (self.field_bytes.is_empty() && self.last_chunk.0 == b'E')
-            .then_some(self.last_chunk.1.as_str())
+        (self.field_bytes.is_empty() && self.last_chunk_type == b'E')
+            .then_some(self.last_chunk_path.as_str())
     }
 
     /// Returns the MyISAM and Aria tables in the stream, by their file names: `shop/my@0020table`.
@@ -102,6 +104,7 @@ impl StreamFiles {
         &self.tables
     }
 
+    /// Interprets the field that has just arrived in full, and sets the field that comes next.
     fn end_field(&mut self) {
         let field_bytes = std::mem::take(&mut self.field_bytes);
         let path = || String::from_utf8_lossy(&field_bytes).trim_start_matches("./").to_string();
@@ -149,8 +152,10 @@ impl StreamFiles {
             (_, table) => self.tables.extend(table),
         }
         self.has_definitions |= kind == b'P' && path.ends_with(".frm");
-        self.last_chunk = (kind, path);
+        self.last_chunk_type = kind;
+        self.last_chunk_path = path;
         match kind {
+            // The payload's length and offset have 8 bytes each, and its checksum has 4.
             b'P' => (ChunkField::Sizes, 20),
             b'R' => (ChunkField::NewLength, 4),
             b'S' => (ChunkField::Offset, 8),

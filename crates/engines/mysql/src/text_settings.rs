@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 pub(super) const SQL_MODE: &str = "sql_mode";
 pub(super) const TIME_ZONE: &str = "time_zone";
 
+/// The SQL modes that both MariaDB and MySQL have.
 const COMMON_MODES: &str = "ALLOW_INVALID_DATES ANSI ANSI_QUOTES ERROR_FOR_DIVISION_BY_ZERO HIGH_NOT_PRECEDENCE IGNORE_SPACE NO_AUTO_VALUE_ON_ZERO \
     NO_BACKSLASH_ESCAPES NO_DIR_IN_CREATE NO_ENGINE_SUBSTITUTION NO_UNSIGNED_SUBTRACTION NO_ZERO_DATE NO_ZERO_IN_DATE ONLY_FULL_GROUP_BY \
     PIPES_AS_CONCAT REAL_AS_FLOAT STRICT_ALL_TABLES STRICT_TRANS_TABLES TRADITIONAL";
@@ -15,6 +16,8 @@ pub(super) const MARIADB_MODES: &str =
     "EMPTY_STRING_IS_NULL NO_AUTO_CREATE_USER SIMULTANEOUS_ASSIGNMENT TIME_ROUND_FRACTIONAL";
 pub(super) const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
+/// Refuses an unknown SQL mode or time zone. `vendor_modes` is [`MARIADB_MODES`] or
+/// [`MYSQL_MODES`].
 pub(super) fn validate(vendor_modes: &str, settings: &BTreeMap<String, String>) -> Result<()> {
     let known = || split_list(COMMON_MODES).chain(split_list(vendor_modes));
     let mut modes = settings.get(SQL_MODE).into_iter().flat_map(|modes| split_list(modes));
@@ -41,6 +44,7 @@ pub(super) fn validate(vendor_modes: &str, settings: &BTreeMap<String, String>) 
     }
 }
 
+/// Whether the zone is an offset from UTC of less than 13 hours, such as `+02:00`.
 pub(super) fn is_offset(zone: &str) -> bool {
     let parts = zone.strip_prefix(['+', '-']).and_then(|rest| rest.split_once(':'));
     parts.is_some_and(|(hours, minutes)| {
@@ -51,6 +55,8 @@ pub(super) fn is_offset(zone: &str) -> bool {
     })
 }
 
+/// Whether the zone is one that `time_zones` loads into the server: it is in the host's zoneinfo,
+/// and its name begins with a capital letter.
 fn is_named(zone: &str) -> bool {
     let is_loaded = |name: &str| name.starts_with(|c: char| c.is_ascii_uppercase());
     jiff::tz::TimeZone::get(zone).is_ok_and(|zone| zone.iana_name().is_some_and(is_loaded))

@@ -16,6 +16,7 @@ const FIRST_SECOND: i64 = -2 * 86_400;
 const END_SECOND: i64 = i32::MAX as i64;
 const ROWS_PER_STATEMENT: usize = 5000;
 
+/// The offsets of one time zone over time, in the form of the server's tables.
 #[derive(Debug, Default, PartialEq)]
 struct Rules {
     /// The transition types: seconds east of UTC, whether it is daylight saving time, and the
@@ -50,6 +51,8 @@ impl Rules {
         rules
     }
 
+    /// Appends a transition to the type `kind` at the Unix time `second`, and adds that type if it
+    /// is new.
     fn add(&mut self, second: i64, kind: (i32, bool, String)) {
         let number = self.types.iter().position(|known| *known == kind).unwrap_or(self.types.len());
         if number == self.types.len() {
@@ -70,7 +73,9 @@ impl Rules {
 /// The time zones of this host. They include UTC even if the host has no zoneinfo.
 #[derive(Default)]
 struct Zones {
+    /// The ID of each zone by name. Zones with the same rules share an ID.
     ids: BTreeMap<String, u32>,
+    /// The rules by ID.
     rules: BTreeMap<u32, Rules>,
 }
 
@@ -91,6 +96,7 @@ impl Zones {
         let rules = Rules::read(zone);
         // The IDs stay far from the small ones that the servers' own tools assign.
         let mut id = (rules.checksum() >> 2) + (1 << 20);
+        // If other rules have the same checksum, the next free ID is taken.
         while self.rules.get(&id).is_some_and(|other| *other != rules) {
             id += 1;
         }
@@ -107,11 +113,12 @@ impl Zones {
         let mut transitions = vec![];
         for id in self.ids.values().collect::<BTreeSet<_>>() {
             let rules = &self.rules[id];
+            // `N` says that the zone does not use leap seconds.
             zones.push(format!("({id},'N')"));
-            let kind = |(index, (offset, is_dst, abbreviation)): (usize, &(i32, bool, String))| {
+            let to_row = |(index, (offset, is_dst, abbreviation)): (usize, &(i32, bool, String))| {
                 format!("({id},{index},{offset},{is_dst},{})", literal(abbreviation))
             };
-            types.extend(rules.types.iter().enumerate().map(kind));
+            types.extend(rules.types.iter().enumerate().map(to_row));
             transitions.extend(
                 rules.transitions.iter().map(|(second, kind)| format!("({id},{second},{kind})")),
             );

@@ -23,8 +23,8 @@ pub(super) async fn list_prepared(
     let rows =
         session.try_rows("XA RECOVER").await.map_err(|e| sql_error(&node.plan.name, ACTION, &e))?;
     let names: Vec<String> = rows.iter().take(MAX_PREPARED).filter_map(parse_xid).collect();
-    // The server does not say which transaction has which name, so the age is known only if there
-    // is one.
+    // The server does not say which InnoDB transaction has which XID, so the age is known only if
+    // exactly one is prepared. A prepared transaction without a session has the thread ID 0.
     let mut seconds: Option<u64> = None;
     if names.len() == 1 {
         let age = format!(

@@ -40,6 +40,7 @@ impl Upgrades for MariaDb {
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
         copy_data(old, &new.paths.data, progress).await?;
         collations::preserve_defaults(old, new).await?;
+        // Writing the role file gives the copy its new server ID.
         role::write(new, &new.paths.data, &Role::Primary).await.map(drop)
     }
 
@@ -52,7 +53,9 @@ impl Upgrades for MariaDb {
             String::from_utf8_lossy(&output.stdout),
             output.stderr
         ));
-        if let Some(errors) = errors.as_ref().filter(|_| output.status != 0) {
+        if output.status != 0
+            && let Some(errors) = &errors
+        {
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
                 format!("{TOOL} for node {} failed: {errors}", node.plan.name),
@@ -64,6 +67,7 @@ impl Upgrades for MariaDb {
             true,
             "mariadb-upgrade checked all tables and upgraded the server's own",
         )];
+        // Errors in single tables do not fail the tool, so they are only reported.
         checks.extend(errors.map(|errors| {
             Check::skipped(
                 "tables",

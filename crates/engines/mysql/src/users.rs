@@ -40,6 +40,7 @@ impl UserManager for MariaDb {
         {
             return Err(reserved(name));
         }
+        // MySQL allows 32 characters in a user's name.
         validate_name(name, 32)?;
         validate_limits(node, user)?;
         validate_scope(user, &self.list(node).await?)?;
@@ -107,6 +108,8 @@ impl UserManager for MariaDb {
         grants::update_replication_rights(node, name).await
     }
 
+    /// Updates which users get read-only sessions on this node, and disconnects the user if it is
+    /// disabled or deleted.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         read_only_sessions::ensure(node, &mut session).await?;
@@ -128,6 +131,7 @@ impl UserManager for MariaDb {
 /// Names some of the views, routines, triggers and events whose definer is the user. `None` if
 /// there are none.
 async fn objects_defined_by(node: &Node, name: &str) -> Result<Option<String>> {
+    // Each kind has its table in `information_schema`, and the prefix of that table's columns.
     let kinds = [
         ("view", "VIEWS", "TABLE"),
         ("routine", "ROUTINES", "ROUTINE"),
@@ -155,6 +159,7 @@ async fn objects_defined_by(node: &Node, name: &str) -> Result<Option<String>> {
     Ok((!objects.is_empty()).then_some(first_names))
 }
 
+/// Refuses a statement timeout on MySQL, which has none for a single user.
 fn validate_limits(node: &Node, user: &DbUser) -> Result<()> {
     if user.has_statement_timeout() && dialect(node).vendor == Vendor::MySql {
         let message = "MySQL has no statement timeout for one user; a client can use SET SESSION max_execution_time";

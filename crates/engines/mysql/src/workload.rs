@@ -1,4 +1,5 @@
-//! Sessions, top queries and sizes, for MariaDB and MySQL.
+//! Lists and ends the client sessions of MariaDB and MySQL, and reads their query statistics,
+//! activity counters and table sizes.
 
 use crate::{
     MariaDb,
@@ -120,6 +121,7 @@ impl WorkloadInspector for MariaDb {
                 database,
                 application: None,
                 client: None,
+                // Only a TCP connection has a port in `HOST`. One through the socket has no peer.
                 peer: host
                     .filter(|host| host.contains(':'))
                     .map(|host| host.replace("localhost", "127.0.0.1")),
@@ -129,6 +131,7 @@ impl WorkloadInspector for MariaDb {
                 transaction_seconds: parse_cell::<f64>(&transaction)
                     .map(|seconds| seconds.max(0.0)),
                 query,
+                // A prepared transaction has no session, so its thread ID is 0.
                 blocked_by_prepared: blocked_by.contains(&0),
                 blocked_by: blocked_by.into_iter().filter(|blocking| *blocking != 0).collect(),
             })
@@ -149,6 +152,7 @@ impl WorkloadInspector for MariaDb {
             .run(action, &format!("KILL {} {id}", if terminates { "CONNECTION" } else { "QUERY" }))
             .await
         {
+            // The session may have ended by itself since the first check.
             Err(_) if session.scalar(action, &count_query).await? == "0" => Ok(false),
             killed => killed.map(|()| true),
         }
@@ -160,7 +164,8 @@ impl WorkloadInspector for MariaDb {
         if session.scalar(action, "SELECT @@performance_schema").await? != "1" {
             return Ok(StatementStats::Off { setting: "performance_schema=on" });
         }
-        // The row without a digest has all queries that did not fit into the table.
+        // The row without a digest has all queries that did not fit into the table. The timers
+        // count picoseconds.
         let digests_query = format!(
             "SELECT
                  CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)),
@@ -181,10 +186,10 @@ impl WorkloadInspector for MariaDb {
                 rows: parse_cell(&rows),
             })
         };
-        let all =
+        let queries =
             session.rows(action, &digests_query).await?.into_iter().filter_map(stats).collect();
         Ok(StatementStats::Recorded {
-            all,
+            all: queries,
             uptime_seconds: global_status(&mut session)
                 .await?
                 .get("Uptime")

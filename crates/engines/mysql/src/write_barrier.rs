@@ -76,6 +76,7 @@ impl WriteBarrier for MariaDb {
 struct GlobalReadLock {
     node: String,
     session: Session,
+    /// The earliest time at which the server may end the idle session, and the lock with it.
     until: Instant,
 }
 
