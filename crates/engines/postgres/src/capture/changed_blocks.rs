@@ -72,6 +72,7 @@ pub(super) struct BlockLayout {
     pub piece_blocks: u64,
 }
 
+/// The changes of all relations in a range of the WAL.
 #[derive(Debug)]
 pub(super) struct ChangedBlocks {
     layout: BlockLayout,
@@ -107,6 +108,8 @@ impl ChangedBlocks {
         Ok(Some(changed))
     }
 
+    /// Records the changes in the summary from the LSN `start` to `end`. A *limit block* in a
+    /// summary is the length to which a relation was truncated, or 0 if it was created.
     async fn read_summary(
         &mut self,
         session: &Session,
@@ -147,6 +150,7 @@ impl ChangedBlocks {
             DEFAULT_TABLESPACE | GLOBAL_TABLESPACE => {}
             _ => return,
         }
+        // The filenode 0 stands for the whole database.
         if relation.filenode == 0 {
             self.databases.insert(relation.database);
             return;
@@ -185,9 +189,10 @@ impl ChangedBlocks {
         let first_piece = first_block / piece_blocks;
         let piece_bytes = piece_blocks * block_bytes;
         let count = size.div_ceil(piece_bytes);
-        let whole_before = previous_size / piece_bytes;
+        let whole_pieces_before = previous_size / piece_bytes;
         let mut to_read: BTreeSet<u64> = BTreeSet::new();
         if let Some(changes) = self.relations.get(&relation) {
+            // Everything after the point of a truncation is new, which may be the whole file.
             if changes.min_blocks.is_some_and(|min_blocks| min_blocks <= first_block) {
                 return None;
             }
@@ -200,8 +205,9 @@ impl ChangedBlocks {
         }
         // A last piece that was incomplete can be reused only if the file has exactly the same
         // size.
-        let reusable = if size == previous_size { count } else { whole_before };
+        let reusable = if size == previous_size { count } else { whole_pieces_before };
         to_read.extend(reusable.min(count)..count);
+        // A file that has shrunk may end in the middle of a piece that was complete.
         if size < previous_size && !size.is_multiple_of(piece_bytes) {
             to_read.insert(count - 1);
         }
@@ -209,7 +215,8 @@ impl ChangedBlocks {
     }
 }
 
-/// Waits until the summaries cover `lsn_range` without a gap, and returns their ranges.
+/// Waits until the summaries cover `lsn_range` without a gap, and returns their ranges. Returns
+/// `None` if they never can, or do not within [`SUMMARY_TIMEOUT`].
 async fn wait_for_summaries(
     session: &Session,
     lsn_range: LsnRange,
@@ -243,7 +250,8 @@ async fn wait_for_summaries(
     }
 }
 
-/// Returns the LSN up to which the sorted summaries cover the WAL from `from` on.
+/// Returns the LSN up to which the sorted summaries cover the WAL from `from` on. `None` if no
+/// summary covers `from` itself.
 fn covered_until(summaries: &[(u64, u64)], from: u64) -> Option<u64> {
     let mut reached = from;
     for (start, end) in summaries {

@@ -30,6 +30,7 @@ pub(super) async fn since_backup(
     backup_start: &BackupStart,
     stop: u64,
 ) -> Result<Option<ChangedBlocks>> {
+    // `piece_bytes` is `None` if the server does not summarize its WAL.
     let Some(from) =
         backup_start.piece_bytes.and(comparable_start(source, backup_start, reference))
     else {
@@ -82,7 +83,8 @@ async fn storage_records(source: &Node, backup_start: &BackupStart, stop: u64) -
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())
 }
 
-/// Parses such a line into the relation and the number of blocks that it had left.
+/// Parses a line of [`storage_records`] into the relation and the number of blocks that it had
+/// left. A new file counts as truncated to 0 blocks.
 fn parse_truncation(line: &str) -> Option<(Relation, u64)> {
     let words: Vec<&str> = line.split_once("desc: ")?.1.split_whitespace().collect();
     let (path, blocks) = match words[..] {
@@ -104,7 +106,7 @@ pub(super) fn bitmap(changed: impl IntoIterator<Item = u64>, size: u64) -> Vec<u
 }
 
 /// Whether `bytes` are whole pages that the server has not changed. `changed` is the [`bitmap`] of
-/// their file, and `replayed` is the WAL of the clone.
+/// their file, and `replayed` is the WAL of the clone. `bytes` begin at `offset` in that file.
 pub(super) fn is_unchanged(
     changed: &[u64],
     replayed: &RangeInclusive<u64>,

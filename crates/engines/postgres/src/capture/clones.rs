@@ -48,6 +48,9 @@ impl LiveClones for Postgres {
         state.is_some_and(|state| directory_identity::has_checksums(&state.identity))
     }
 
+    /// Reflinks the data directory into `sink` during a base backup, and adds the files that end
+    /// the backup. It also finds the pieces that changed since `reference`, so that the others can
+    /// be verified against that backup.
     async fn clone_files(
         &self,
         source: &Node,
@@ -127,7 +130,8 @@ impl LiveClones for Postgres {
     }
 }
 
-/// Returns the range of WAL that makes the clone consistent.
+/// Returns the range of WAL that makes the clone consistent. It is empty if the metadata has no
+/// positions.
 fn replayed_wal(backup_metadata: &BackupMetadata) -> RangeInclusive<u64> {
     let start = backup_metadata.start.as_ref().map_or(u64::MAX, |start| start.bytes);
     let stop = backup_metadata.stop.as_ref().map_or(0, |stop| stop.bytes);

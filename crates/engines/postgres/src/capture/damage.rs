@@ -27,8 +27,8 @@ SELECT c.relkind::text,
   JOIN pg_namespace n ON n.oid = coalesce(o.relnamespace, c.relnamespace)
  WHERE c.oid = pg_filenode_relation(0, $1)";
 
-/// Keeps the pages that the backup's WAL does not repair. It has every page that was written during
-/// the backup.
+/// Keeps the pages that the backup's WAL does not repair. That WAL, from `start` to `stop`, has a
+/// full image of every page that was written during the backup.
 pub(super) fn not_repaired_by_wal(
     damaged_pages: Vec<DamagedPage>,
     start: u64,
@@ -72,6 +72,8 @@ pub(super) async fn group_by_table(
     Ok(tables)
 }
 
+/// Returns a name such as `table shop.public.orders`. `None` if the database or the relation no
+/// longer exists.
 async fn relation_name(node: &Node, database: &Name, relation: Relation) -> Result<Option<String>> {
     let Some(session) = connect_admin_to(node, database).await? else { return Ok(None) };
     let row = session
@@ -89,6 +91,8 @@ async fn relation_name(node: &Node, database: &Name, relation: Relation) -> Resu
     Ok(Some(format!("{kind} {database}.{}{}", Name::new(row.cell(1)?), Name::new(row.cell(2)?))))
 }
 
+/// Returns the relation of a file of any fork, such as `base/5/16384_fsm`. Shared catalogues have
+/// the database 0.
 fn parse_relation(path: &str) -> Relation {
     let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
     let number =

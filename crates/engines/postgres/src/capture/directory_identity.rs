@@ -30,8 +30,9 @@ fn record_path(node: &Node) -> PathBuf {
     node.paths.root.join("captures.json")
 }
 
-/// Describes everything about the data directory that must be the same. Returns `None` if the file
-/// system has no creation times, as an inode number alone may have been reused.
+/// Returns a text that is equal for two backups only if they read the same directory, with the same
+/// timeline, major version and checksum setting. [`has_checksums`] relies on its end. Returns
+/// `None` if the file system has no creation times, as an inode number alone may have been reused.
 pub(super) fn identity(data: &Path, backup_start: &BackupStart) -> Option<String> {
     let metadata = files::metadata(data).ok()?;
     let created = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
@@ -50,7 +51,8 @@ pub(super) fn has_checksums(identity: &str) -> bool {
     identity.ends_with("checksums on")
 }
 
-/// Reads the record. Whoever can write to it could only cause a full backup, or spoil their own
+/// Reads the record. A missing or unreadable one counts as empty, which leads to a full backup. It
+/// needs no protection: whoever can write to it could only cause a full backup, or spoil their own
 /// data.
 fn read_record(node: &Node) -> BackupRecord {
     files::read(record_path(node))
@@ -66,6 +68,7 @@ pub(super) fn is_recorded(node: &Node, identity: &str, token: &str) -> bool {
         .any(|(known_identity, known_token)| known_identity == identity && known_token == token)
 }
 
+/// Adds a backup to the record, and drops the oldest ones beyond [`MAX_RECORDED`].
 pub(super) async fn record(node: &Node, identity: &str, token: &str) -> Result<()> {
     let mut recorded = read_record(node);
     recorded.captures.push((identity.into(), token.into()));

@@ -31,13 +31,16 @@ const MAX_CHAIN_LENGTH: u32 = IncrementalState::LONGEST_CHAIN;
 pub(super) struct PreviousBackup {
     pub stored: Arc<BaseBackup>,
     pub state: IncrementalState,
+    /// The entries of its manifest, by path.
     entries: HashMap<String, ManifestEntry>,
     pieces: PieceIndex,
+    /// The blocks that changed since then. With `None`, each changed file is read in full.
     changed: Option<ChangedBlocks>,
 }
 
 /// A file of which only some pieces are read.
 pub(super) struct PartialFile {
+    /// The numbers of the pieces to read, counted from the start of the file.
     pub numbers: Vec<u64>,
     pub piece_bytes: u64,
     pub old_checksums: PieceChecksums,
@@ -123,7 +126,8 @@ impl PreviousBackup {
     }
 
     /// Returns the pieces of a file that must be read, unless those are more than nine tenths of
-    /// it.
+    /// it. `None` means that the whole file is read, which is also so if the changes or the old
+    /// checksums are unknown.
     pub fn changed_pieces(&self, file: &WalkEntry) -> Option<PartialFile> {
         let changed = self.changed.as_ref()?;
         let size = file.metadata.len();

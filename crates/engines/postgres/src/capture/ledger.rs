@@ -15,6 +15,7 @@ pub(super) struct Ledger {
 
 #[derive(Default)]
 struct State {
+    /// The number of tickets that have not been dropped.
     outstanding: usize,
     entries: Vec<ManifestEntry>,
     failure: Option<String>,
@@ -26,6 +27,7 @@ struct State {
 }
 
 impl Ledger {
+    /// Counts the file at `path` as being read until the ticket is dropped.
     pub fn ticket(self: &Arc<Self>, path: &str) -> LedgerTicket {
         self.state.lock().outstanding += 1;
         LedgerTicket { ledger: self.clone(), path: path.into(), is_done: false }
@@ -104,6 +106,8 @@ impl LedgerTicket {
         self.is_done = true;
     }
 
+    /// Records that the file was read to its end. `entry` is `None` for a WAL segment, which the
+    /// manifest does not list.
     pub(crate) fn complete(&mut self, entry: Option<ManifestEntry>) {
         self.is_done = true;
         self.ledger.state.lock().entries.extend(entry);

@@ -64,6 +64,7 @@ struct BackupStart {
     /// The LSN at which the backup starts.
     start: u64,
     version: String,
+    /// The size of a WAL segment in bytes.
     segment_size: u64,
     /// The value of `data_checksums`: `on` or `off`.
     checksums: String,
@@ -77,6 +78,8 @@ struct BackupStart {
 }
 
 impl BackupStart {
+    /// Creates the temporary slot, and calls `pg_backup_start` with an immediate checkpoint. The
+    /// backup and the slot last as long as `session`.
     async fn begin(node: &Node, session: &Session) -> Result<BackupStart> {
         let action = "starting a backup";
         let at = now();

@@ -6,8 +6,9 @@
 //! other page with a wrong checksum is read again first, because it may have been read during a
 //! write; the backup stores the result of that read.
 //!
-//! A page with a wrong checksum and an LSN after the end of the backup counts as damaged: its LSN
-//! itself is corrupt.
+//! The end of the backup is not known while pages are read, so every page with a wrong checksum is
+//! recorded with its LSN, and `damage::not_repaired_by_wal` later drops the torn ones. A page with
+//! an LSN after the end of the backup counts as damaged: its LSN itself is corrupt.
 
 use super::ledger::{DamagedPage, Ledger};
 use mainstay_checksums::page as checksum;
@@ -53,6 +54,8 @@ impl PageCheckedFile {
         PageCheckedFile { checker, ..self }
     }
 
+    /// Reads like [`FileExt::read_at`]. With a checker, the bytes come from a buffer of verified
+    /// pages.
     pub fn read_at(&mut self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let Some(checker) = &self.checker else { return self.file.read_at(buf, offset) };
         let is_buffered = |buffer: &[u8], buffer_offset: u64| {
@@ -94,6 +97,8 @@ fn fill_buffer(file: &File, buffer: &mut Vec<u8>, offset: u64) -> io::Result<()>
 }
 
 impl PageChecker {
+    /// Records each page with a wrong checksum in the ledger. `buffer` begins at `offset` in the
+    /// file, and a page that is read again is replaced in it.
     fn check_pages(&self, file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let first_in_file = u32::try_from(offset / self.page_bytes as u64).unwrap_or(u32::MAX);
         for (index, page) in buffer.chunks_exact_mut(self.page_bytes).enumerate() {
@@ -117,6 +122,7 @@ impl PageChecker {
     }
 
     /// Reads a page with a wrong checksum again. Returns its LSN if the checksum stays wrong.
+    /// `number` counts from the start of the file.
     fn read_again(&self, file: &File, page: &mut [u8], number: u32) -> io::Result<Option<u64>> {
         let offset = u64::from(number) * self.page_bytes as u64;
         for _ in 0..REREADS {

@@ -27,9 +27,11 @@ impl PieceChecksums {
         let Some((last, whole_pieces)) = self.sums.split_last() else {
             return FileChecksum::crc32c(0);
         };
-        // Each `crc32c_combine` computes anew how a length shifts a checksum, which is slower than
-        // reading the piece. The shift is linear, so it is computed once for each bit. That of each
-        // bit is one step of the CRC from that of the next higher bit.
+        // Appending a piece transforms ("shifts") the checksum so far, and then XORs the piece's
+        // own. `crc32c_combine` computes that shift anew on each call, which is slower than reading
+        // the piece. The shift is linear, so `shifted[bit]` holds it for a checksum with only that
+        // bit, and `append` XORs the entries of the set bits. Each entry is one CRC step from the
+        // next higher one.
         let mut shifted = [crc32c_combine(1 << 31, 0, piece_bytes as usize); 32];
         for bit in (0..31).rev() {
             let higher = shifted[bit + 1];
@@ -62,6 +64,9 @@ impl PieceIndex {
         PieceIndex { piece_bytes, files }
     }
 
+    /// Encodes the index: [`MAGIC`], the piece size, the number of files, each file (the length of
+    /// its path, the path, its size and its checksums), and a SHA-256 of all that. Numbers are
+    /// little-endian.
     pub fn render(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend(self.piece_bytes.to_le_bytes());
@@ -118,6 +123,7 @@ fn take_u64(rest: &mut &[u8]) -> Option<u64> {
 /// Computes the checksum of each piece of a byte stream.
 pub(super) struct PieceHasher {
     piece_bytes: u64,
+    /// The number of bytes of the current piece so far. `sum` is their checksum.
     filled: u64,
     sum: u32,
     pub sums: Vec<u32>,

@@ -34,7 +34,7 @@ pub(super) struct FullFileReader {
 }
 
 impl FullFileReader {
-    /// `may_shrink` says whether the file may have become shorter.
+    /// Without `may_shrink`, a file that ends before `size` bytes is an error.
     pub fn new(
         file: File,
         path: &Path,
@@ -84,6 +84,8 @@ impl FullFileReader {
         FullFileReader { pieces: piece_bytes.map(PieceHasher::new), ..self }
     }
 
+    /// Once all bytes are read, compares the checksum with the expected one and reports the file to
+    /// the ledger. `new` calls this too, so that an empty file needs no read.
     pub(super) fn finish_if_read(&mut self) {
         if self.remaining == 0 && !self.ticket.is_done {
             self.entry.sum = FileChecksum::crc32c(self.crc32c);
@@ -132,6 +134,7 @@ impl Read for FullFileReader {
 /// the old ones.
 pub(super) struct ChangedFileReader {
     changed: RangeReader,
+    /// The numbers of the changed pieces, in the order in which they are read.
     numbers: std::vec::IntoIter<u64>,
     piece_bytes: u64,
     hasher: PieceHasher,
@@ -178,6 +181,8 @@ impl ChangedFileReader {
         ChangedFileReader { changed: self.changed.with_page_checker(checker), ..self }
     }
 
+    /// Once all changed pieces are read, replaces their old checksums and reports the file to the
+    /// ledger.
     pub(super) fn finish_if_read(&mut self) {
         if self.remaining > 0 || self.ticket.is_done {
             return;
@@ -210,6 +215,7 @@ impl Read for ChangedFileReader {
 /// where the backup does, and not at whatever the server wrote next.
 pub(super) struct WalSegmentReader {
     wal: io::Take<File>,
+    /// The number of zeros that are still to come.
     zeros: u64,
     ticket: LedgerTicket,
 }

@@ -107,9 +107,9 @@ fn usable_base(
 /// data would overwrite them.
 pub(super) async fn require_no_tablespaces(session: &Session) -> Result<()> {
     const TABLESPACES: &str = "SELECT string_agg(spcname, ', ') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')";
-    let walk_entry: Option<String> =
+    let tablespaces: Option<String> =
         session.query_one_scalar(TABLESPACES, &[]).await.map_err(sql("looking for tablespaces"))?;
-    match walk_entry {
+    match tablespaces {
         None => Ok(()),
         Some(names) => Err(Error::failed(
             ErrorCode::Tablespaces,
@@ -120,6 +120,7 @@ pub(super) async fn require_no_tablespaces(session: &Session) -> Result<()> {
     }
 }
 
+/// The part of the backup from which the next entry comes.
 enum State {
     /// The entry for the directory `data` itself comes next.
     Root(Walk),
@@ -135,9 +136,12 @@ struct Capture {
     progress: Progress,
     session: Session,
     backup_start: BackupStart,
+    /// The survey of the databases from before the backup, which is compared with one from its end.
     survey_before: DatabaseSurvey,
     expected_bytes: u64,
+    /// The backup on which this one builds. `None` for a full backup.
     previous: Option<PreviousBackup>,
+    /// What a later backup needs to build on this one. `None` if the directory has no identity.
     incremental: Option<IncrementalState>,
     state: State,
     ledger: Arc<Ledger>,
@@ -195,9 +199,12 @@ impl SnapshotSource for Capture {
 }
 
 impl Capture {
+    /// Returns the next entry, or `None` after the last. Between the data and the trailer, it ends
+    /// the backup in the server.
     fn advance(&mut self) -> Result<Option<SourceEntry>> {
         self.require_healthy()?;
         loop {
+            // The empty trailer is a placeholder, which stays only after an error.
             match std::mem::replace(&mut self.state, State::Trailer(BackupTrailer::default())) {
                 State::Root(walk) => {
                     self.state = State::Data(walk);
@@ -245,6 +252,9 @@ impl Capture {
         Ok(())
     }
 
+    /// Returns the backup's entry for a directory or file. An unchanged file that all storages have
+    /// is not read, a relation file with few changes is read in part, and any other file is read in
+    /// full.
     fn source_entry(&self, walk_entry: WalkEntry) -> Result<SourceEntry> {
         let mode = walk_entry.metadata.mode() & 0o7777;
         let mtime = modified(&walk_entry.metadata);
@@ -253,6 +263,8 @@ impl Capture {
             return Ok(dir_entry(path, mode, mtime));
         }
         let may_vanish = walk_entry.may_vanish();
+        // This is the previous manifest entry of an unchanged file, and whether all storages have
+        // it.
         let unchanged = self.previous.as_ref().and_then(|previous| {
             Some((
                 previous.unchanged_entry(&walk_entry)?.clone(),
@@ -347,17 +359,18 @@ impl Capture {
 
     /// Returns the size of a file and its opener. A relation file is opened when it is read. The
     /// few files that the server replaces as a whole are opened now, so that size and content
-    /// belong to the same file.
+    /// belong to the same file. With `unchanged`, the backup fails unless the file has the checksum
+    /// of that entry.
     fn size_and_opener(
         &self,
-        entry: &Path,
+        backup_path: &Path,
         walk_entry: WalkEntry,
         unchanged: Option<ManifestEntry>,
     ) -> Result<(u64, FileOpener)> {
         let reflinker = self.reflinker.clone();
-        let entry = entry.to_owned();
+        let backup_path = backup_path.to_owned();
         let reflinked = move |file, size| match reflinker {
-            Some(reflinker) => reflinker.reflink(&entry, file, size),
+            Some(reflinker) => reflinker.reflink(&backup_path, file, size),
             None => file,
         };
         let full_path = self.node.paths.data.join(&walk_entry.path);
@@ -412,8 +425,10 @@ impl Capture {
     /// Returns the checker for a file's pages, or `None` if they have no checksums.
     fn page_checker(&self, path: &Path) -> Option<PageChecker> {
         let backup_start = &self.backup_start;
-        let segment =
-            pages::segment_number(path).filter(|_| self.backup_start.checksums == "on")?;
+        if backup_start.checksums != "on" {
+            return None;
+        }
+        let segment = pages::segment_number(path)?;
         let page_bytes = usize::try_from(backup_start.block_bytes)
             .ok()
             .filter(|page_bytes| page_bytes.is_power_of_two())?;

@@ -62,10 +62,12 @@ pub(super) struct ScanResult {
 #[derive(Default)]
 pub(super) struct BackupTrailer {
     items: VecDeque<(PathBuf, TrailerItem)>,
+    /// The LSN at which the backup ends.
     stop: u64,
     survey_after: DatabaseSurvey,
     damaged: Vec<DamagedTable>,
     stopped_at: Time,
+    /// The time up to which the backup has all transactions: see [`data_as_of`].
     as_of: Time,
 }
 
@@ -94,6 +96,7 @@ impl BackupTrailer {
         )
         .await?;
         let stopped_at = now();
+        // The manifest also lists the two files that were not read with the data directory.
         for (path, bytes) in
             [("backup_label", label.as_bytes()), (walk::CONTROL_FILE, control.as_slice())]
         {
@@ -139,6 +142,8 @@ impl BackupTrailer {
         self.items.len()
     }
 
+    /// Takes the next entry. A WAL segment gets a ticket of `ledger`, so the backup fails unless
+    /// the segment is read to its end.
     pub fn next(&mut self, ledger: &Arc<Ledger>) -> Result<Option<SourceEntry>> {
         let Some((path, item)) = self.items.pop_front() else { return Ok(None) };
         let (size, open): (u64, mainstay_drivers::storage::FileOpener) = match item {
@@ -174,6 +179,8 @@ impl BackupTrailer {
         }))
     }
 
+    /// Describes the finished backup. Row counts are exact only where they equal those of
+    /// `survey_before`. The caller fills in `incremental`.
     pub fn to_metadata(
         &self,
         node: &Node,
@@ -248,13 +255,11 @@ async fn stop_backup(session: &Session, backup_start: &BackupStart) -> Result<(u
         let message = "the cluster got a new primary during the backup; start the backup again";
         return Err(Error::failed(ErrorCode::TimelineChanged, message));
     }
-    Ok((
-        status
-            .replay_lsn
-            .filter(|_| status.is_in_recovery)
-            .map_or(stop, |replayed| replayed.max(stop)),
-        row.cell(1)?,
-    ))
+    let end = match status.replay_lsn {
+        Some(replayed) if status.is_in_recovery => replayed.max(stop),
+        _ => stop,
+    };
+    Ok((end, row.cell(1)?))
 }
 
 /// Returns the WAL segments from the start LSN to `stop`, and the history files of all timelines.

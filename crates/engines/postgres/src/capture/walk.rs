@@ -82,6 +82,8 @@ impl Walk {
         Ok(Walk { data: data.to_owned(), open: vec![(PathBuf::new(), names.into_iter())] })
     }
 
+    /// Returns the entry at `path`, or `None` if it was deleted meanwhile. For a directory, it
+    /// queues the contents to be listed next.
     fn visit(&mut self, path: PathBuf) -> Result<Option<WalkEntry>> {
         let full_path = self.data.join(&path);
         let metadata = match files::metadata(&full_path) {
@@ -140,6 +142,8 @@ fn names_in(data: &Path, dir: &Path) -> Result<Vec<OsString>> {
     Ok(names)
 }
 
+/// Whether the entry `name` in `dir` belongs in a backup. Of the relations in `unlogged`, only the
+/// init fork does.
 fn is_included(dir: &Path, name: &str, unlogged: &HashSet<String>) -> bool {
     if name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init") {
         return false;
