@@ -365,8 +365,8 @@ pub(super) async fn fingerprint(session: &mut PsqlSession) -> Result<String> {
     session.query_text(&format!("SELECT md5(concat_ws(' ', {}));", sums.join(", "))).await
 }
 
-/// Returns one note for each kind of difference. Without `compares_objects`, it covers only what
-/// [`fingerprint`] does not notice.
+/// Returns one note for each kind of difference. Without `compares_objects`, it checks only the
+/// settings and the rows in tables of extensions, which [`fingerprint`] does not cover.
 pub(super) async fn notes(
     node: &Node,
     sides: &mut SessionPair,
@@ -395,6 +395,8 @@ pub(super) async fn notes(
     Ok(notes.chain(setting_notes).collect())
 }
 
+/// Finds the objects that only one side has, or that the source has changed since the copy.
+/// Extensions and schemas that only the cluster has are not reported.
 fn differences(in_source: &[Object], in_cluster: &[Object]) -> Findings {
     let mut unmatched: BTreeMap<_, _> = in_cluster
         .iter()

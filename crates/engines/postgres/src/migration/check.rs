@@ -209,6 +209,8 @@ struct SourceExtension {
     used: bool,
 }
 
+/// Runs all preflight checks. `source` is `None` for a dump, for which only the cluster and its
+/// tools are checked.
 pub(super) async fn check(
     node: &Node,
     source: Option<&SourceDatabase>,
@@ -276,9 +278,9 @@ async fn read_source_info(
         major,
         version_key(&node.installed.version).first().copied().unwrap_or_default(),
     );
-    let fits = check.fix.is_none();
+    let is_version_supported = check.fix.is_none();
     checks.push(check);
-    if !fits {
+    if !is_version_supported {
         return Ok(None);
     }
     let query = SOURCE_INFO_QUERY
@@ -291,9 +293,9 @@ async fn read_source_info(
     };
     let source_info: SourceInfo = serde_json::from_str(&result).map_err(unreadable)?;
     let hypertables = Hypertables::from_source(node, &login).await?;
-    let (live, is_live, keyless) =
+    let (live_checks, is_live, keyless) =
         logical_readiness::check(node, login, major, !hypertables.is_empty()).await?;
-    checks.extend(hypertables.checks(node).into_iter().chain(live));
+    checks.extend(hypertables.checks(node).into_iter().chain(live_checks));
     Ok(Some(SourceInfo { is_live, keyless, ..source_info }))
 }
 
@@ -445,6 +447,8 @@ fn check_source_info(source_info: &SourceInfo, source: &SourceDatabase) -> Vec<M
     checks
 }
 
+/// Returns a check for each extension of the source. One that the cluster cannot get stops the
+/// migration if a column has one of its types, and is otherwise left out with a warning.
 async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<MigrationCheck>> {
     let installed = installed_extensions(node).await?;
     let known = Postgres::PLAIN.list(node, None).await?;
@@ -459,6 +463,7 @@ async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<M
         let edition = edition::ALL.iter().find(|edition| edition.extension == extension.name);
         let is_created = is_offered(&extension.name)
             || edition.is_some_and(|edition| edition.name == node.plan.engine);
+        // `None`: the host lacks it. Otherwise: whether the cluster's user or Mainstay creates it.
         let (finding, fix) =
             match installed.get(&extension.name).map(|by_user| *by_user || is_created) {
                 Some(true)

@@ -30,13 +30,17 @@ pub(crate) const COLUMNS: &str = "(
 /// The columns that have values on disk.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Columns {
+    /// The ordinary columns, whose values a copy writes.
     pub written: Vec<String>,
+    /// The stored generated columns, whose values the server computes.
     generated: Vec<String>,
 }
 
+/// The result of [`query`]. It arrives as a JSON array, so the order of the fields matters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Checksum {
     pub rows: u64,
+    /// The sum of the ordinary columns.
     pub written: u64,
     /// The sum of the generated columns. A copy computes them again, and a function such as `upper`
     /// may give other results there.

@@ -51,6 +51,8 @@ struct Table {
     columns: Columns,
     is_view: bool,
     has_chunks: bool,
+    /// The size in pages. It is 0 unless the table is a heap, so that any other is read in one
+    /// part.
     pages: u64,
 }
 
@@ -86,6 +88,7 @@ fn tables_query(condition: &str) -> String {
     )
 }
 
+/// Adds up the checksums of the [`table_parts`] of one table.
 async fn read_checksum(
     session: &mut PsqlSession,
     parts: Vec<String>,
@@ -102,7 +105,9 @@ async fn read_checksum(
     Ok(total)
 }
 
-/// Returns a query for the number of large objects and their checksum.
+/// Returns a query for the number of large objects and their checksum. Each object is hashed in
+/// pieces of 1 MiB. The recursion begins with a dummy piece before offset 0, and ends with the
+/// first short one.
 fn large_objects_query() -> String {
     format!(
         "WITH RECURSIVE piece(object, start, bytes, hash) AS (
@@ -142,8 +147,8 @@ fn table_parts(name: &QualifiedName, table: &Table, major: u32) -> Vec<String> {
 /// Reads both sides at the same time, and collects the differences.
 pub(super) struct Comparison {
     pub sides: SessionPair,
-    /// The major versions of the source and of the cluster.
-    majors: (u32, u32),
+    source_major: u32,
+    cluster_major: u32,
     migrated: MigratedData,
     differences: Vec<String>,
 }
@@ -151,18 +156,20 @@ pub(super) struct Comparison {
 impl Comparison {
     pub async fn open(node: &Node, from: &Login) -> Result<Comparison> {
         let mut sides = SessionPair::open(node, from).await?;
-        let majors: (u32, u32) = sides
+        let (source_major, cluster_major): (u32, u32) = sides
             .query_json(&format!(
                 "{} SELECT current_setting('server_version_num')::int / 10000;",
                 checksum::SETTINGS
             ))
             .await?;
-        if majors.0 < SHORTEST_FLOATS_SINCE {
+        // Such a source prints floats like the cluster only if both sides round them.
+        if source_major < SHORTEST_FLOATS_SINCE {
             sides.query_text("SET extra_float_digits = 0;").await?;
         }
         Ok(Comparison {
             sides,
-            majors,
+            source_major,
+            cluster_major,
             migrated: MigratedData { rows: Some(0), ..MigratedData::default() },
             differences: vec![],
         })
@@ -182,12 +189,12 @@ impl Comparison {
             let (at_source, at_cluster) = tokio::try_join!(
                 read_checksum(
                     &mut self.sides.source,
-                    table_parts(name, table, self.majors.0),
+                    table_parts(name, table, self.source_major),
                     &table.columns
                 ),
                 read_checksum(
                     &mut self.sides.cluster,
-                    table_parts(name, copy, self.majors.1),
+                    table_parts(name, copy, self.cluster_major),
                     &table.columns
                 )
             )?;
@@ -237,15 +244,15 @@ impl Comparison {
 
     /// Compares the large objects and the sequences. The source must be read-only.
     pub async fn compare_large_objects_and_sequences(&mut self) -> Result<()> {
-        let (at_source, at_cluster) =
+        let ((source_count, source_sum), (cluster_count, cluster_sum)) =
             self.sides.query_json::<(u64, u64)>(&large_objects_query()).await?;
-        if at_source.0 != at_cluster.0 {
+        if source_count != cluster_count {
             self.differences.push(format!(
                 "it has {}, the source {}",
-                pluralize(at_cluster.0, "large object"),
-                at_source.0
+                pluralize(cluster_count, "large object"),
+                source_count
             ));
-        } else if at_source != at_cluster {
+        } else if source_sum != cluster_sum {
             self.differences.push("large objects have other content than at the source".into());
         }
         let (in_source, in_cluster) = tokio::try_join!(
@@ -261,6 +268,7 @@ impl Comparison {
         Ok(())
     }
 
+    /// Returns what was migrated, or an error that names the first differences.
     pub fn result(&self) -> Result<MigratedData> {
         let mut named: Vec<String> = self.differences.iter().take(MAX_NAMED).cloned().collect();
         if self.differences.len() > MAX_NAMED {

@@ -37,6 +37,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The database is measured at every tenth update of the progress.
 const MEASURE_EVERY: u64 = 10;
 
+/// Copies a source whose writes are stopped, and returns notes for the user.
 pub(super) async fn copy(
     node: &Node,
     source: &SourceDatabase,
@@ -51,6 +52,8 @@ pub(super) async fn copy(
     copied
 }
 
+/// Empties the cluster's database, and then copies the tables, their rows, the indexes and
+/// constraints, the hypertables and the settings. The materialized views are filled last.
 async fn copy_parts(node: &Node, from: Login, schema_dump: &SchemaDump) -> Result<Vec<String>> {
     clear_target(node).await?;
     schema_dump.fetch(node, from.clone()).await?;
@@ -141,6 +144,8 @@ impl SchemaDump {
         for (name, schema) in &used {
             extensions::create_in(node, name, schema).await?;
         }
+        // Schemas that the cluster has already are not created again, and the user cannot comment
+        // on those that it does not own.
         let mut skipped_prefixes = vec![];
         for row in connect_target(node)
             .await?
@@ -162,6 +167,7 @@ impl SchemaDump {
         Ok(entries)
     }
 
+    /// Restores those `entries` that belong to `section`, an argument such as `--section=pre-data`.
     pub async fn restore(&self, node: &Node, entries: &str, section: &str) -> Result<()> {
         let list = private_file(self.list.clone(), entries);
         node.put_files(vec![list]).await?;
@@ -200,6 +206,8 @@ pub(super) async fn identity_indexes(
 /// Splits the entries in two. The first list has the keys, their attachments to those of
 /// partitioned tables, and the given `indexes`. The second has the rest.
 pub(super) fn split_key_entries(entries: &str, indexes: &[QualifiedName]) -> (String, String) {
+    // After three numbers, a line has `CONSTRAINT schema table name` or `INDEX ATTACH schema name`.
+    // In both, the name is the fourth word.
     let words = |line: &str| line.split(' ').skip(3).map(String::from).collect::<Vec<_>>();
     let is_kind = |line: &[String], kind: &[&str]| {
         line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len()
@@ -222,6 +230,7 @@ pub(super) fn split_key_entries(entries: &str, indexes: &[QualifiedName]) -> (St
     (key_entries, rest)
 }
 
+/// Selects the populated materialized views. With ` = false` appended, it selects the others.
 const VIEWS: &str = "
 SELECT coalesce(json_agg(format('%I.%I', n.nspname, c.relname)), '[]')
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -281,6 +290,7 @@ async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
     let largest = largest
         .into_iter()
         .map(|(schema, name, bytes)| (format!("{}.{}", ident(&schema), ident(&name)), bytes));
+    // Only the first job can reach the excluded tables, as the others name their own.
     let mut shares = distribute_tables(largest, job_count(node).await?);
     shares[0].extend(exclusion_args(node, from).await?);
     futures::future::try_join_all(
@@ -333,9 +343,9 @@ fn distribute_tables(
         .collect()
 }
 
-/// Removes the entries that only a superuser may create: event triggers and some extensions.
-/// Returns the remaining list and a note for each. A table that needs one of them fails later, with
-/// its name.
+/// Removes the entries that only a superuser may create: event triggers, and extensions that are
+/// not true in `creatable`. Returns the remaining list and a note for each. A table that needs one
+/// of them fails later, with its name.
 pub(super) fn without_superuser_entries(
     list: &str,
     creatable: &BTreeMap<String, bool>,
@@ -343,6 +353,8 @@ pub(super) fn without_superuser_entries(
     let mut remaining = String::new();
     let mut notes = vec![];
     for line in list.lines() {
+        // A line begins with three numbers. A comment on a removed object is removed without a
+        // note.
         let entry = line.splitn(4, ' ').nth(3).unwrap_or_default();
         let (is_comment, entry) =
             entry.strip_prefix("COMMENT - ").map_or((false, entry), |object| (true, object));

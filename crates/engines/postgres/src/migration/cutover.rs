@@ -230,6 +230,8 @@ fn begin_snapshot_sql() -> String {
     )
 }
 
+/// Compares the published tables while applications keep writing. Writers are blocked only until
+/// both sides have taken their snapshots. Returns the result, and the mark for [`cut_over`].
 pub(super) async fn verify(
     node: &Node,
     source: &SourceDatabase,
@@ -237,6 +239,7 @@ pub(super) async fn verify(
     progress: &Progress,
 ) -> Result<LiveVerification> {
     let from = login::source(node, source).await?;
+    // The lag is not needed, but this call fails if replication is not working.
     live::lag(node, source, name).await?;
     live::follow_new_tables(node, source, name, progress).await?;
     let mut comparison = Comparison::open(node, &from).await?;
@@ -246,11 +249,9 @@ pub(super) async fn verify(
     // This fails if the session has lost its locks meanwhile.
     blocker.query_text("COMMIT;").await?;
     drop(blocker);
-    let (published, others): (Vec<_>, Vec<_>) = read_tables(&mut comparison.sides.source, name)
-        .await?
-        .0
-        .into_iter()
-        .partition(|t| t.is_published);
+    let (tables, _) = read_tables(&mut comparison.sides.source, name).await?;
+    let (published, unpublished): (Vec<_>, Vec<_>) =
+        tables.into_iter().partition(|table| table.is_published);
     let catalogue_fingerprint = catalogue::fingerprint(&mut comparison.sides.source).await?;
     let mark = published
         .iter()
@@ -258,13 +259,15 @@ pub(super) async fn verify(
         .chain([catalogue_fingerprint.as_str()])
         .collect::<Vec<_>>()
         .join(" ");
+    // This fails early if too much would be left for the pause.
     unverified_tables(&mut comparison.sides.source, name, &mark).await?;
     comparison
         .compare_tables(&is_among(
             &published.into_iter().map(|table| table.name).collect::<Vec<_>>(),
         ))
         .await?;
-    for table in others {
+    // These tables are copied and compared during the pause, so they are only counted here.
+    for table in unpublished {
         let rows = comparison
             .sides
             .source
@@ -303,9 +306,11 @@ pub(super) async fn cut_over(
     if !verified.ends_with(&catalogue::fingerprint(&mut sides.source).await?) {
         live::require_same_definitions(node, &mut sides).await?;
     }
+    // The blocking session replaces the source's, so the next statements run in its transaction.
     sides.source = block_writers(node, &from, &mut sides.source, name).await?;
     let read_only = format!("ALTER DATABASE {database} SET default_transaction_read_only = on;");
     sides.source.query_text(&format!("{check_writers} {read_only} {terminate} COMMIT; {terminate} SELECT pg_sleep(0.2); {terminate} SELECT pg_sleep({SETTLE_SECONDS});")).await?;
+    // Writes are paused from here on. The final comparison detects any later one by this counter.
     let written = sides.source.query_text(WRITTEN_ROWS).await?;
     if !wait_for_catch_up(&mut sides.source, &admin, name, CATCH_UP_TIMEOUT).await? {
         return Err(cluster_behind_error());

@@ -130,6 +130,7 @@ FROM pg_trigger
 WHERE tgrelid = c.oid AND NOT tgisinternal";
 
 /// Returns the statements that give the cluster the source's definitions, or `None` if it has them.
+/// The text is for a message to the user, and has only the first ten.
 pub(super) async fn missing_statements(sides: &mut SessionPair) -> Result<Option<String>> {
     let (in_source, in_cluster) = sides.query_json(&definitions_query()).await?;
     let statements = change_statements(&in_source, &in_cluster);
@@ -252,6 +253,9 @@ fn find_unquoted<'a, T>(by_name: &'a BTreeMap<String, T>, name: &str) -> Option<
     })
 }
 
+/// Returns the statements that the user must run in the cluster: for enums, sequences, dropped
+/// tables, and then new and changed tables. An SQL comment stands for a step that cannot be
+/// generated.
 fn change_statements(in_source: &Definitions, in_cluster: &Definitions) -> Vec<String> {
     let mut statements: Vec<String> = in_source
         .enums
@@ -300,6 +304,8 @@ fn change_statements(in_source: &Definitions, in_cluster: &Definitions) -> Vec<S
     statements
 }
 
+/// Returns the statements that create an enum type or add its new values. If the cluster's values
+/// are not all at the source in the same order, some were renamed, and only a comment says so.
 fn enum_changes(name: &str, in_source: &[String], in_cluster: Option<&Vec<String>>) -> Vec<String> {
     let list = || in_source.iter().map(|value| literal(value)).collect::<Vec<_>>().join(", ");
     let Some(in_cluster) = in_cluster else {

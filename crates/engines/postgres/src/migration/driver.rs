@@ -46,7 +46,8 @@ impl Migrator for Postgres {
         check::check(node, source).await
     }
 
-    /// Sessions are terminated twice, as one that was logging in may have read the old setting.
+    /// Makes the source read-only, and returns its counter of written rows as the mark. Sessions
+    /// are terminated twice, as one that was logging in may have read the old setting.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         let database = ident(&source.database);
         let check_writers = check_writers_sql();
@@ -145,6 +146,8 @@ impl AllowSourceWrites for Postgres {
     }
 }
 
+/// Compares both sides, and fails if the source was written to since `mark`. With `quickly`, it
+/// skips the tables and objects that a live migration has verified before its cutover.
 async fn compare(
     node: &Node,
     from: &Login,

@@ -33,6 +33,7 @@ enum Format {
     Script,
 }
 
+/// Recognises the format from the first bytes, and refuses a file that cannot be loaded.
 fn detect_format(dump: &DumpFile) -> Result<Format> {
     let head = &dump.head[..];
     let is_archive =
@@ -63,6 +64,7 @@ fn detect_format(dump: &DumpFile) -> Result<Format> {
     Err(Error::invalid("file", reason))
 }
 
+/// Empties the cluster's database, loads the dump into it, and returns notes for the user.
 pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Result<Vec<String>> {
     let owned = path.to_owned();
     let dump = tokio::task::spawn_blocking(move || DumpFile::open(&owned, "pg_dump --file"))
@@ -71,8 +73,9 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
     let format = detect_format(&dump)?;
     let loading = async {
         check::clear_target(node).await?;
-        // Dumps are written for a user who may disable triggers and from whom no policy hides rows.
-        // After a cancelled load, `check::clear_target` revokes the latter right.
+        // Dumps are written for a user who may disable triggers and from whom no policy hides rows,
+        // so the user needs the right to set `session_replication_role`, and `BYPASSRLS`. After a
+        // cancelled load, `check::clear_target` revokes `BYPASSRLS`.
         monitoring::repair(node).await?;
         policies::grant_bypass_rls(node).await?;
         let loaded = match format {
@@ -93,7 +96,7 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
 async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<String>> {
     const HINT: &str = "the archive is not complete, or a newer pg_dump wrote it: create it again with pg_dump --format=custom --file, \
         and load it into a cluster of at least that version, or create a plain dump";
-    let (printed, output) = io::pipe()?;
+    let (script_reader, output) = io::pipe()?;
     let streams = ToolStreams {
         input: Some(host_files::open(path)?),
         output: Some(File::from(OwnedFd::from(output))),
@@ -102,8 +105,8 @@ async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<St
     let printing =
         Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
             .run_with_streams(node, streams);
-    let loading =
-        script::load(node, DumpFile { content: Box::new(BufReader::new(printed)), ..dump }, true);
+    let script_file = DumpFile { content: Box::new(BufReader::new(script_reader)), ..dump };
+    let loading = script::load(node, script_file, true);
     let (printed, loaded) = tokio::join!(printing, loading);
     let printed = printed?;
     // If a statement fails, `pg_restore` fails at its next write, and its error adds nothing.

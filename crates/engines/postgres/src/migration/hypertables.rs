@@ -47,6 +47,7 @@ struct Dimension {
     column: String,
     /// The chunk interval, in microseconds unless the column is an integer.
     interval: Option<i64>,
+    /// The number of hash partitions, for a dimension without an interval.
     slices: Option<i32>,
     /// The partitioning function, unless it is the extension's own.
     function: Option<QualifiedName>,
@@ -55,6 +56,8 @@ struct Dimension {
 }
 
 impl Hypertables {
+    /// Reads the source's hypertables, continuous aggregates and jobs. There are none without
+    /// TimescaleDB. Job IDs below 1000 are the extension's own.
     pub async fn from_source(node: &Node, from: &Login) -> Result<Hypertables> {
         let has_extension = format!(
             "SELECT to_json(EXISTS (SELECT FROM pg_extension WHERE extname = '{EXTENSION}'));"
@@ -127,6 +130,7 @@ impl Hypertables {
         self.tables.is_empty()
     }
 
+    /// Joins the names of the first ten selected tables, for a message. `None` if none is selected.
     fn names_where(&self, is_selected: impl Fn(&Hypertable) -> bool) -> Option<String> {
         let names: Vec<String> = self
             .tables
@@ -138,6 +142,8 @@ impl Hypertables {
         (!names.is_empty()).then(|| names.join(", "))
     }
 
+    /// Returns the preflight checks: the first reason that stops the migration, or else a passed
+    /// check and a warning for each feature that is left out.
     pub fn checks(&self, node: &Node) -> Vec<MigrationCheck> {
         const NAME: &str = "hypertables";
         let Some(all_names) = self.names_where(|_| true) else { return vec![] };

@@ -46,6 +46,8 @@ const STAGE_COPYING: &str = "copying";
 const STAGE_FINISHING: &str = "finishing";
 const STAGE_COMPLETE: &str = "complete";
 
+/// Sets up replication, waits for the initial copy, and creates the remaining indexes and
+/// constraints. Returns notes for the user. A repeated call resumes a copy that is under way.
 pub(super) async fn follow(
     node: &Node,
     source: &SourceDatabase,
@@ -99,6 +101,8 @@ async fn read_stage(node: &Node, name: &str) -> Result<Option<String>> {
         .map_err(sql("looking for the subscription"))
 }
 
+/// Empties the cluster's database, creates the tables with their keys, publishes them at the
+/// source, and subscribes to them.
 async fn start_replication(
     node: &Node,
     source: &SourceDatabase,
@@ -111,7 +115,8 @@ async fn start_replication(
     schema_dump.fetch(node, from.clone()).await?;
     let entries = schema_dump.restore_tables(node, from).await?;
     // The keys come first, as updates and deletes cannot be applied without them.
-    let keys = split_key_entries(&entries, &identity_indexes(node, from.clone(), SOURCE).await?).0;
+    let indexes = identity_indexes(node, from.clone(), SOURCE).await?;
+    let (keys, _) = split_key_entries(&entries, &indexes);
     schema_dump.restore(node, &keys, "--section=post-data").await?;
     publication::add_tables(
         node,
@@ -164,8 +169,8 @@ async fn subscribe(node: &Node, source: &SourceDatabase, name: &str) -> Result<(
     let login = login::source(node, source).await?;
     let quote = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"));
     let known = parameters.filter_map(|(variable, parameter)| {
-        let found = login.iter().find(|(name, _)| *name == variable)?;
-        Some(format!("{parameter}={}", quote(&found.1)))
+        let (_, value) = login.iter().find(|(name, _)| *name == variable)?;
+        Some(format!("{parameter}={}", quote(value)))
     });
     let connection = format!(
         "{} passfile={} options='-crow_security=off' connect_timeout=10 keepalives_idle=10",
@@ -180,7 +185,8 @@ async fn subscribe(node: &Node, source: &SourceDatabase, name: &str) -> Result<(
     );
     session.batch_execute(&create).await.map_err(sql("subscribing to the source"))?;
     if major < RUNS_AS_OWNER_SINCE {
-        // Only a superuser can become the owner of a subscription, but it may lose that attribute
+        // These versions apply changes as the subscription's owner, so a role with only the user's
+        // rights must own it. Only a superuser can become that owner, but it may lose the attribute
         // afterwards.
         let user = ident(&node.plan.accounts.user.user);
         let change_owner = format!(
@@ -221,6 +227,7 @@ async fn wait_for_initial_copy(
         }
         let errors: i64 =
             session.query_one_scalar(ERRORS, &[&name]).await.map_err(sql("looking at the copy"))?;
+        // Only the errors since this wait began count.
         let errors = errors - *initial_errors.get_or_insert(errors);
         if errors >= MAX_ERRORS {
             let logs = show_logs(node);
@@ -239,6 +246,7 @@ async fn wait_for_initial_copy(
                 .map(drop)
                 .or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })?;
         }
+        // A minute has 120 polls.
         progress.start_phase(&format!("copying tables: {done} of {total}, for {} min", poll / 120));
         sleep(POLL_INTERVAL).await;
         if progress.is_cancelled() {
@@ -264,11 +272,10 @@ async fn create_remaining_definitions(node: &Node, from: Login, name: &str) -> R
     }
     let schema_dump = SchemaDump::for_node(node);
     let mut notes = policies::create_roles(node, &from).await?;
-    let others = split_key_entries(
+    let (_, others) = split_key_entries(
         &schema_dump.entries(node).await?,
         &identity_indexes(node, login::target(node), CLUSTER).await?,
-    )
-    .1;
+    );
     schema_dump.restore(node, &others, "--section=post-data").await?;
     change_subscription(&session, &format!("ALTER SUBSCRIPTION {name} ENABLE")).await?;
     // This is a rehearsal, so that what would fail at the cutover fails now.
@@ -319,6 +326,8 @@ async fn is_worker_running(session: &Session, name: &str) -> Result<bool> {
     session.query_one_scalar(IS_RUNNING, &[&name]).await.map_err(sql("looking at the subscription"))
 }
 
+/// Fails with a transient error that lists the statements to run, if the source's definitions
+/// differ from the cluster's.
 pub(super) async fn require_same_definitions(node: &Node, sides: &mut SessionPair) -> Result<()> {
     let Some(statements) = definitions::missing_statements(sides).await? else { return Ok(()) };
     let message = format!(

@@ -103,14 +103,16 @@ AND (
 )";
 
 /// Returns a condition: whether the changes of the table `c` are in the WAL, and can be applied in
-/// the cluster.
+/// the cluster. The table must be logged, be a heap (`relam = 2`) and belong to the role. It needs
+/// a key as its replica identity, or rows that can be found without one.
 pub(super) fn is_replicable() -> String {
     format!(
         "(c.relpersistence = 'p' AND c.relam = 2 AND pg_has_role(c.relowner, 'USAGE') AND (c.relreplident <> 'f' AND {HAS_IDENTITY} OR {CAN_FIND_ROWS}))"
     )
 }
 
-/// Returns a `WITH` clause that defines `tables`, each with whether it is `followed`.
+/// Returns a `WITH` clause that defines `tables` and `large_objects`. The column `followed` says
+/// whether a table can be replicated.
 fn with_tables() -> String {
     format!(
         "WITH tables AS (
@@ -204,6 +206,7 @@ struct LogicalReadiness {
     /// WAL as rows.
     not_heap: Vec<String>,
     long_transactions: u64,
+    /// The replicated tables without a replica identity, which get `REPLICA IDENTITY FULL`.
     keyless: Vec<KeylessTable>,
     #[serde(skip)]
     has_hypertables: bool,
@@ -225,6 +228,7 @@ pub(super) async fn check(
         },
     };
     let check = check_availability(&readiness, major);
+    // Only a passed check has no fix.
     let is_live = check.fix.is_none();
     let checks = std::iter::once(check)
         .chain(if is_live { delay_warnings(&readiness) } else { vec![] })

@@ -24,6 +24,8 @@ pub(super) type Login = Vec<(&'static str, String)>;
 /// The name of the target in error messages.
 pub(super) const CLUSTER: &str = "the cluster";
 
+/// Returns the login to the source. If the user gave a CA certificate, it also writes that to a
+/// file for the tools.
 pub(super) async fn source(node: &Node, source: &SourceDatabase) -> Result<Login> {
     let mode = match source.tls {
         SourceTls::Verify => "verify-full",
@@ -208,6 +210,7 @@ pub(super) fn psql_error(mut out: ToolOutput, server_name: &str) -> Error {
             ErrorCode::SourceUnreachable,
             format!("{server_name} cannot be reached: {detail}"),
         ),
+        // This SQLSTATE is `lock_not_available`.
         _ if out.stderr.contains("55P03") => {
             Error::unavailable(ErrorCode::SourceLocked, format!("{server_name} is busy: {detail}"))
         }

@@ -61,10 +61,12 @@ struct OriginalSource {
 struct KeylessTable {
     schema: String,
     name: String,
+    /// The letter in `pg_class.relreplident`, such as `d` for the default or `n` for nothing.
     identity: String,
 }
 
 impl OriginalSource {
+    /// Parses the stored JSON. A missing or unreadable text gives the default.
     fn read(text: Option<&str>) -> OriginalSource {
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }

@@ -23,6 +23,8 @@ pub(super) const EXCLUDE_OPTIONS: [&str; 7] = [
     "--no-table-access-method",
 ];
 
+/// Builds a `pg_restore` that writes to the cluster's database as its user, and stops at the first
+/// error.
 pub(crate) fn restore_tool(node: &Node, extra_args: &[&str]) -> Tool<'static> {
     let database = login::database(node);
     let args = [&["-w", "--exit-on-error", "-d", database][..], &EXCLUDE_OPTIONS, extra_args]
@@ -67,9 +69,10 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
     let (read, written) = tokio::join!(reading, writing);
     let read = read?;
     let written = written?;
-    // If the writer fails, the reader fails at its next write, and its error adds nothing.
-    let has_no_reader = read.status < 0 || stderr_summary(&read).contains("Broken pipe");
-    if has_no_reader && written.status != 0 {
+    // If the writer fails, the reader is killed by a signal (a negative status) or fails at its
+    // next write, and its error adds nothing.
+    let is_pipe_broken = read.status < 0 || stderr_summary(&read).contains("Broken pipe");
+    if is_pipe_broken && written.status != 0 {
         return check_exit(writer_name, &written);
     }
     check_exit(reader_name, &read)?;

@@ -54,6 +54,8 @@ impl PsqlSession {
         let sent = format!("{}\n\\echo {END_MARKER}", login::require_no_nul(statements)?);
         let mut output = (&mut self.output).take(MAX_RESULT_BYTES);
         let mut result = vec![];
+        // This yields the length of the result before the marker, or `None` if the output ends
+        // first.
         let reading = async {
             loop {
                 let start = result.len();
@@ -102,6 +104,7 @@ impl SessionPair {
         Ok(SessionPair { source, cluster })
     }
 
+    /// Runs the statements on both sides, and discards their results.
     pub async fn query_text(&mut self, statements: &str) -> Result<()> {
         tokio::try_join!(self.source.query_text(statements), self.cluster.query_text(statements))
             .map(drop)

@@ -70,8 +70,8 @@ EXCEPTION WHEN insufficient_privilege THEN NULL; END",
     .map(drop)
 }
 
-/// Fails if the publication was changed or dropped. It also does the work of the event trigger, in
-/// case there is none.
+/// Fails if the publication was dropped, or no longer has all operations, rows and columns. It also
+/// unpublishes the tables that lost their replica identity, in case no event trigger does that.
 pub(super) async fn require_unchanged(source: &mut PsqlSession, name: &str) -> Result<()> {
     let statements = format!(
         "SET lock_timeout = '2s'; {}
@@ -123,7 +123,8 @@ async fn tables_on_both_sides(
 }
 
 /// Publishes the tables, each in its own transaction. The first lock blocks no writer, and waits
-/// long enough for autovacuum to be cancelled.
+/// long enough for autovacuum to be cancelled. A table without a replica identity first gets
+/// `FULL`, and its old setting is recorded.
 pub(super) async fn add_tables(
     node: &Node,
     from: &Login,

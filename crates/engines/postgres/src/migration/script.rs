@@ -112,6 +112,8 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
+    /// Handles one line outside of `COPY` data: a comment that marks the start or end of a dump, a
+    /// `psql` command, or SQL, whose statements run once they are complete.
     async fn handle_line(&mut self, line: Bytes) -> Result<()> {
         const NOT_UTF8: &str = "the text is not UTF-8; create the dump with pg_dump --encoding=UTF8 --file, or name its encoding in a \
             first line such as SET client_encoding = 'LATIN1';";
@@ -168,6 +170,7 @@ impl Loader<'_> {
                     self.database = Some(name.into());
                     self.notes.leave_out(format!("\\connect {}", sanitize(name)), DATABASE_REASON);
                 }
+                // As in `psql`, connecting resets the session's settings.
                 self.client = open_session(self.node).await?;
                 self.splitter.has_escapes = false;
                 self.triggers.reset_session();
@@ -176,6 +179,7 @@ impl Loader<'_> {
         Ok(())
     }
 
+    /// Reads the following lines in this encoding, unless a byte order mark has decided it.
     async fn decode_from(&mut self, encoding: &str) -> Result<()> {
         if !self.has_bom {
             self.decoder = Decoder::new(self.node, encoding).await?;
@@ -183,6 +187,8 @@ impl Loader<'_> {
         Ok(())
     }
 
+    /// Runs, rewrites or skips one statement. `COPY`, the encoding, extensions and the roles of
+    /// policies get special treatment.
     async fn run_statement(&mut self, statement: Statement) -> Result<()> {
         if statement.involves_hypertable() {
             return Err(invalid_dump(HYPERTABLES_MESSAGE));
@@ -214,7 +220,9 @@ impl Loader<'_> {
             }
             _ => {}
         }
-        self.is_before_first_create &= !statement.starts_with_words("CREATE");
+        if statement.starts_with_words("CREATE") {
+            self.is_before_first_create = false;
+        }
         if let Some((name, schema)) = statement.extension()
             && self.create_extension(&statement, &name, schema).await?
         {
@@ -283,11 +291,14 @@ impl Loader<'_> {
     }
 
     /// Returns another text for a statement that needs a superuser, or names something that the
-    /// cluster lacks.
+    /// cluster lacks. `None` if the statement can run as it is. It also records disabled triggers,
+    /// and adds notes.
     async fn rewrite(
         &mut self,
         statement: &Statement,
     ) -> Result<Option<String>, tokio_postgres::Error> {
+        // For a setting that needs a superuser, this selects whether it only affects logging and
+        // statistics, so that a routine works without it. Any other setting has no row.
         const KIND: &str = "SELECT category ~ '^(Reporting and Logging|Statistics)' FROM pg_settings WHERE name = $1 AND context = 'superuser'";
         if let Some((table, is_off, user_triggers)) = statement.parse_trigger_all() {
             self.triggers.set_disabled(&self.client, table, is_off).await?;
@@ -339,7 +350,8 @@ impl Loader<'_> {
         };
         let Some(db) = e.as_db_error() else { return Err(e) };
         let has_code = |code: SqlState| *db.code() == code;
-        let is_storage =
+        // Without the dump's access method, tables are created with the default one.
+        let sets_access_method =
             statement.setting().is_some_and(|(name, _)| name == "default_table_access_method");
         let reason = match tolerated {
             ToleratedError::Missing if tolerated.covers(db.code()) => {
@@ -354,18 +366,19 @@ impl Loader<'_> {
             {
                 sanitize_server_message(db.message())
             }
-            _ if tolerated.covers(db.code()) || is_storage => sanitize_server_message(db.message()),
+            _ if tolerated.covers(db.code()) || sets_access_method => {
+                sanitize_server_message(db.message())
+            }
             _ if statement.extension().is_some() && has_code(SqlState::DUPLICATE_OBJECT) => {
                 sanitize_server_message(db.message())
             }
             _ => return Err(e),
         };
-        self.missing_extensions.extend(
-            statement
-                .extension()
-                .filter(|_| !has_code(SqlState::DUPLICATE_OBJECT))
-                .map(|(name, _)| sanitize(&name)),
-        );
+        if let Some((name, _)) = statement.extension()
+            && !has_code(SqlState::DUPLICATE_OBJECT)
+        {
+            self.missing_extensions.push(sanitize(&name));
+        }
         self.notes.leave_out(statement.heading(), &reason);
         if has_savepoint {
             self.client.batch_execute("ROLLBACK TO mainstay; RELEASE mainstay").await
@@ -382,6 +395,7 @@ impl Loader<'_> {
             Some(&SqlState::INSUFFICIENT_PRIVILEGE) => "a dump is loaded without superuser rights, so remove this from it".into(),
             Some(&SqlState::CHARACTER_NOT_IN_REPERTOIRE) => "create the dump with pg_dump --encoding=UTF8 --file".into(),
             Some(&SqlState::DISK_FULL) => "free disk space".into(),
+            // Class 23 has the violations of constraints.
             Some(code) if code.code().starts_with("23") => "correct the rows at the source or in the dump".into(),
             _ if !self.missing_extensions.is_empty() => format!(
                 "it may need an extension that was left out ({}): see {extensions}, or exclude the object from the dump",
@@ -416,7 +430,7 @@ impl Loader<'_> {
             && !self.may_write(statement).await.map_err(|e| self.statement_error(statement, e))?;
         if is_skippable || action != DumpAction::Run {
             while !is_last {
-                is_last = self.next_rows().await?.1;
+                (_, is_last) = self.next_rows().await?;
             }
             self.notes.leave_out(
                 statement.heading(),
@@ -443,6 +457,8 @@ impl Loader<'_> {
         }
     }
 
+    /// Whether the user may insert into the statement's table. A missing table counts as writable,
+    /// so that the `COPY` fails, unless it may belong to an extension that was left out.
     async fn may_write(&self, statement: &Statement) -> Result<bool, tokio_postgres::Error> {
         const MAY_INSERT: &str =
             "SELECT coalesce(has_table_privilege(to_regclass($1::text), 'INSERT'), $2)";
@@ -489,6 +505,7 @@ impl Loader<'_> {
         }
     }
 
+    /// Whether a user owns any object other than a schema in the database.
     async fn has_objects(&self) -> Result<bool> {
         const ANY: &str = "
             SELECT EXISTS (
@@ -501,6 +518,7 @@ impl Loader<'_> {
         self.client.query_one_scalar(ANY, &[]).await.map_err(sql("looking at what arrived"))
     }
 
+    /// Fails if the dump was cut off, or has created nothing.
     async fn require_complete(&self) -> Result<()> {
         if self.splitter.is_unfinished() {
             return Err(incomplete_dump_error(

@@ -23,6 +23,7 @@ enum SettingScope {
     User,
 }
 
+/// The scope and the name of a setting.
 type Key = (SettingScope, String);
 type Settings = BTreeMap<Key, String>;
 
@@ -41,7 +42,8 @@ const SERVER_SPECIFIC: [&str; 7] = [
     "local_preload_libraries",
 ];
 
-/// Selects the settings stored for the databases `{databases}`. Later ones override earlier ones.
+/// Selects the settings stored for the databases `{databases}`, for all roles or for `{user}`. The
+/// database 0 stands for all databases. Later settings override earlier ones.
 const STORED_SETTINGS: &str = "
 SELECT coalesce(
     json_agg(
@@ -91,13 +93,15 @@ async fn read_source(source: &mut PsqlSession) -> Result<(Settings, BTreeMap<Str
         source.query_json(&query).await?;
     let mut settings: Settings =
         stored.into_iter().filter(|((_, name), _)| name != READ_ONLY).collect();
-    // The cluster's user has another name, and would not find the tables in that schema.
-    if let Some(path) = effective.get("search_path").filter(|_| has_schema) {
+    // The source has a schema named after its user. The cluster's user has another name, and would
+    // not find the tables there through `$user`.
+    if has_schema && let Some(path) = effective.get("search_path") {
         settings.insert((SettingScope::User, "search_path".into()), path.clone());
     }
     Ok((settings, effective))
 }
 
+/// Returns the settings that are stored for the cluster's database, and for its user there.
 async fn read_cluster(node: &Node) -> Result<Settings> {
     let query = format!(
         "SELECT ({})::text",
@@ -147,6 +151,7 @@ pub(super) async fn discard_original(node: &Node) -> Result<()> {
     remove_file(&record_path(node)).await
 }
 
+/// Gives the cluster its original settings, overridden by those of the source.
 pub(super) async fn copy(node: &Node, source: &mut PsqlSession) -> Result<()> {
     let (mut wanted, (in_source, _)) =
         tokio::try_join!(original_settings(node), read_source(source))?;
@@ -210,6 +215,7 @@ async fn apply(node: &Node, wanted: Settings) -> Result<()> {
             )),
             _ => format!("{set} = {value}"),
         };
+        // The server's refusal is ignored, but a lost connection is not.
         match admin.batch_execute(&format!("{role} {set}")).await {
             Err(e) if e.as_db_error().is_none() => return Err(sql(ACTION)(e)),
             _ => {}
@@ -234,6 +240,8 @@ pub(super) async fn notes(node: &Node, source: &mut PsqlSession) -> Result<Vec<S
         let scope = if *scope == SettingScope::Database { "database" } else { "user" };
         format!("not copied: the setting {} = {value} of the {scope}, which the cluster does not allow", sanitize(name))
     });
+    // A list that only continues the source's, such as a search path with the schema for
+    // extensions, does not count as different.
     let differing = source_effective.iter().filter_map(|(name, value)| {
         let cluster_value = cluster_effective.get(name).filter(|cluster_value| *cluster_value != value && !cluster_value.starts_with(&format!("{value}, ")))?;
         let value = if name == "search_path" { sanitize(value) } else { literal(&sanitize(value)) };

@@ -26,6 +26,7 @@ pub(super) async fn copy(node: &Node, from: &Login, tables: &[QualifiedName]) ->
     let into = delete_rows(node, tables).await?;
     let mut selection: Vec<String> =
         tables.iter().map(|name| format!("--table={}", quoted_name(name))).collect();
+    // Without a `--table`, `pg_dump` would copy all tables. `-b` adds the large objects.
     selection.extend(tables.is_empty().then(|| "--exclude-table=*.*".into()));
     selection.push("-b".into());
     copy_rows(node, from.clone(), selection, into).await

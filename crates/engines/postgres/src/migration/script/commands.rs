@@ -17,6 +17,7 @@ pub(super) enum Command<'a> {
     Copy(String),
 }
 
+/// Parses a line that begins with a backslash. A command that is not supported is an error.
 pub(super) fn parse(line: &str) -> Result<Command<'_>> {
     const SILENT: [&str; 5] = ["ON_ERROR_STOP", "QUIET", "ECHO", "VERBOSITY", "SHOW_CONTEXT"];
     let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));

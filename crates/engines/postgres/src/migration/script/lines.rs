@@ -17,7 +17,9 @@ const MAX_LINE_BYTES: u64 = 1 << 30;
 
 pub(super) struct Lines {
     blocks: mpsc::Receiver<Result<Vec<u8>>>,
+    /// The rest of the current block.
     block: Bytes,
+    /// The number of the line that was returned last, counted from 1.
     pub number: u64,
 }
 
@@ -76,7 +78,8 @@ fn next_block(reader: &mut impl BufRead) -> Result<Vec<u8>> {
 }
 
 /// Converts from the encoding that a dump declares to UTF-8, which the loading session uses. The
-/// server does the conversion, in a second session.
+/// server does the conversion, in a second session. It holds the encoding's name and that session,
+/// or `None` if no conversion is needed.
 #[derive(Default)]
 pub(super) struct Decoder(Option<(String, Client)>);
 

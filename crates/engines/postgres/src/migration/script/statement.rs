@@ -188,7 +188,8 @@ impl Statement {
         sanitize(&(words.join(" ") + if end < self.tokens.len() { " …" } else { "" }))
     }
 
-    /// Decides what to do with the statement.
+    /// Decides what to do with the statement. The first matching rule applies.
+    /// `is_before_first_create` is true in the part in which `pg_dump --clean` drops objects.
     pub fn action(&self, is_before_first_create: bool) -> DumpAction {
         let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.name_index(kind).is_some());
         let only_drops =
@@ -206,6 +207,7 @@ impl Statement {
             None if self.starts_with_words("DROP") || only_drops => {
                 DumpAction::Try(ToleratedError::Missing)
             }
+            // A longer `CREATE SCHEMA` may create other objects too, which must not be skipped.
             None if self.starts_with_words("CREATE SCHEMA") && self.tokens.len() <= 5
                 || self.starts_any(&languages) =>
             {
@@ -218,6 +220,7 @@ impl Statement {
         }
     }
 
+    /// Returns why the statement is never sent, or `None` if it is sent.
     fn reason_to_skip(&self) -> Option<&'static str> {
         let listed = SKIPPED.iter().find(|(_, starts)| self.starts_any(starts));
         let by_kind = || {
@@ -327,6 +330,7 @@ impl Statement {
         self.starts_with_words("COPY") && self.has_words("FROM STDIN")
     }
 
+    /// Returns the index of the table's name in an `INSERT`, `COPY`, `UPDATE` or `DELETE`.
     fn target_index(&self) -> Option<usize> {
         let index = ["INSERT INTO", "COPY", "UPDATE", "DELETE FROM"]
             .iter()
@@ -352,9 +356,10 @@ impl Statement {
             self.skip_optional(self.index_after(0, "ALTER TABLE")?, "IF EXISTS"),
             "ONLY",
         ))?;
-        let verb = self.indexes_of("TRIGGER ALL").last()?;
-        let all = verb + 1..verb + 2;
-        Some((table, self.value(verb - 1) == "disable", self.replace_tokens(&[all], "USER")))
+        let trigger_index = self.indexes_of("TRIGGER ALL").last()?;
+        let is_disabled = self.value(trigger_index - 1) == "disable";
+        let word_all = trigger_index + 1..trigger_index + 2;
+        Some((table, is_disabled, self.replace_tokens(&[word_all], "USER")))
     }
 
     /// Returns the name and the schema of the extension that the statement creates.
@@ -382,6 +387,7 @@ impl Statement {
     /// Returns the text for the cluster, if the statement names the old database or the owner of a
     /// schema.
     pub fn rewrite_for_cluster(&self, database: &str) -> Option<String> {
+        // In `CREATE SCHEMA AUTHORIZATION role`, the role also names the schema, and so it stays.
         let owner = self
             .starts_with_words("CREATE SCHEMA")
             .then(|| self.indexes_of("AUTHORIZATION").find(|index| *index > 2))
@@ -404,12 +410,15 @@ impl Statement {
             return vec![];
         }
         let body = self.indexes_of("BEGIN ATOMIC").next().unwrap_or(self.tokens.len());
+        // A clause is `SET name TO value, value, …`, so its first value is at `index + 3`. A
+        // negative number is two tokens.
         let clause = |index: usize| {
             let last = (index + 3..).step_by(2).find(|index| self.token(index + 1) != ",")?;
             let last = if self.token(last) == "-" { last + 1 } else { last };
             (last < body).then(|| (self.value(index + 1), index..last + 1))
         };
         let mut clauses: Vec<_> = self.indexes_of("SET").filter_map(clause).collect();
+        // A `SET` inside another clause is a name or a value, and no clause of its own.
         clauses.dedup_by(|next, before| next.1.start < before.1.end);
         clauses
     }

@@ -39,6 +39,8 @@ impl Triggers {
     /// Sets `session_replication_role` for the next statement. A replica would not apply rules
     /// either, so in a table with rules the foreign keys are checked, except for a `COPY`.
     pub async fn prepare(&mut self, client: &Client, statement: &Statement) -> Result<(), Error> {
+        // This selects whether the table `$1` is among the disabled ones `$2` and can be written as
+        // a replica, and the current role. `$3` says whether the statement is a `COPY`.
         const IS_OFF: &str = "SELECT
                  EXISTS (
                      SELECT
@@ -48,6 +50,7 @@ impl Triggers {
                          AND ($3 OR NOT relhasrules)
                  ),
                  current_setting('session_replication_role')";
+        // While no table is disabled, no write is tracked.
         let next = statement
             .written_table()
             .filter(|_| !self.disabled.is_empty())
@@ -70,6 +73,7 @@ impl Triggers {
         Ok(())
     }
 
+    /// Forgets the state of the session, after the dump has connected anew. Disabled triggers stay.
     pub fn reset_session(&mut self) {
         self.last_write = None;
         self.saved_role = None;
