@@ -21,6 +21,8 @@ fn database(source: &Node) -> &str {
     source.plan.accounts.user.database.as_deref().unwrap_or("postgres")
 }
 
+/// Lists the backup's databases, and the tables of the cluster's own database with their estimated
+/// rows.
 pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
     const ROWS: &str = "SELECT
              format('%I.%I', n.nspname, c.relname),
@@ -88,7 +90,8 @@ pub(super) async fn export(
 }
 
 fn quoted_name(table: &Table) -> String {
-    format!("{}.{}", table.quoted.0, table.quoted.1)
+    let (schema, name) = &table.quoted;
+    format!("{schema}.{name}")
 }
 
 /// Exports a hypertable as a plain table. `pg_dump` finds no rows in a hypertable, and its chunks
@@ -136,6 +139,7 @@ async fn export_hypertable(
     write(&output, format!("\\.\n\n{post_data}")).await
 }
 
+/// Appends the text to the file, on a blocking thread.
 async fn write(output: &File, text: String) -> Result<()> {
     let mut output = output.try_clone()?;
     Ok(tokio::task::spawn_blocking(move || output.write_all(text.as_bytes()))

@@ -76,7 +76,9 @@ FROM (
     aclexplode(o.acl) a
 WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
 
-/// Describes a table, its partitions, and everything that is dropped with them.
+/// Describes a table, its partitions, and everything that is dropped with them. In `pg_depend`, the
+/// type `a` marks an object that is dropped with the table, and `i` on a column marks the sequence
+/// of an identity column.
 pub(super) async fn describe_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
     let query = format!(
         "WITH tree AS ({PARTITION_TREE}),
@@ -113,7 +115,8 @@ pub(super) async fn describe_table(session: &Session, table: u32) -> Result<BTre
 }
 
 /// Describes all objects that users have created in the session's database, and their changed
-/// privileges.
+/// privileges. OIDs from 16384 on were assigned after `initdb`. Members of extensions (`e` in
+/// `pg_depend`) and parts of other objects (`i`) are left out.
 pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<String>> {
     let query = format!(
         "WITH objects AS (
@@ -183,6 +186,8 @@ pub(super) async fn missing_dependants(
     final_name: impl Fn(&str) -> String,
 ) -> Result<Vec<String>> {
     const LOOK_UP: &str = "SELECT pg_get_object_address($1, $2, $3)::text";
+    // This selects each dependant's description, and its address as the arguments of `LOOK_UP`. A
+    // view depends on a table through its rule `_RETURN`, and is listed in place of that rule.
     let query = format!(
         "WITH tree AS ({PARTITION_TREE}),
          parts AS (
@@ -225,6 +230,7 @@ pub(super) async fn missing_dependants(
         let object_names = names(2)?;
         let arguments = names(3)?;
         match cluster.execute(LOOK_UP, &[&kind, &object_names, &arguments]).await {
+            // An error without a code is not the server's answer about the object.
             Err(e) if e.code().is_none() => return Err(sql(ACTION)(e)),
             Err(e) if e.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                 missing.push(format!(

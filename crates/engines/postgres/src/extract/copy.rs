@@ -46,6 +46,9 @@ struct TablePair<'a> {
     final_name: (&'a str, &'a str),
 }
 
+/// Copies a table into the cluster's staging schema, and verifies its rows and indexes.
+/// `final_schema::publish` later moves it into place. The call can be repeated after an
+/// interruption.
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
@@ -82,16 +85,18 @@ pub(super) async fn copy(
     require_all_indexes(&backup, &cluster, stage, &reasons).await?;
     reasons
         .extend(copy_privileges(&backup, &cluster, stage, &target.plan.accounts.user.user).await?);
+    // The copy is complete. The rest links it to its parents and publications, and lists what it
+    // lacks.
     let deleted = || Error::failed(ErrorCode::CopyGone, "the copy was deleted while it was made");
     let in_backup = only_table(&backup, stage).await?;
     let in_cluster = only_table(&cluster, stage).await?;
     let (original, name) = in_backup.ok_or_else(deleted)?;
-    let (copy, _) = in_cluster.ok_or_else(deleted)?;
+    let (copy_oid, _) = in_cluster.ok_or_else(deleted)?;
     let pair = TablePair {
         backup: &backup,
         cluster: &cluster,
         original,
-        copy,
+        copy: copy_oid,
         final_name: (&schema, &name),
     };
     if origin.is_renamed {
@@ -123,7 +128,8 @@ pub(super) async fn copy(
 }
 
 /// Adds the copy to its publications; if it replaces a table, to those of that table. Returns
-/// everything that the copy lacks of the original or of the replaced table.
+/// everything that the copy lacks of the original or of the replaced table. `moved` names the
+/// partitions that were in another schema than their table.
 async fn publish_and_compare(
     pair: &TablePair<'_>,
     spec: &ExtractSpec,
@@ -131,6 +137,7 @@ async fn publish_and_compare(
     moved: &[String],
 ) -> Result<Vec<String>> {
     let TablePair { backup, cluster, original, copy, final_name: (schema, name) } = *pair;
+    // `current` is the cluster's table that the copy replaces, if there is one.
     let current =
         if spec.replace { table_oid(cluster, &qualified(schema, name)).await? } else { None };
     let mut left_out = match current {
@@ -177,7 +184,8 @@ async fn publish_and_compare(
 }
 
 /// Moves the table in the backup to the staging schema, under its final name. Its parent tables
-/// stay where they are.
+/// stay where they are. The [`Origin`] is stored as the comment of a second schema, from which a
+/// repeated call reads it.
 async fn move_to_staging(
     session: &Session,
     spec: &ExtractSpec,
@@ -192,11 +200,12 @@ async fn move_to_staging(
     let all_tables = list_tables(session).await?;
     let table = find_table(table_name, &all_tables)?;
     require_plain_table(session, table).await?;
-    let elsewhere = format!(
+    let (quoted_schema, _) = &table.quoted;
+    let elsewhere_query = format!(
         "SELECT oid::regclass::text FROM pg_class WHERE oid IN ({PARTITION_TREE}) AND relnamespace <> $2::text::regnamespace"
     );
     let elsewhere = session
-        .query(&elsewhere, &[&table.id, &table.quoted.0])
+        .query(&elsewhere_query, &[&table.id, quoted_schema])
         .await
         .map_err(sql("listing the partitions"))?;
     let rename = spec.rename.as_ref().filter(|name| **name != table.name);
@@ -290,31 +299,24 @@ async fn require_all_indexes(
     backup: &Session,
     cluster: &Session,
     stage: &str,
-    left_out: &[String],
+    server_errors: &[String],
 ) -> Result<()> {
     const INDEXES: &str = "SELECT count(*)
          FROM pg_index i
          JOIN pg_class c ON c.oid = i.indexrelid
          JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE n.nspname = $1::text AND i.indisvalid";
-    // The first count is that of the backup, and the second that of the cluster.
-    let mut counts = vec![];
-    for session in [backup, cluster] {
-        counts.push(
-            session
-                .query_one_scalar::<i64, _>(INDEXES, &[&stage])
-                .await
-                .map_err(sql("counting the indexes"))?,
-        );
-    }
-    if counts[1] >= counts[0] {
+    let action = "counting the indexes";
+    let in_backup: i64 = backup.query_one_scalar(INDEXES, &[&stage]).await.map_err(sql(action))?;
+    let copied: i64 = cluster.query_one_scalar(INDEXES, &[&stage]).await.map_err(sql(action))?;
+    if copied >= in_backup {
         return Ok(());
     }
     let reason = format!(
         "{} of {} indexes could not be created: {}",
-        counts[0] - counts[1],
-        counts[0],
-        left_out.join("; ")
+        in_backup - copied,
+        in_backup,
+        server_errors.join("; ")
     );
     Err(Error::failed(ErrorCode::DoesNotFit, reason))
 }

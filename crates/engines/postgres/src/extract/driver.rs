@@ -1,4 +1,5 @@
-//! Implements `Extractor` with the modules beside this one.
+//! Implements `Extractor`, which restores a part of a backup, with the modules beside this one. An
+//! `ExtractSpec` with a `name` is for that table, and one without is for a whole database.
 
 use super::{browse, copy, final_schema, transfer, whole_database};
 use crate::{Postgres, privileges};

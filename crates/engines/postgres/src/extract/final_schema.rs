@@ -43,6 +43,7 @@ pub(super) async fn check(
         .or_else(|| metadata.names.get("database").map(String::as_str))
         .unwrap_or(database);
     let estimate = find_estimate(metadata, database_in_backup, table);
+    // The metadata has the name with its schema. Without it, an unqualified name is in `public`.
     let (schema, name) =
         estimate.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
     if metadata
@@ -61,7 +62,8 @@ pub(super) async fn check(
     Ok(estimate.map(|(_, rows)| rows))
 }
 
-/// Does as much of [`require_droppable`] as is possible without locking the table.
+/// Fails if a parent, a view or a foreign key needs the table. This is the early form of
+/// [`require_droppable`], which reads only the catalogue and does not lock the table.
 async fn require_no_dependants(session: &Session, table: u32, full_name: &str) -> Result<()> {
     const NEEDED_BY: &str = "
         SELECT pg_describe_object('pg_class'::regclass, r.ev_class, 0)
@@ -169,7 +171,7 @@ fn publish_error(e: tokio_postgres::Error) -> Error {
 }
 
 /// Fails if views, foreign keys or a parent need the table that is replaced, as they would be lost
-/// with it.
+/// with it. It drops the table and rolls that back, so it must run in a transaction.
 async fn require_droppable(session: &Session, table: u32, full_name: &str) -> Result<()> {
     if let Some(parent) = Parent::list_for(session, table).await?.first() {
         return Err(table_needed(full_name, &parent.describe()));
@@ -196,7 +198,8 @@ async fn require_droppable(session: &Session, table: u32, full_name: &str) -> Re
 }
 
 /// Returns the statements that rename the copy's indexes, sequences, partitions and statistics
-/// objects whose names are taken in the final schema.
+/// objects whose names are taken in the final schema. A new name is the start of the old one,
+/// followed by the end of the staging schema's name.
 async fn rename_statements(session: &Session, stage: &str, schema: &str) -> Result<Vec<String>> {
     const TAKEN: &str = "
          SELECT format(
@@ -233,6 +236,7 @@ pub(super) async fn withdraw(target: &Node, spec: &ExtractSpec) -> Result<()> {
     let stage = spec.stage.as_str();
     let old_schema = replaced_schema(spec);
     let mut statements = vec![];
+    // This schema exists only if the copy was moved into place.
     if let Some(full_name) = schema_comment(&session, &old_schema).await? {
         let schema = schema_comment(&session, stage).await?.unwrap_or_else(|| "public".into());
         if let Some(table) = table_oid(&session, &full_name).await? {

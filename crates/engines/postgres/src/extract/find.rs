@@ -59,7 +59,10 @@ pub(super) async fn table_kind(session: &Session, table: &Table) -> Result<Table
          WHERE c.oid IN ({INHERITANCE_TREE})"
     );
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
-    match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {
+    let unlogged_table: Option<&str> = row.cell(0)?;
+    let has_children: bool = row.cell(1)?;
+    let is_hypertable: bool = row.cell(2)?;
+    match (unlogged_table, has_children, is_hypertable) {
         (Some(unlogged), ..) => Err(unlogged_error(&table.full(), unlogged)),
         (None, _, true) => Ok(TableKind::Hypertable),
         (None, true, false) => Ok(TableKind::Inherited),

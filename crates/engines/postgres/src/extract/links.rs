@@ -34,6 +34,7 @@ impl Parent {
         self.bounds.is_some()
     }
 
+    /// Returns the statement that makes `table` a partition or a child of this parent.
     pub fn attach(&self, table: &str) -> String {
         match &self.bounds {
             Some(bounds) => format!("ALTER TABLE {} ATTACH PARTITION {table} {bounds}", self.name),
@@ -41,6 +42,7 @@ impl Parent {
         }
     }
 
+    /// Returns the statement that undoes [`Self::attach`].
     pub fn detach(&self, table: &str) -> String {
         match &self.bounds {
             Some(_) => format!("ALTER TABLE {} DETACH PARTITION {table}", self.name),
@@ -130,7 +132,8 @@ pub(super) async fn pending_attach(
 
 /// Adds the copy to the publications that `table` is in on the session `from`. No client writes to
 /// the copy before it is in place, so no write is missed. A refused statement shows in the
-/// comparison of the catalogues.
+/// comparison of the catalogues. Returns a note for each joined publication, whose subscribers do
+/// not get the restored rows.
 pub(super) async fn copy_publication_memberships(
     from: &Session,
     table: u32,

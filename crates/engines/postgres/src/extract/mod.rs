@@ -70,8 +70,8 @@ async fn only_table(session: &Session, schema: &str) -> Result<Option<(u32, Stri
     row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
-/// Returns a schema's comment, or `None` if there is no such schema. The comments store the names
-/// that a copy is to get.
+/// Returns a schema's comment, or `None` if there is no such schema. A restore keeps its state in
+/// the comments of its temporary schemas, such as the final name of the copy.
 async fn schema_comment(session: &Session, schema: &str) -> Result<Option<String>> {
     const COMMENT: &str = "SELECT coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace WHERE nspname = $1::text";
     let row = session

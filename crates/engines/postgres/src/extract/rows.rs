@@ -51,6 +51,7 @@ pub(super) async fn compare(
             .map_err(sql(ACTION))?;
         let (original, copied) =
             tokio::try_join!(query_checksum(&backup, &query), query_checksum(&cluster, &query))?;
+        // The rollback forces row-level security again.
         cluster.batch_execute("ROLLBACK").await.map_err(sql(ACTION))?;
         require_equal(&name, original, copied)?;
         if original.generated != copied.generated {
@@ -62,7 +63,7 @@ pub(super) async fn compare(
 }
 
 /// Compares the large objects, with the administrator's session on each side. A copy has zeros
-/// where the original had a gap.
+/// where the original had a gap, so trailing zeros and pages with only zeros are ignored.
 pub(super) async fn compare_large_objects(backup: &Session, cluster: &Session) -> Result<()> {
     const PAGES: &str = r"(SELECT loid, pageno, rtrim(data, '\x00') AS data FROM pg_largeobject) pages WHERE data <> ''";
     let query = checksum::query(

@@ -87,6 +87,8 @@ impl Transfer<'_> {
         if out.status == 0 { Ok(()) } else { Err(self.restore_error(&out)) }
     }
 
+    /// Copies these sections of the schema, and returns the output of `pg_restore`. `options` are
+    /// the `PGOPTIONS` of its session.
     async fn run(
         &self,
         sections: &[&str],
@@ -111,6 +113,8 @@ impl Transfer<'_> {
         .await
     }
 
+    /// Runs both tools, and returns the output of `pg_restore`, whose exit status the caller must
+    /// check.
     async fn pipe(
         &self,
         dump_args: Vec<String>,

@@ -43,6 +43,8 @@ fn final_name<'a>(target: &'a Node, spec: &'a ExtractSpec) -> &'a str {
     spec.rename.as_deref().unwrap_or(database(target, spec))
 }
 
+/// Refuses to replace a database, to copy one of an edition such as TimescaleDB, or to use a name
+/// that is taken.
 pub(super) async fn check(target: &Node, spec: &ExtractSpec) -> Result<()> {
     if spec.replace {
         return Err(database_replaced());
@@ -64,6 +66,8 @@ pub(super) async fn check(target: &Node, spec: &ExtractSpec) -> Result<()> {
     if exists { Err(database_exists(name)) } else { Ok(()) }
 }
 
+/// Copies the database into the cluster under its staging name, compares the rows, and lists what
+/// the copy lacks. It first renames the database in the backup, as `pg_restore` keeps the name.
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
@@ -99,6 +103,7 @@ pub(super) async fn copy(
     Transfer { source, target, database: stage, schema: stage }.copy_database().await?;
     progress.start_phase("comparing the rows");
     let (rows, notes) = rows::compare(source, target, stage, None).await?;
+    // From here on, the sessions are in the copied database itself.
     let backup = connect_admin_by_name(source, stage).await?;
     let cluster = connect_admin_by_name(target, stage).await?;
     rows::compare_large_objects(&backup, &cluster).await?;
@@ -203,6 +208,7 @@ pub(super) async fn apply_action(
         .query_opt(MARKED, &[&stage])
         .await
         .map_err(sql("looking for the copied database"))?;
+    // This is the final name of the copy, if it was renamed already and still has its marker.
     let published: Option<String> = row.map(|row| row.cell(0)).transpose()?;
     let statements = match (action, published) {
         (ExtractAction::Publish, Some(_)) | (ExtractAction::Finish, None) => return Ok(()),
