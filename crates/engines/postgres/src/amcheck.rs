@@ -81,6 +81,7 @@ pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     Ok(report.to_check())
 }
 
+/// Checks all tables and indexes of the session's database, and adds the results to `report`.
 async fn check_database(
     node: &Node,
     session: &Session,
@@ -107,6 +108,7 @@ async fn check_database(
         let oid: u32 = row.cell("oid")?;
         let name: String = format!("{database}.{}", Name::new(row.cell("name")?));
         if row.cell("is_index")? {
+            // The functions of an expression index may need their owner's search path.
             if search_path != row.cell::<&[u8]>("path")? {
                 search_path = row.cell("path")?;
                 session.query(SET_SEARCH_PATH, &[&search_path]).await.map_err(sql(&action))?;
@@ -127,6 +129,7 @@ async fn check_database(
     Ok(())
 }
 
+/// Checks the pages and rows of a heap table. `schema` is the quoted schema of the extension.
 async fn check_heap(
     session: &Session,
     schema: &str,
@@ -205,7 +208,8 @@ async fn check_index(
 
 impl AmcheckReport {
     /// Records a failed check as damage or as unchecked. A lost connection is returned as an error,
-    /// and the caller then searches the server's log.
+    /// and the caller then searches the server's log. `calls_functions` says whether the check ran
+    /// the owner's functions, whose errors are no sign of damage.
     fn record_error(
         &mut self,
         name: &str,

@@ -33,6 +33,8 @@ pub(super) fn is_initialized(data: &Path) -> bool {
     files::is_file(data.join("PG_VERSION"))
 }
 
+/// Runs `initdb` for `new_data`. It writes the administrator's password to `password_file`, which
+/// the caller must delete, also after an error.
 pub(super) async fn initdb(node: &Node, new_data: &Path, password_file: &Path) -> Result<()> {
     node.put_dir(&node.paths.run).await?;
     let secret =

@@ -27,6 +27,8 @@ use tokio_postgres::{Row, error::SqlState};
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 const QUALIFIED_NAME: &str = "format('%I.%I', n.nspname, c.relname)";
+/// The `FROM` and `WHERE` clauses for the tables and views of users. Queries append conditions with
+/// `AND`.
 const FROM_USER_TABLES: &str = "FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE c.relkind IN ('r', 'p', 'm', 'v') AND n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_|timescaledb_)'";
 
@@ -82,6 +84,8 @@ impl DataBrowser for Postgres {
         let offset = request.offset()?;
         let action = "reading the table";
         let catalogue = connect_admin_by_name(node, database).await?;
+        // The name may be quoted, unquoted, or without its schema. An exact match wins, and then a
+        // table in `public`.
         let find_table = format!(
             "SELECT c.oid, {QUALIFIED_NAME}
              {FROM_USER_TABLES}
@@ -153,7 +157,8 @@ impl PageColumn {
         })
     }
 
-    /// Returns an expression for the first `chars` characters of the value.
+    /// Returns an expression for the first `chars` characters of the value. It selects more than
+    /// that, so that `truncate_chars` can tell a value that was cut.
     fn prefix_expression(&self, chars: usize) -> String {
         let name = self.quoted();
         match self.is_bytes {
@@ -190,7 +195,8 @@ impl SqlColumn for PageColumn {
     }
 }
 
-/// Builds the query for one page. The outer query converts only the rows of that page to text.
+/// Builds the query for one page. The outer query converts only the rows of that page to text. It
+/// selects one more row than a page has, which shows whether another page follows.
 fn page_query(
     table: &str,
     columns: &[PageColumn],
@@ -202,6 +208,7 @@ fn page_query(
         columns.iter().map(|column| format!("{} COLLATE \"C\"", column.prefix_expression(chars))),
     )
     .join(", ");
+    // The columns of the primary key, in the order of the key.
     let mut key = Vec::from_iter(columns.iter().filter(|column| column.position_in_key.is_some()));
     key.sort_by_key(|column| column.position_in_key);
     let key = Vec::from_iter(key.into_iter().map(PageColumn::quoted));

@@ -47,7 +47,8 @@ changed AS (
 )";
 
 /// Lists the indexes to rebuild. Expressions and predicates may compare text even if no key is
-/// text. If `$1` is true, all named collations but `C` and `POSIX` count as changed.
+/// text. If `$1` is true, all named collations but `C` and `POSIX` count as changed. Those two have
+/// the OIDs 950 and 951, and 0 stands for no collation.
 const AFFECTED_INDEXES: &str = "
 SELECT c.oid, textsend(c.oid::regclass::text)
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
@@ -64,6 +65,8 @@ WHERE c.relkind = 'i'
     )
 ORDER BY i.indisunique DESC, c.oid";
 
+/// Records the host's current versions for the named collations and for the database, after which
+/// they no longer count as changed.
 const RECORD_VERSIONS: &str = "
 DO $$ DECLARE name text; BEGIN
     FOR name IN SELECT oid::regcollation::text FROM pg_collation
@@ -86,6 +89,7 @@ const MAX_NAMED_INDEXES: usize = 5;
 /// Selects the indexes that are rebuilt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReindexScope {
+    /// Only the indexes whose collation has another version than the recorded one.
     Changed,
     /// `pg_upgrade` does not keep the versions of PostgreSQL's own named collations, so all of them
     /// count as changed.
@@ -196,7 +200,8 @@ pub(super) async fn reindex(node: &Node, scope: ReindexScope, progress: &Progres
     ))
 }
 
-/// Rebuilds one index. Returns the reason if the server refuses.
+/// Rebuilds one index. Returns the reason if the server refuses. `None` means success, or that the
+/// index was dropped meanwhile. It retries while the table is locked.
 async fn rebuild_index(session: &Session, index: u32) -> Result<Option<String>> {
     let statement = format!(
         "DO $$ BEGIN IF EXISTS (SELECT FROM pg_class WHERE oid = {index}) THEN EXECUTE format('REINDEX INDEX %s', {index}::regclass); \

@@ -66,6 +66,7 @@ pub(super) fn pass_file_spec(node: &Node) -> FileSpec {
     private_file(pass_file(node), format!("*:*:*:{REPLICATION}:{password}\n"))
 }
 
+/// Returns how the server is started and stopped, with the configuration files that it needs.
 pub(super) fn service(node: &Node) -> ServiceSpec {
     let paths = ConfigPaths::for_node(node);
     let mut args = vec![
@@ -136,8 +137,10 @@ fn append_lines(start: String, lines: &[Line]) -> String {
         .fold(start, |content, (name, value)| format!("{content}{name} = {}\n", quote_value(value)))
 }
 
+/// A setting's name and its unquoted value.
 type Line = (&'static str, String);
 
+/// The settings of both a served node and an isolated instance.
 fn common_lines(node: &Node, paths: &ConfigPaths) -> Vec<Line> {
     let mut lines = vec![
         ("hba_file", path_text(&paths.hba)),
@@ -163,6 +166,8 @@ fn common_lines(node: &Node, paths: &ConfigPaths) -> Vec<Line> {
     lines
 }
 
+/// The settings of a node that serves clients and replicas. If a name occurs twice, the last value
+/// wins.
 fn served_lines(node: &Node) -> Vec<Line> {
     let mut lines: Vec<Line> = vec![
         ("listen_addresses", node.plan.address.to_string()),
@@ -200,7 +205,8 @@ pub(super) async fn with_trusted_extensions(node: &Node) -> Result<Option<FileSp
     let Some(setting) = trusted::config_line(node) else { return Ok(None) };
     let path = ConfigPaths::for_node(node).main;
     let content = unblocked::read_to_string(&path).await?;
-    let is_set = content.lines().any(|line| line.starts_with(setting.0));
+    let (name, _) = setting;
+    let is_set = content.lines().any(|line| line.starts_with(name));
     Ok((!is_set).then(|| private_file(path, append_lines(content, &[setting]))))
 }
 

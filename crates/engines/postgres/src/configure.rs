@@ -61,7 +61,8 @@ async fn apply_files(node: &Node, session: &Session, changed: Vec<FileSpec>) -> 
 }
 
 /// Returns the name and value of the first setting that the server has rejected. Settings that wait
-/// for a restart do not count; one that was removed has a row without a name and a file.
+/// for a restart do not count. If such a setting was removed from the file, its row has neither a
+/// name nor a file, and is skipped too.
 async fn rejected_setting(session: &Session) -> Result<Option<(String, String)>> {
     const REJECTED: &str = "
 SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file_settings f

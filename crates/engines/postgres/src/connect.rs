@@ -37,7 +37,8 @@ pub struct Session {
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Session {
-    /// The connection's result is dropped, as each pending query reports the error itself.
+    /// Runs `connection` in a task. Its result is dropped, as each pending query reports the error
+    /// itself.
     fn new(
         client: Client,
         connection: impl Future<Output = std::result::Result<(), tokio_postgres::Error>>
@@ -243,15 +244,15 @@ pub(super) async fn try_connect_admin(
 pub(super) async fn is_starting(node: &Node) -> bool {
     let pid_file = unblocked::read_to_string(node.paths.data.join("postmaster.pid")).await;
     let reports_starting = match pid_file {
-        // The server writes the status line last, shortly after it begins to listen. A killed
-        // server leaves the file unchanged.
-        // The status is the eighth line.
+        // The status is the eighth line, which the server writes shortly after it begins to listen.
         Ok(content) => content.lines().nth(7).is_none_or(|status| status.trim() == "starting"),
+        // A server that was just started on an initialised directory has no such file yet.
         Err(_) => files::is_file(node.paths.data.join("PG_VERSION")),
     };
     if !reports_starting {
         return false;
     }
+    // A killed server leaves the file unchanged, so the process must be running too.
     let instance = node.runtime.inspect(&served_instance(node)).await;
     instance.is_ok_and(|instance| instance.state == InstanceState::Running)
 }
@@ -290,7 +291,7 @@ fn admin_config(node: &Node, database: &str) -> Config {
     config
 }
 
-/// Retries briefly if no connection is free, as one of Mainstay's own may be closing.
+/// Connects, and retries briefly if no connection is free, as one of Mainstay's own may be closing.
 async fn open(config: &Config) -> std::result::Result<Session, tokio_postgres::Error> {
     let mut retries = 0;
     loop {
@@ -381,7 +382,8 @@ pub(super) fn literal(text: &str) -> String {
     if text.contains('\\') { format!(" E{}", quoted.replace('\\', "\\\\")) } else { quoted }
 }
 
-/// Lists the OID and name of each database that can have user data, sorted by name.
+/// Lists the OID and name of each database that can have user data, sorted by name. The connection
+/// limit -2 marks a database whose `DROP` was interrupted.
 pub(super) async fn list_databases(session: &Session) -> Result<Vec<(u32, Name)>> {
     const DATABASES: &str = "
         SELECT oid, textsend(datname::text)

@@ -45,6 +45,7 @@ pub(super) async fn pending_restart(
 ) -> Result<Vec<PendingSetting>, Error> {
     let mut wanted: Vec<_> =
         planned_settings(&node.plan).into_iter().filter(|setting| setting.needs_restart).collect();
+    // The settings that Mainstay derives itself are added. This kind is compared as plain text.
     let libraries = ParameterKind::OneOf { values: vec![] };
     let loaded = Some(preload_libraries(node));
     wanted.push(PostgresSetting {

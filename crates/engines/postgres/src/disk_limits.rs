@@ -43,6 +43,8 @@ impl DiskLimits for Postgres {
         size_of_entries(&temporary_dir(paths), TEMP_PREFIX)
     }
 
+    /// Writes and reloads the limits that fit the free space. If the goal is to free space, it also
+    /// makes a checkpoint. Returns a message that names the slots beyond a lowered limit.
     async fn apply_limits(
         &self,
         node: &Node,
@@ -65,6 +67,7 @@ impl DiskLimits for Postgres {
             node.put_files(changed).await?;
             reload(&session).await?;
         }
+        // Slots are reported only if this limit is in force, and not one that the user has chosen.
         let mut slots: Vec<String> = vec![];
         if lowered.iter().any(|(name, _)| *name == SLOT_LIMIT)
             && !node.plan.settings.contains_key(SLOT_LIMIT)
@@ -96,6 +99,7 @@ impl DiskLimits for Postgres {
         }))
     }
 
+    /// Cancels the query of the process that has the most bytes in temporary files.
     async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
         // A parallel worker is cancelled through its leader.
         const CANCEL: &str = "SELECT pg_cancel_backend(coalesce(leader_pid, pid)) FROM pg_stat_activity WHERE pid = $1 AND state = 'active'";

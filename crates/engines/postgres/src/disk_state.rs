@@ -33,9 +33,12 @@ struct Wal {
     timeline: u32,
     /// The LSN at which recovery begins, or at which it reaches this timeline.
     start_lsn: u64,
+    /// False if `start_lsn` is the point of a promotion that the control file does not have yet.
     starts_at_checkpoint: bool,
 }
 
+/// Reads the node's role and the end of its WAL from its files. A primary whose WAL lacks the last
+/// checkpoint cannot start, and counts as having no data.
 pub(super) async fn read(node: &Node) -> Result<NodeDiskState> {
     let is_replica = files::is_file(node.paths.data.join("standby.signal"));
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
@@ -69,6 +72,8 @@ pub(super) async fn read(node: &Node) -> Result<NodeDiskState> {
 }
 
 impl Wal {
+    /// Finds the newest timeline, from the output of `pg_controldata` in `control` and the history
+    /// files in `dir`. `None` if a needed value is missing.
     fn find(dir: PathBuf, control: &str) -> Option<Wal> {
         let value = |key: &str| {
             control
@@ -108,6 +113,7 @@ impl Wal {
         Some(wal)
     }
 
+    /// Reads `N` bytes at an LSN. `None` if its segment is missing or too short.
     fn read_at<const N: usize>(&self, lsn: u64) -> Option<[u8; N]> {
         let name = segment_name(self.timeline, lsn / self.segment_bytes, self.segment_bytes);
         let mut bytes = [0; N];
@@ -127,6 +133,7 @@ impl Wal {
     /// Whether the record at the last checkpoint's REDO location is missing. The server cannot
     /// start without it.
     fn lacks_checkpoint(&self) -> bool {
+        // A record begins with its length in four bytes, which is never 0.
         self.starts_at_checkpoint
             && self.read_at(self.skip_page_header(self.start_lsn)) == Some([0; 4])
     }
@@ -150,11 +157,13 @@ impl Wal {
     }
 
     /// Returns the LSN at which the record that begins at `end` would end. A replica may have the
-    /// first pages of a record that a crash left unfinished.
+    /// first pages of a record that a crash left unfinished. `None` if no plausible record begins
+    /// there.
     fn end_of_record(&self, end: u64) -> Option<u64> {
         let mut lsn = self.skip_page_header(end);
         let mut remaining = u64::from(u32::from_ne_bytes(self.read_at(lsn)?));
         let space_in_page = |lsn: u64| PAGE_BYTES - lsn % PAGE_BYTES;
+        // A link that continues on the next page is not checked.
         let has_valid_prev_link = space_in_page(lsn) < PREV_LINK_END
             || (self.start_lsn..end)
                 .contains(&u64::from_ne_bytes(self.read_at(lsn + PREV_LINK_OFFSET)?));

@@ -123,6 +123,8 @@ pub(super) fn control_path(bin_dir: &Path, extension: &str) -> Option<PathBuf> {
             bin_dir.with_file_name("share").join(format!("extension/{extension}.control")),
         );
     }
+    // A package has its programs in `usr/lib/postgresql/17/bin`, and its control files in
+    // `usr/share/postgresql/17/extension`.
     let version_dir = bin_dir.parent()?;
     let root = bin_dir.ancestors().nth(4)?;
     Some(
@@ -204,6 +206,7 @@ impl Edition {
             .map_err(sql("listing the databases"))?
         {
             let database = Name::new(row.cell(0)?);
+            // A database without the extension, or one that was dropped meanwhile, is no failure.
             match run_as_first_statement(node, &database, &update).await {
                 Err(e)
                     if e.code() != Some(&SqlState::UNDEFINED_OBJECT)
@@ -258,7 +261,8 @@ impl Edition {
     }
 
     /// Checks that the extension works in the restored database. The query runs as the cluster's
-    /// user, because the extension's schema may have functions of users.
+    /// user, because the extension's schema may have functions of users. `None` if the database is
+    /// missing or lacks the extension.
     pub async fn check_works(&self, node: &Node) -> Result<Option<Check>> {
         const SCHEMA: &str =
             "SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = $1";

@@ -54,10 +54,11 @@ fn refusal_message(reason: &str) -> Vec<u8> {
     [b"E", &(fields.len() as u32 + 4).to_be_bytes()[..], &fields].concat()
 }
 
-/// An `SSLRequest` is accepted. A `GSSENCRequest` is refused: the client then asks for TLS or goes
-/// on without.
+/// Returns how to answer a client's requests for encryption. An `SSLRequest` is accepted. A
+/// `GSSENCRequest` is refused: the client then asks for TLS or goes on without.
 fn client_tls() -> ClientTls {
     let request = |code: u32, answer: &[u8], accepted| EncryptionRequest {
+        // A request has 8 bytes: its length and its code.
         message: [8, code].map(u32::to_be_bytes).concat(),
         answer: answer.into(),
         accepted,

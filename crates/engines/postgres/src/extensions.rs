@@ -92,6 +92,7 @@ pub(super) fn preload_libraries(node: &Node) -> String {
         .join(",")
 }
 
+/// Tells the user how to get an extension that the host lacks.
 fn install_hint(node: &Node, name: &str, package: &str) -> String {
     let major = version_key(&node.installed.version).first().copied().unwrap_or_default();
     if edition::is_build(&node.installed.bin_dir) {
@@ -104,6 +105,7 @@ fn install_hint(node: &Node, name: &str, package: &str) -> String {
             .into();
     }
     let package = package.replace("{}", &major.to_string());
+    // Debian itself has packages only for its own major version, and Debian 12 lacks pgvector.
     match (Distribution::detect(), major) {
         (Some(Distribution::Debian12), 15) if name != "vector" => {
             format!("install the package {package}")
@@ -138,6 +140,7 @@ async fn available_extensions(session: &Session) -> Result<BTreeMap<String, Avai
         let comment = row.cell("about")?;
         let is_trusted = row.cell::<bool>("trusted")?;
         let name: String = row.cell("name")?;
+        // The server also reports the extensions that only Mainstay has marked as trusted.
         let is_trusted = is_trusted && !trusted::MARKED_TRUSTED.contains(&name.as_str());
         Ok((name, AvailableExtension { version, installed_version, comment, is_trusted }))
     };
@@ -192,6 +195,8 @@ impl Extensions for Postgres {
         Ok(OFFERED.into_iter().map(describe).collect())
     }
 
+    /// Creates a trusted extension as the cluster's user in `public`, and any other as the
+    /// superuser in [`EXTENSIONS_SCHEMA`]. Does nothing if the database has it already.
     async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
         let session = connect_database(node, database).await?;
         let available = available_extensions(&session)
@@ -271,18 +276,19 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         create
     };
 
-    // An existing extension is either in the wanted schema, or is relocatable, or is neither.
-    let present = match row {
+    // For an existing extension: whether it is in the wanted schema, and whether it can be moved.
+    let placement = match row {
         Some(row) => Some((row.cell(0)?, row.cell(1)?)),
         None => None,
     };
-    let statements = match present {
+    let statements = match placement {
         Some((true, _)) => String::new(),
         Some((false, true)) => format!("ALTER EXTENSION {extension} SET SCHEMA {quoted_schema}"),
         Some((false, false)) => format!("DROP EXTENSION {extension}; {create}"),
         None => create.clone(),
     };
-    if !available.is_trusted && statements.ends_with(&create) {
+    let runs_install_script = statements.ends_with(&create);
+    if !available.is_trusted && runs_install_script {
         require_no_user_objects(&session, name, schema).await?;
     }
     // `CREATE SCHEMA` refuses a name such as `pg_catalog` even with IF NOT EXISTS.
@@ -295,8 +301,8 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         .batch_execute(&format!("{}; {create_schema}; {statements}", trusted::SET_NO_CLIENTS))
         .await
         .map_err(sql(&action))?;
-    // Dumps have the rows that users added to the tables of an extension, such as PostGIS'
-    // `spatial_ref_sys`.
+    // The user gets write access to the extension's own tables, such as PostGIS' `spatial_ref_sys`,
+    // because dumps have the rows that users added to them.
     let grant = format!(
         "DECLARE t regclass; BEGIN FOR t IN SELECT unnest(extconfig) FROM pg_extension WHERE extname = {} LOOP
     EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', t, {}); END LOOP; END",

@@ -56,6 +56,8 @@ impl FailoverControl for Postgres {
         Ok(WritesStopped { position: shutdown_position(node).await?, stopped: true })
     }
 
+    /// There is nothing to undo: `stop_writes` shuts the server down, and the agent starts it
+    /// again.
     async fn resume_writes(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -84,6 +86,8 @@ impl FailoverControl for Postgres {
         }
     }
 
+    /// Creates the slots for the future replicas and the WAL archive, and then ends recovery. On a
+    /// node that is a primary already, it only creates the slots.
     async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()> {
         let session = connect_admin(node).await?;
         for replica in replicas {
@@ -218,7 +222,10 @@ fn missing_bytes(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> Re
 /// the history file is `1<tab>0/60000A0<tab>reason`.
 fn forked_after(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> bool {
     let Some((system, timeline)) = wanted.history.split_once('/') else { return false };
-    let Some(current) = status.timeline.filter(|_| system == status.system) else { return false };
+    if system != status.system {
+        return false;
+    }
+    let Some(current) = status.timeline else { return false };
     let file = node.paths.data.join(format!("pg_wal/{current:08X}.history"));
     let text = files::read_to_string(file).unwrap_or_default();
     let fork = text.lines().find_map(|line| {

@@ -12,9 +12,9 @@ use mainstay_model::{
     error::sanitize,
 };
 
-/// Lists the databases that user `$1` owned, except those in `$3`. An owner has `CREATE` on the
-/// database, and the cluster's user as a member. A user with only one of these got it through SQL,
-/// and keeps it.
+/// Lists the databases that the user `$1` has owned, except those in `$3`, which it still owns.
+/// Mainstay gives an owner `CREATE` on the database, and makes the cluster's user `$2` a member of
+/// its role. A user with only one of these got it through SQL, and keeps it.
 const FORMERLY_OWNED_DATABASES: &str = "
 SELECT textsend(d.datname::text)
 FROM pg_database d, pg_roles r
@@ -49,12 +49,10 @@ END";
 /// Gives the user's objects to the cluster's user, in each database that the user no longer owns.
 pub(super) async fn reassign_objects(session: &Session, node: &Node, user: &DbUser) -> Result<()> {
     let owner = node.plan.accounts.user.user.as_str();
-    let owned: Vec<&str> = user
-        .databases
-        .iter()
-        .filter(|_| user.access == DbAccess::Owner)
-        .map(String::as_str)
-        .collect();
+    let owned: Vec<&str> = match user.access {
+        DbAccess::Owner => user.databases.iter().map(String::as_str).collect(),
+        _ => vec![],
+    };
     let action =
         format!("taking back the rights that user {} had as an owner", sanitize(&user.name));
     let block = REASSIGN_OBJECTS

@@ -16,8 +16,9 @@ use mainstay_model::{
 
 const PG_WRITE_ALL_DATA: &str = "pg_write_all_data";
 
-/// The setting that is turned on for the users with each access. A complete dump reads all large
-/// objects, which no predefined role allows.
+/// The setting that is turned on for the users with each access. A replication user gets
+/// `lo_compat_privileges` because a complete dump reads all large objects, which no predefined role
+/// allows.
 const ACCESS_SETTINGS: [(DbAccess, &str); 2] = [
     (DbAccess::ReadOnly, "default_transaction_read_only"),
     (DbAccess::Replication, "lo_compat_privileges"),
@@ -35,6 +36,7 @@ pub(super) fn access_rules(node: &Node) -> String {
             (false, false) => {
                 format!("host {databases} {name} all scram-sha-256\nhost all {name} all reject\n")
             }
+            // A user without a list of databases may use all of them.
             (false, true) => String::new(),
         }
     };
@@ -55,7 +57,8 @@ pub(super) async fn ensure(
     DbAccount { user, password, .. }: &DbAccount,
 ) -> Result<()> {
     let prefix = |is_allowed: bool| if is_allowed { "" } else { "NO" };
-    // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
+    // A replication user needs `BYPASSRLS`: it takes its snapshot with SELECT, which silently skips
+    // the rows that a policy hides.
     let attributes = format!(
         "{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE",
         prefix(!user.disabled),
@@ -90,8 +93,10 @@ pub(super) async fn ensure(
         statements.push(format!("GRANT {role} TO {}", ident(owner)));
     }
     session.batch_execute(&statements.join("; ")).await.map_err(sql(&action))?;
-    for database in user.databases.iter().filter(|_| user.access == DbAccess::Owner) {
-        grant_create(node, user, database).await?;
+    if user.access == DbAccess::Owner {
+        for database in &user.databases {
+            grant_create(node, user, database).await?;
+        }
     }
     Ok(())
 }
@@ -107,6 +112,8 @@ async fn revoke_statements(
     owner: &str,
     wanted: &[&str],
 ) -> std::result::Result<Vec<String>, tokio_postgres::Error> {
+    // This revokes the roles `$3` from the user `$1`. If `$4` is true, it also revokes the user's
+    // own role from the cluster's user `$2`.
     const UNWANTED: &str = "
         SELECT format(
             'REVOKE %I FROM %I GRANTED BY %I CASCADE',
@@ -118,6 +125,7 @@ async fn revoke_statements(
         JOIN pg_roles m ON m.oid = a.member
         LEFT JOIN pg_roles g ON g.oid = a.grantor
         WHERE m.rolname = $1 AND r.rolname = ANY($3) OR r.rolname = $1 AND m.rolname = $2 AND $4";
+    // `owner` is the cluster's user.
     let mut unwanted = vec![owner, PG_WRITE_ALL_DATA, READ_DATA_ROLE, READ_ONLY_MARKER_ROLE];
     unwanted.extend(owns_all_databases(user).then_some(PG_READ_ALL_DATA));
     unwanted.retain(|role| !wanted.contains(role));
@@ -128,6 +136,9 @@ async fn revoke_statements(
 /// Gives the users that an earlier version of Mainstay created the rights that [`ensure`] grants
 /// today. It revokes nothing.
 pub(super) async fn update_earlier_users(session: &Session, node: &Node) -> Result<()> {
+    // A replication user is outdated without `lo_compat_privileges`. Any other is outdated if it
+    // still has `pg_read_all_data`, or has read access with neither write access nor the marker of
+    // read-only users.
     const OUTDATED: &str = "
         SELECT r.rolname::text
         FROM pg_roles r,

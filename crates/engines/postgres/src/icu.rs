@@ -40,6 +40,8 @@ pub(super) fn missing_error(node: &Node, need: &str) -> Error {
 /// Refuses to restore the backup of a package on a build without ICU. A backup does not record
 /// whether its data uses ICU, but packages use it by default.
 pub(super) fn require_for_restore(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+    // A pinned version names one of Mainstay's builds. The node runs one, but the backup is of a
+    // distribution's package.
     let is_from_package = is_pinned(&node.plan.version) && !is_pinned(&metadata.pinned_version());
     if !is_from_package || !is_missing(node) {
         return Ok(());

@@ -45,14 +45,18 @@ impl LogFormat for Postgres {
         }
     }
 
-    /// Errors of client sessions are redacted completely: they quote values, and functions can
-    /// raise any text.
+    /// Replaces the part of a log entry that may hold user data, which includes all lines after the
+    /// first. Errors of client sessions are redacted completely: they quote values, and functions
+    /// can raise any text.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         let Some(LineFields { is_session, level, message, .. }) = split_line(line) else {
             return REDACTED.into();
         };
         let query_start = QUERY_MARKERS.iter().filter_map(|mark| message.find(mark)).min();
+        // This many bytes of the message stay visible, or all of them with `None`. A message of the
+        // server is cut at a query or at a value after a colon, and a session's at a query or any
+        // quote.
         let visible_length = match level {
             _ if !is_session => query_start.or(message.find(": \"")),
             "LOG" | "FATAL" => query_start.into_iter().chain(message.find(['"', '\''])).min(),

@@ -32,6 +32,7 @@ pub(super) async fn ensure_role(
     session.batch_execute(&statement).await.map_err(sql(&format!("setting up role {name}")))
 }
 
+/// Returns the statement that sets a role's attributes and password. `verb` is `CREATE` or `ALTER`.
 pub(super) async fn role_statement(
     verb: &str,
     name: &str,

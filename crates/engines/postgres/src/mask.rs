@@ -20,7 +20,7 @@ use mainstay_model::{ActionKind, Error, ErrorCode, error::sanitize};
 
 /// Prepares the copy, and returns notes for the user. This runs before the script, so that the
 /// script can give a role a new password. `masked` are the databases in which the script has
-/// statements.
+/// statements. `unmasked` are those that the user keeps with their original data.
 pub(super) async fn before_script(
     node: &Node,
     masked: &[String],
@@ -130,7 +130,8 @@ async fn roll_back_prepared(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Drops every user database that is neither masked nor kept, and returns notes for the user.
+/// Drops every user database that is neither masked nor kept, and returns notes for the user. Fails
+/// if the script selects a database that the backup lacks.
 async fn drop_databases(
     node: &Node,
     masked: &[String],
@@ -173,7 +174,7 @@ async fn drop_databases(
         // The database is renamed first: its name need not be valid text, and DROP DATABASE cannot
         // run in a DO block.
         let oid = row.cell::<u32>(1)?;
-        let temporary_name = format!("mainstay_dropped_{}", row.cell::<u32>(1)?);
+        let temporary_name = format!("mainstay_dropped_{oid}");
         let rename = format!(
             "UPDATE pg_database SET datname = '{temporary_name}', datistemplate = false WHERE oid = {oid}"
         );
@@ -192,6 +193,8 @@ async fn drop_databases(
     Ok(notes)
 }
 
+/// Removes the login and the password of every role but the cluster's user and Mainstay's own.
+/// Returns a note that names them, if there are any.
 async fn disable_logins(node: &Node) -> Result<Option<String>> {
     let user = literal(&node.plan.accounts.user.user);
     let others = format!(

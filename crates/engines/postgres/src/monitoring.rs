@@ -27,6 +27,7 @@ SELECT NOT has_parameter_privilege(oid, 'session_replication_role', 'SET'),
     };
     let user = ident(name);
     let mut statements = vec![];
+    // All grants are made in one transaction, so the query checks only one of them.
     let lacks_grants: bool = missing.cell(0)?;
     let lacks_extension: bool = missing.cell(1)?;
     if lacks_grants {
@@ -55,6 +56,7 @@ SELECT NOT has_parameter_privilege(oid, 'session_replication_role', 'SET'),
     session.batch_execute(&transaction).await.map_err(sql(action))
 }
 
+/// Runs [`ensure`] in a new session of the administrator.
 pub(super) async fn repair(node: &Node) -> Result<()> {
     ensure(&connect_admin(node).await?, node).await
 }

@@ -18,6 +18,7 @@ pub(super) fn validate_length(name: &str) -> mainstay_drivers::Result<()> {
     }
 }
 
+/// The name of a database or another object, in the bytes that the server has stored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(Vec<u8>);
 
@@ -84,6 +85,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RawNameStream<S> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
+        // The first write is the whole startup message. Its patched copy has the same length, and
+        // is sent in its place. Everything after it passes unchanged.
         if !this.has_startup_message {
             this.patch_startup_message(buf);
         }

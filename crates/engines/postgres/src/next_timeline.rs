@@ -67,9 +67,11 @@ fn received_end(files: &[(String, u64)]) -> Option<ReceivedWalEnd> {
     let segments = files.iter().filter(|(name, size)| {
         segment_start_lsn(name.strip_suffix(PARTIAL_SUFFIX).unwrap_or(name), *size).is_some()
     });
+    // The highest segment number wins, then the highest timeline, and then a complete segment.
     let (newest, size) = segments
         .max_by_key(|(name, _)| (&name[8..24], &name[..8], !name.ends_with(PARTIAL_SUFFIX)))?;
     let begin = segment_start_lsn(&newest[..24], *size)?;
+    // A partial segment is received again from its start.
     let lsn = if newest.ends_with(PARTIAL_SUFFIX) { begin } else { begin + size };
     let log_id = lsn >> 32;
     let number = (lsn & 0xFFFF_FFFF) / size;

@@ -27,6 +27,9 @@ const ACTION: &str = "planning the query";
 /// `VERBOSE` adds the schema of each table, and the table of each column in a condition.
 const OPTIONS: &str = "VERBOSE, FORMAT JSON";
 
+/// Returns the statement's plan, with advice on indexes for the tables that it reads in full. A
+/// statement with placeholders but no values gets a generic plan. If there is none, the result only
+/// says that values are needed.
 pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<QueryPlan> {
     let text = request.statement.as_str();
     require_plannable(text)?;
@@ -88,6 +91,8 @@ async fn explain(
         let statement = format!("EXPLAIN ({OPTIONS}, GENERIC_PLAN) {text}");
         return query_json(session, &statement).await.map(Some);
     }
+    // Before version 16, `EXPLAIN` has no `GENERIC_PLAN`. A prepared statement is forced to use its
+    // generic plan instead, and is explained with NULL for each parameter.
     let prepare =
         format!("SET LOCAL plan_cache_mode = force_generic_plan; PREPARE explained AS {text}");
     session.batch_execute(&prepare).await.map_err(planning_error)?;

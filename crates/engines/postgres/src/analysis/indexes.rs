@@ -22,8 +22,9 @@ use tokio_postgres::Row;
 
 const ACTION: &str = "reading the indexes";
 
-/// The counters are reset after a crash and on a new replica. The server records that moment only
-/// for its shared statistics.
+/// Selects for how many seconds the counters have run, or no row if `track_counts` is off. They are
+/// reset after a crash and on a new replica, a moment that the server records only in its shared
+/// statistics (`pg_stat_bgwriter`).
 const COUNTED_SECONDS: &str = "
 SELECT extract(epoch FROM now() - greatest(b.stats_reset, d.stats_reset))::bigint
 FROM pg_stat_bgwriter b, pg_stat_database d
@@ -116,6 +117,8 @@ JOIN pg_am m ON m.oid = x.relam
 JOIN counted own ON own.indexrelid = i.indexrelid
 LEFT JOIN of_parts ON of_parts.id = t.id AND of_parts.first_column = own.first_column";
 
+/// Returns the findings about the indexes of all databases. A database that cannot be read becomes
+/// a warning.
 pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
     let session = connect_admin(node).await?;
     let counted_seconds = counted_seconds(&session).await?;
@@ -149,6 +152,8 @@ async fn counted_seconds(session: &Session) -> Result<Option<u64>> {
     }
 }
 
+/// Returns the findings about one database: first about its existing indexes, and then about its
+/// large tables that are often read in full. `queries` help to suggest indexes for those.
 async fn database_findings(
     node: &Node,
     database: &str,
@@ -209,7 +214,9 @@ async fn database_findings(
 /// Converts a row of [`INDEXES`]. `is_counted` says whether the server counts the uses of indexes.
 fn parse_index(row: &Row, is_counted: bool) -> Result<IndexDefinition> {
     let name: String = row.cell(1)?;
+    // The table has partitions or chunks.
     let has_parts: bool = row.cell(2)?;
+    // The index is invalid, and no build is running on its table.
     let has_failed: bool = row.cell(8)?;
     // A failed `REINDEX CONCURRENTLY` leaves its copy of the index behind.
     let is_leftover: bool = row.cell(9)?;

@@ -19,6 +19,7 @@ pub(super) fn parse_tree(json: &Value) -> Result<PlanTree> {
     }
 }
 
+/// Whether the server has removed partitions from any step because of the parameters' values.
 pub(super) fn has_pruned_partitions(json: &Value) -> bool {
     fn is_pruned(node: &Value) -> bool {
         node["Subplans Removed"].as_u64() > Some(0) || inputs(node).any(is_pruned)
@@ -30,6 +31,7 @@ fn inputs(node: &Value) -> impl Iterator<Item = &Value> {
     node["Plans"].as_array().into_iter().flatten()
 }
 
+/// Converts a step of the plan, with all steps below it.
 fn parse_step(node: &Value) -> PlanTree {
     let rows = node["Plan Rows"].as_f64();
     let conditions = CONDITIONS.iter().filter_map(|key| node[*key].as_str());
@@ -58,6 +60,8 @@ fn format_detail(node: &Value, key: &str) -> Option<String> {
     Some(format!("{key}: {text}"))
 }
 
+/// Whether the step `input` runs once for each row of its parent `node`. That is so for the inner
+/// side of a nested loop, and for a subquery whose result is not hashed.
 fn is_repeated(input: &Value, node: &Value) -> bool {
     match input["Parent Relationship"].as_str() {
         Some("Inner") => node["Node Type"] == "Nested Loop",

@@ -20,6 +20,7 @@ pub(super) fn require_plannable(text: &str) -> Result<()> {
     }
 }
 
+/// Finds the parameters such as `$1`. Each is two adjacent tokens: the sign and its number.
 pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
     let ranges = Vec::from_iter(Splitter::default().tokens(text));
     let mut found = vec![];

@@ -7,8 +7,9 @@ use crate::{
 use mainstay_drivers::Result;
 use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
 
-/// Finds the table for a new index. That of a partition or of a hypertable's chunk is created on
-/// its root table.
+/// Finds the table on which a new index for `$1.$2` is created. For a partition or a hypertable's
+/// chunk, that is its root table. Selects that table's OID and name, the estimated rows of `$1.$2`,
+/// and whether the table has partitions or chunks.
 const TABLE: &str = "
 WITH RECURSIVE up(id, level, estimate) AS (
     SELECT c.oid, 0, greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))
@@ -32,6 +33,9 @@ JOIN pg_class c ON c.oid = up.id
 JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_)'";
 
+/// Selects the columns of the table `$1` that an index is suggested for: booleans, times,
+/// intervals, enums, addresses, numbers, text, UUIDs and bytes. [`read_index_target`] names the
+/// results.
 const COLUMNS: &str = "
 SELECT
     a.attname::text, quote_ident(a.attname), t.typcategory = 'S',
@@ -49,7 +53,8 @@ WHERE a.attrelid = $1
     AND NOT a.attisdropped
     AND (t.typcategory IN ('B', 'D', 'E', 'I', 'N', 'S', 'T') OR t.typname IN ('uuid', 'bytea'))";
 
-/// Returns `None` for a table that does not exist, or that belongs to the server.
+/// Reads the size and the indexable columns of a table. Returns `None` for a table that does not
+/// exist, or that belongs to the server.
 pub(super) async fn read_index_target(
     session: &Session,
     schema: &str,

@@ -39,10 +39,12 @@ pub(super) struct WireConnection {
     buffer: BytesMut,
     /// The remaining bytes of an oversized message, which are skipped or forwarded.
     oversized_remaining: usize,
+    /// Whether those bytes are forwarded as [`WireEvent::Copied`].
     is_forwarding: bool,
     /// Whether an oversized row of `COPY` is forwarded in parts, instead of being skipped.
     pub copies_in_parts: bool,
     status: u8,
+    /// The settings that the server has reported with `ParameterStatus` messages.
     settings: HashMap<String, String>,
 }
 
@@ -54,10 +56,12 @@ pub(super) enum WireEvent {
     TooLong(usize),
 }
 
-/// The timeouts are only the session's defaults: a user may set others, and Mainstay's own limits
-/// still apply. With the last option, the server cancels a statement whose client has disconnected.
+/// The session's startup options. The timeouts are only defaults: a user may set others, and
+/// Mainstay's own limits still apply. With the last option, the server cancels a statement whose
+/// client has disconnected.
 const OPTIONS: &str = "-c statement_timeout=600000 -c idle_in_transaction_session_timeout=900000 -c client_connection_check_interval=5000";
 
+/// Connects and logs in. Returns the idle connection, and the key that cancels its statements.
 pub(super) async fn connect(login: &Login<'_>) -> Result<(WireConnection, CancelKey)> {
     let unreachable = |e: io::Error| {
         Error::unavailable(
@@ -106,6 +110,7 @@ impl WireConnection {
     /// Returns the next message. The future is safe to cancel.
     pub async fn next(&mut self) -> Result<WireEvent> {
         loop {
+            // First take what has arrived of an oversized message, to forward or discard it.
             let part = self.buffer.split_to(self.oversized_remaining.min(self.buffer.len()));
             self.oversized_remaining -= part.len();
             if self.is_forwarding && !part.is_empty() {
@@ -128,6 +133,7 @@ impl WireConnection {
         let Some(header) = Header::parse(&self.buffer).map_err(connection_lost)? else {
             return Ok(None);
         };
+        // The length in the header does not count the byte of the tag.
         let length = header.len() as usize + 1;
         if length > MAX_MESSAGE_BYTES {
             self.oversized_remaining = length;

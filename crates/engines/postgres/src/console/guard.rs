@@ -34,6 +34,7 @@ pub(super) fn refusal_reason(context: &SqlGuardContext, statement: &str) -> Opti
         {
             Some(OWN_ACCOUNTS_MESSAGE.into())
         }
+        // Without `ON`, the statement grants or revokes the membership in a role.
         ["grant" | "revoke", rest @ ..]
             if !rest.contains(&"on") && rest.iter().any(|word| is_mainstay_role(word)) =>
         {
@@ -106,6 +107,8 @@ fn is_mainstay_role(word: &str) -> bool {
     [ADMIN, REPLICATION].contains(&word)
 }
 
+/// Whether the options of `ALTER ROLE` affect the role's login: its password, its name, `NOLOGIN`,
+/// `VALID UNTIL` or `CONNECTION LIMIT`.
 fn changes_login(rest: &[&str]) -> bool {
     rest.iter()
         .any(|word| matches!(*word, "password" | "nologin" | "valid" | "rename" | "connection"))
@@ -144,6 +147,7 @@ fn skip_to(chars: &mut impl Iterator<Item = char>, end: char) {
     chars.find(|c| *c == end);
 }
 
+/// Skips a block comment whose opening `/` has been read. Such comments can be nested.
 fn skip_comment(chars: &mut impl Iterator<Item = char>) {
     let mut depth = 1;
     let mut previous = ' ';

@@ -3,6 +3,8 @@
 
 use crate::connect::literal;
 
+/// A condition on a listing's column `schema`. It leaves out the schemas of the system and of
+/// TimescaleDB, but not those of temporary tables.
 const USER_SCHEMAS: &str =
     "schema <> 'information_schema' AND schema !~ '^(pg_(?!temp_)|_timescaledb_|timescaledb_)'";
 
@@ -147,7 +149,7 @@ fn filter_by_schema_and_name(listing: &str, pattern: &str) -> String {
 }
 
 /// Translates each part of a dotted pattern of `psql` for `LIKE`. Outside of quotes, `*` and `?`
-/// are wildcards and case is folded.
+/// are wildcards and case is folded. The result is never empty: an empty last part becomes `%`.
 fn like_patterns(pattern: &str) -> Vec<String> {
     let mut parts = vec![];
     let mut part = String::new();

@@ -37,6 +37,8 @@ pub(super) fn connect_target(line: &str) -> Option<String> {
         .then(|| unquoted.unwrap_or_else(|| name.into()))
 }
 
+/// Runs a console command other than `\c` and the listings. Quitting is reported as an error with
+/// the code `ConsoleQuit`.
 pub(super) async fn run_command(
     line: &str,
     cluster: &str,

@@ -91,7 +91,8 @@ async fn log_in(node: &Node, database: &str) -> Result<(WireConnection, CancelKe
     .await
 }
 
-/// The cancel key of the terminal's current connection.
+/// The cancel key of the terminal's current connection. `\c` replaces the key, so that an
+/// interrupter that was handed out earlier cancels on the new connection.
 struct CancelSlot(Mutex<Arc<CancelKey>>);
 
 #[async_trait]
@@ -120,6 +121,7 @@ impl PostgresConsole {
     }
 }
 
+/// One open terminal, with its connection and the statement that is being typed.
 struct PostgresConsole {
     node: Node,
     wire: WireConnection,
@@ -175,6 +177,8 @@ impl ConsoleSession for PostgresConsole {
         self.wire.status() == STATUS_IDLE && guard::is_destructive(statement)
     }
 
+    /// Runs a console command, or sends SQL to the server and forwards its output. A refused or
+    /// failed statement is output too, and not an `Err`.
     async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
         if let Some(database) = meta::connect_target(statement) {
             return sink.send(self.change_database(database).await).await;
@@ -215,6 +219,8 @@ impl ConsoleSession for PostgresConsole {
         output.finish().await
     }
 
+    /// Waits for what the server sends while no statement runs: a notification, a notice, or the
+    /// error that ends the session.
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
             match self.wire.next().await? {
@@ -251,12 +257,16 @@ struct StatementOutput<'a> {
     statement: &'a str,
     sink: &'a mut dyn ConsoleSink,
     started: Instant,
+    /// The rows that have not been sent yet.
     rows: Vec<Vec<Option<String>>>,
+    /// The size of the values in `rows`.
     bytes: usize,
     row_count: u64,
+    /// Whether the server has described columns, even if no row follows.
     has_rows: bool,
     /// The size of the largest row that was too large to buffer.
     largest_skipped: Option<usize>,
+    /// The server's last completion or error, which [`Self::finish`] sends.
     result: Option<ConsoleOutput>,
 }
 

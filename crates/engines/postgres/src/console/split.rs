@@ -30,7 +30,9 @@ enum SqlLexerState {
         escapes: bool,
     },
     DoubleQuoted,
+    /// Inside a string that this tag, such as `$body$`, will end.
     DollarQuoted(String),
+    /// Inside this many nested comments.
     BlockComment(u32),
 }
 
@@ -69,12 +71,13 @@ impl Splitter {
         statements
     }
 
+    /// Begins a new statement, and returns the state that has the previous one.
     fn reset(&mut self) -> Splitter {
         std::mem::replace(self, Splitter { has_escapes: self.has_escapes, ..Splitter::default() })
     }
 
     /// Returns the byte ranges of a statement's words, quoted texts and punctuation, without spaces
-    /// and comments.
+    /// and comments. It takes only `has_escapes` from `self`.
     pub fn tokens(&self, statement: &str) -> impl Iterator<Item = Range<usize>> + use<> {
         let mut lexer = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
         let chars = statement.chars().collect::<Vec<_>>();
@@ -87,6 +90,7 @@ impl Splitter {
                 let taken = lexer.step(&chars[index..]);
                 byte += chars[index..index + taken].iter().map(|c| c.len_utf8()).sum::<usize>();
                 index += taken;
+                // A unit without code is a space or a comment, so the token starts after it.
                 match lexer.state {
                     SqlLexerState::Plain if lexer.has_code => return Some(start..byte),
                     SqlLexerState::Plain => start = byte,
@@ -99,6 +103,7 @@ impl Splitter {
 
     /// Advances the lexer by one unit at the start of `next`, and returns its length in characters.
     fn step(&mut self, next: &[char]) -> usize {
+        // An arm that does not return has taken one character, or the two of `/*`.
         let pair = (next[0], next.get(1).copied().unwrap_or('\n'));
         match (&mut self.state, pair) {
             (SqlLexerState::Plain, _) => return self.step_plain(next, pair),
@@ -133,6 +138,7 @@ impl Splitter {
         }
     }
 
+    /// Does [`Self::step`] outside of quotes and comments. `pair` has the first two characters.
     fn step_plain(&mut self, next: &[char], pair: (char, char)) -> usize {
         let comments = matches!(pair, ('-', '-') | ('/', '*'));
         self.has_code |= !comments && pair.0 != ';' && !pair.0.is_whitespace();
@@ -161,6 +167,8 @@ impl Splitter {
         1
     }
 
+    /// Takes a whole word, and tracks the blocks of a routine's body. `E'` opens a string with
+    /// backslash escapes.
     fn step_word(&mut self, next: &[char]) -> usize {
         let length = next.iter().position(|c| !is_word(*c) && *c != '$').unwrap_or(next.len());
         let word: String = next[..length].iter().collect::<String>().to_ascii_lowercase();
@@ -175,6 +183,7 @@ impl Splitter {
             "end" if self.parens == 0 => self.blocks = self.blocks.saturating_sub(1),
             _ => {}
         }
+        // The longest beginning that matters is `CREATE OR REPLACE FUNCTION`.
         if self.words.len() < 4 {
             self.words.push(word);
         }
