@@ -11,6 +11,8 @@ static PROXIES: OnceLock<Proxies> = OnceLock::new();
 pub struct Proxies {
     http: Option<Secret>,
     https: Option<Secret>,
+    /// The entries of `no_proxy` in lower case: `*`, a domain with its subdomains, an address or a
+    /// network. An entry that ends in `:port` applies only to that port.
     exceptions: Vec<String>,
 }
 
@@ -46,6 +48,8 @@ impl Proxies {
         let _ = PROXIES.set(self);
     }
 
+    /// Returns the proxy for this scheme. `None` if there is none, if the host is local, or if
+    /// `no_proxy` lists it.
     fn choose(&self, scheme: &str, host: &str, port: u16) -> Option<&Secret> {
         let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
         let address = host.parse::<IpAddr>().ok().map(|address| address.to_canonical());
@@ -65,8 +69,10 @@ impl Proxies {
         let is_local = host == "localhost"
             || host.ends_with(".localhost")
             || address.is_some_and(|address| address.is_loopback());
-        let proxy = if scheme == "https" { &self.https } else { &self.http };
-        proxy.as_ref().filter(|_| !is_local && !self.exceptions.iter().any(is_excepted))
+        if is_local || self.exceptions.iter().any(is_excepted) {
+            return None;
+        }
+        if scheme == "https" { self.https.as_ref() } else { self.http.as_ref() }
     }
 }
 

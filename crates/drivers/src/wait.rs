@@ -63,6 +63,8 @@ impl Wait {
         self.since.elapsed() >= self.timeout
     }
 
+    /// Returns the time to sleep, and lengthens the next one if there is a backoff. `None` once the
+    /// timeout has passed.
     fn next_interval(&mut self) -> Option<Duration> {
         let interval = self.interval;
         self.interval = interval.saturating_mul(2).min(self.max_interval);

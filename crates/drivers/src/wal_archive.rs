@@ -40,30 +40,31 @@ impl DiscoveredWalPart {
     /// Parses a part's metadata. `None` if it is incomplete or inconsistent.
     pub fn from_snapshot(
         snapshot: &Snapshot,
-        d: &SnapshotDescription,
+        description: &SnapshotDescription,
         cluster: &ClusterId,
     ) -> Option<DiscoveredWalPart> {
-        let names = &d.facts.names;
-        let to = d.facts.stop.as_ref()?;
-        let believable = d.label == snapshot.label
-            && d.label.kind == WAL_KIND
-            && &d.label.cluster == cluster
-            && d.facts.history == to.history;
+        let SnapshotDescription { label, facts, data_bytes } = description;
+        let names = &facts.names;
+        let to = facts.stop.as_ref()?;
+        let is_consistent = *label == snapshot.label
+            && label.kind == WAL_KIND
+            && &label.cluster == cluster
+            && facts.history == to.history;
         let found = DiscoveredWalPart {
             snapshot: snapshot.id.clone(),
-            part: d.label.backup.clone(),
+            part: label.backup.clone(),
             chain: BackupId::parse(names.get(KEY_CHAIN)?)?,
             history: to.history.clone(),
             from: names.get(KEY_FROM)?.parse().ok()?,
             to: to.bytes,
             until: Time::parse(names.get(KEY_UNTIL)?)?,
-            stored_at: d.label.created_at,
+            stored_at: label.created_at,
             first: names.get(KEY_FIRST_SEGMENT)?.clone(),
             last: names.get(KEY_LAST_SEGMENT)?.clone(),
-            segments: *d.facts.exact.get(KEY_SEGMENT_COUNT)?,
-            bytes: d.data_bytes,
+            segments: *facts.exact.get(KEY_SEGMENT_COUNT)?,
+            bytes: *data_bytes,
         };
-        (believable && found.from <= found.to).then_some(found)
+        (is_consistent && found.from <= found.to).then_some(found)
     }
 }
 
@@ -88,7 +89,8 @@ pub async fn scan_wal_parts(
     let damaged = storage.scrub(&ids, ScrubDepth::Structure, &Progress::default()).await?.damaged;
     let sound: Vec<Snapshot> =
         parts.iter().filter(|part| !damaged.contains_key(&part.id)).cloned().collect();
-    // An archive has up to thousands of parts, and each takes several round trips.
+    // An archive has up to thousands of parts, and each takes several round trips. So the list is
+    // cut into four quarters, which are read at the same time.
     let (older, newer) = sound.split_at(sound.len() / 2);
     let (first, second) = older.split_at(older.len() / 2);
     let (third, fourth) = newer.split_at(newer.len() / 2);
@@ -98,26 +100,26 @@ pub async fn scan_wal_parts(
         describe_parts(storage, third, cluster),
         describe_parts(storage, fourth, cluster),
     )?;
-    Ok((
-        [quarters.0, quarters.1, quarters.2, quarters.3].into_iter().flatten().collect(),
-        parts
-            .iter()
-            .filter_map(|part| Some((part.label.created_at, damaged.get(&part.id)?.clone())))
-            .collect(),
-    ))
+    let found = [quarters.0, quarters.1, quarters.2, quarters.3].into_iter().flatten().collect();
+    let damage_reports = parts
+        .iter()
+        .filter_map(|part| Some((part.label.created_at, damaged.get(&part.id)?.clone())))
+        .collect();
+    Ok((found, damage_reports))
 }
 
+/// Reads the metadata of these parts one after the other, and skips the invalid ones.
 async fn describe_parts(
     storage: &dyn Storage,
     parts: &[Snapshot],
     cluster: &ClusterId,
 ) -> Result<Vec<DiscoveredWalPart>> {
-    let mut all = vec![];
+    let mut found = vec![];
     for snapshot in parts {
         let description = storage.describe(&snapshot.id).await?;
-        all.extend(DiscoveredWalPart::from_snapshot(snapshot, &description, cluster));
+        found.extend(DiscoveredWalPart::from_snapshot(snapshot, &description, cluster));
     }
-    Ok(all)
+    Ok(found)
 }
 
 /// The recovery target of a WAL replay.
