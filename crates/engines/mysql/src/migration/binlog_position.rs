@@ -46,6 +46,7 @@ impl BinlogPosition {
         self.record_statement_for(APPLIED_ROW)
     }
 
+    /// Returns the statement that stores this position in the row of `place` with this ID.
     pub(crate) fn record_statement_for(&self, row: u8) -> String {
         format!(
             "REPLACE INTO {MIGRATION_NAME}.place VALUES ({row}, '{}', {})",
@@ -70,6 +71,7 @@ pub(super) async fn log_status(session: &mut Session) -> Result<Rows> {
     }
 }
 
+/// Returns the current end of the server's binary log. `None` if it reports no valid position.
 pub(super) async fn end_of_log(session: &mut Session) -> Result<Option<BinlogPosition>> {
     Ok(log_status(session).await?.first().and_then(|row| BinlogPosition::read(row)))
 }

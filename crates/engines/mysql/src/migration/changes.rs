@@ -21,6 +21,7 @@ pub(super) struct BinlogFilter {
     /// The statement to add after the format description event, after which MySQL would expect a
     /// GTID for each transaction.
     after_format_description: &'static str,
+    /// The lines of the current statement, which are held back until it is complete.
     statement: Vec<u8>,
     /// Whether a `BINLOG` statement is open. Its lines are passed on at once, because rows take
     /// effect only with their commit.
@@ -45,27 +46,23 @@ impl BinlogFilter {
     }
 }
 
+/// The delimiter with which the tool ends each statement.
 const STATEMENT_END: &[u8] = b"/*!*/;\n";
 
 impl Filter for BinlogFilter {
+    /// Drops comments and statements about the source server, and passes on the rest. Before each
+    /// `COMMIT`, it adds the statement that records the position, so that both commit together.
     fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()> {
         let is_statement_start = !self.is_in_rows && self.statement.is_empty();
         if is_statement_start && (line.starts_with(b"#") || line == b"\n") {
-            let end_text = find_bytes(line, END_POSITION_LABEL).and_then(|index| {
-                str::from_utf8(
-                    line[index + END_POSITION_LABEL.len()..]
-                        .split(u8::is_ascii_whitespace)
-                        .next()?,
-                )
-                .ok()
-            });
-            self.position.offset =
-                end_text.and_then(|text| text.parse().ok()).unwrap_or(0).max(self.position.offset);
+            self.position.offset = parse_event_end(line).unwrap_or(0).max(self.position.offset);
             return Ok(());
         }
         if self.position.offset > self.end {
             return Ok(());
         }
+        // The first `BINLOG` statement is the format description event. `take` leaves an empty
+        // string, so `after_format_description` is written only once.
         if self.is_in_rows || is_statement_start && line.starts_with(b"BINLOG '") {
             self.is_in_rows = !line.ends_with(STATEMENT_END);
             output.write_all(line)?;
@@ -98,11 +95,11 @@ impl Filter for BinlogFilter {
             // in MySQL's form of it the position could not be recorded before the commit.
             Some("CREATE") => {
                 let create = statement[..statement.len() - STATEMENT_END.len()].trim_ascii_end();
-                if let Some(create) = create
-                    .strip_suffix(b" START TRANSACTION")
-                    .filter(|_| start.starts_with("CREATE TABLE"))
-                    .or(self.is_in_transaction.then_some(create))
-                {
+                let create_before_rows = match create.strip_suffix(b" START TRANSACTION") {
+                    Some(definition) if start.starts_with("CREATE TABLE") => Some(definition),
+                    _ => self.is_in_transaction.then_some(create),
+                };
+                if let Some(create) = create_before_rows {
                     return output.write_all(
                         &[create, b"\n", STATEMENT_END, b"BEGIN", STATEMENT_END].concat(),
                     );
@@ -114,8 +111,16 @@ impl Filter for BinlogFilter {
     }
 }
 
+/// Reads the end offset of an event from the comment that the tool prints before it. `None` for any
+/// other comment.
+fn parse_event_end(comment: &[u8]) -> Option<u64> {
+    let start = find_bytes(comment, END_POSITION_LABEL)? + END_POSITION_LABEL.len();
+    let digits = comment[start..].split(u8::is_ascii_whitespace).next()?;
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
 /// Whether the statement concerns the source server and not the database: GTIDs, accounts, or
-/// making the source read-only.
+/// making the source read-only. `statement` must be in upper case.
 pub(super) fn is_server_statement(statement: &str) -> bool {
     let words: Vec<&str> = statement.split_whitespace().take(4).collect();
     match words.as_slice() {

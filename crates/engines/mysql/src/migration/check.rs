@@ -26,17 +26,19 @@ const ON_DATABASE: bool = false;
 const ACTION: &str = "checking the database";
 const LIVE_CHECK: &str = "live replication";
 
+/// Checks that the cluster is empty, and then checks the source. `source` is `None` if a dump is to
+/// be loaded. A source that refuses or does not answer is a failed check, not an error.
 pub(super) async fn check(
     node: &Node,
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
-    let objects =
+    let count_queries =
         [("TABLES", "TABLE"), ("ROUTINES", "ROUTINE"), ("EVENTS", "EVENT")].map(|(table, prefix)| {
             format!("(SELECT COUNT(*) FROM information_schema.{table} WHERE {prefix}_SCHEMA {NOT_SYSTEM_DATABASE})")
         });
     let objects: u64 = admin_session(node)
         .await?
-        .scalar(ACTION, &format!("SELECT {}", objects.join(" + ")))
+        .scalar(ACTION, &format!("SELECT {}", count_queries.join(" + ")))
         .await?
         .parse()
         .unwrap_or(1);
@@ -102,6 +104,7 @@ async fn check_source(
         lines: read_values(&mut session, "SHOW GRANTS").await?,
         database: source.database.clone(),
     };
+    // The account is quoted for the `GRANT` statements that the checks suggest.
     let user = session.scalar(ACTION, "SELECT CURRENT_USER()").await?;
     let user = user.rsplit_once('@').map_or_else(
         || sanitize_server_message(&user),
@@ -138,10 +141,10 @@ async fn check_source(
             "to keep it, load a dump made with --dump-history",
         ));
     }
-    let unsupported_tables = format!(
+    let unsupported_query = format!(
         "SELECT TABLE_NAME {from_tables} AND (ENGINE <> 'InnoDB' OR TABLE_TYPE = 'SYSTEM VERSIONED') LIMIT 5"
     );
-    let unsupported_tables = read_values(&mut session, &unsupported_tables).await?;
+    let unsupported_tables = read_values(&mut session, &unsupported_query).await?;
     let live = check_live(node, &mut session, &grants, &user, &unsupported_tables).await?;
     preflight.supports_live = live.fix.is_none();
     preflight.checks.push(live);
@@ -155,6 +158,8 @@ async fn read_values(session: &mut Session, query: &str) -> Result<Vec<String>> 
     Ok(session.rows(ACTION, query).await?.into_iter().flatten().flatten().collect())
 }
 
+/// Checks that the source has the cluster's vendor, is not too old, and is not of a newer release
+/// series than the cluster. `source` is its `VERSION()`, and `target` is the cluster's version.
 fn check_versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck {
     let number = source.split('-').next().unwrap_or_default();
     let finding = format!(
@@ -163,13 +168,15 @@ fn check_versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck 
         sanitize(number)
     );
     let series = |version: &str| version_key(version).into_iter().take(2).collect::<Vec<_>>();
-    if source.contains("MariaDB") == (vendor == Vendor::MySql) {
+    let source_vendor = if source.contains("MariaDB") { Vendor::MariaDb } else { Vendor::MySql };
+    let oldest_series = if vendor == Vendor::MySql { vec![8, 0] } else { vec![10, 5] };
+    if source_vendor != vendor {
         MigrationCheck::stop(
             "version",
             finding,
             "the cluster has another engine; create one with the same, or load a dump with --file",
         )
-    } else if series(number) < if vendor == Vendor::MySql { vec![8, 0] } else { vec![10, 5] } {
+    } else if series(number) < oldest_series {
         MigrationCheck::stop(
             "version",
             finding,
@@ -200,6 +207,7 @@ impl Grants {
         privileges: &[&'static str],
         on_server: bool,
     ) -> Vec<&'static str> {
+        // A line looks like ``GRANT SELECT, INSERT ON `shop`.* TO …``. Any other line gives `None`.
         let grants_privilege = |line: &str, privilege: &str| {
             let (granted_list, rest) = line.strip_prefix("GRANT ")?.split_once(" ON ")?;
             let scope = rest.split_once(".* TO ")?.0;
@@ -274,6 +282,7 @@ async fn check_live(
     user: &str,
     unsupported_tables: &[String],
 ) -> Result<MigrationCheck> {
+    // Each obstacle is a finding and its fix.
     let mut obstacles: Vec<(String, String)> = vec![];
     if node.plan.peers.is_some() {
         obstacles.push((

@@ -31,6 +31,8 @@ const QUICK_TIMEOUT: Duration = Duration::from_millis(600);
 const QUICK_MAX_TABLE_BYTES: u64 = 16 << 20;
 /// The most differences of definitions that are listed.
 const MAX_LISTED_DIFFERENCES: usize = 100;
+/// The most tables that one error or note names.
+const MAX_NAMED_TABLES: usize = 5;
 
 type Tables = BTreeMap<String, Table>;
 
@@ -45,6 +47,7 @@ pub(super) struct DatabaseContent {
     session: Session,
     pub tables: Tables,
     catalog: Catalog,
+    /// The exact `ENUM` and `SET` members and defaults, by table name.
     exact: BTreeMap<String, ExactColumns>,
     checksums: BTreeMap<String, Checksum>,
 }
@@ -96,7 +99,7 @@ pub(super) async fn compare_fully(
 ) -> Result<MigratedData> {
     let mut differences = missing_tables(&at_source.tables, &in_cluster.tables);
     for (name, original) in &at_source.checksums {
-        if differences.len() < 5
+        if differences.len() < MAX_NAMED_TABLES
             && let Some(copy) = in_cluster.checksums.get(name)
             && let Some(difference) =
                 original.difference(copy, &mut at_source.session, &mut in_cluster.session).await?
@@ -158,7 +161,7 @@ fn require_no_differences(differences: &[String]) -> Result<()> {
     if differences.is_empty() {
         return Ok(());
     }
-    let found = differences[..differences.len().min(5)].join("; ");
+    let found = differences[..differences.len().min(MAX_NAMED_TABLES)].join("; ");
     let hint = "make sure that nothing writes to the source with sql_log_bin = 0 or while it is read-only, and start again";
     Err(Error::integrity(format!("the copy is not complete: {found}")).with_hint(hint))
 }
@@ -208,6 +211,7 @@ impl ComparisonStart {
         ComparisonStart { source_time, cluster_time }
     }
 
+    /// Returns both times as text, which the caller keeps from the comparison until the cutover.
     pub fn mark(&self) -> String {
         format!("{} {}", self.source_time, self.cluster_time)
     }
@@ -235,9 +239,13 @@ pub(super) async fn compare_quickly(
         [&source_tables, &cluster_tables],
     )
     .await?;
+    // A table is changed if the source wrote to it since the full comparison. If the cluster did
+    // not, that write has bypassed the binary log.
     let is_changed = |name: &str| source_tables[name].changed_at >= since.source_time;
     let is_unlogged =
         |name: &str| is_changed(name) && cluster_tables[name].changed_at < since.cluster_time;
+    // The most suspect tables come first: unlogged ones, then changed ones, each from small to
+    // large.
     let mut uncompared: Vec<&str> = source_tables
         .iter()
         .filter(|(_, table)| is_compared(table))
@@ -252,6 +260,8 @@ pub(super) async fn compare_quickly(
         .copied()
         .filter(|name| source_tables[*name].bytes <= QUICK_MAX_TABLE_BYTES)
         .collect();
+    // `recheck` removes each table that it finds equal from `uncompared`. If it runs out of time,
+    // that is no error, and the remaining tables are judged by the time of their last write.
     let recheck = async {
         for session in [&mut source_session, &mut cluster_session] {
             // Otherwise a statement would keep running after the timeout.
@@ -270,11 +280,11 @@ pub(super) async fn compare_quickly(
             }
             uncompared.retain(|other| *other != name);
         }
-        let catalogs = tokio::try_join!(
+        let (source_catalog, cluster_catalog) = tokio::try_join!(
             Catalog::read(&mut source_session, node, database, None),
             Catalog::read(&mut cluster_session, node, database, None)
         )?;
-        notes = definition_differences(&catalogs.0, &catalogs.1);
+        notes = definition_differences(&source_catalog, &cluster_catalog);
         Ok(())
     };
     timeout(QUICK_TIMEOUT, recheck).await.unwrap_or(Ok(()))?;
@@ -290,7 +300,7 @@ pub(super) async fn compare_quickly(
         uncompared.iter().filter(|name| is_changed(name)).map(|name| sanitize(name)).collect();
     if !changed.is_empty() {
         let tables = pluralize(changed.len(), "table");
-        let names = changed[..changed.len().min(5)].join(", ");
+        let names = changed[..changed.len().min(MAX_NAMED_TABLES)].join(", ");
         notes.push(format!("the last writes to {tables} ({names}) came from the binary log after the comparison, and were not compared"));
     }
     Ok(MigratedData { tables: table_count as u64, rows: None, notes })

@@ -30,8 +30,9 @@ use std::{
 const ACTION: &str = "reading the rows";
 const MAX_ATTEMPTS: usize = 3;
 
-/// Returns notes on what was left out or changed. With `with_position`, it also returns the
-/// source's binary log position at the snapshot.
+/// Copies the database, and returns notes on what was left out or changed. `with_position` is for a
+/// live migration. The source's binary log position at the snapshot is then returned too, and the
+/// copy starts over if definitions at the source change meanwhile.
 pub(super) async fn copy(
     node: &Node,
     source: &SourceDatabase,
@@ -43,16 +44,18 @@ pub(super) async fn copy(
             let before = source_catalog(node, source).await?;
             match try_copy(node, source, with_position.then_some(&before), progress).await {
                 Ok(Some(copied)) => return Ok(copied),
-                Err(e)
-                    if !with_position
-                        || !source_catalog(node, source).await.is_ok_and(|now| now != before) =>
-                {
-                    return Err(e);
+                Ok(None) => {}
+                Err(e) => {
+                    // A change of definitions at a live source may have caused the error.
+                    let is_redefined = with_position
+                        && source_catalog(node, source).await.is_ok_and(|now| now != before);
+                    if !is_redefined {
+                        return Err(e);
+                    }
                 }
-                _ => progress.start_phase(
-                    "definitions at the source have changed; copying the database again",
-                ),
             }
+            progress
+                .start_phase("definitions at the source have changed; copying the database again");
         }
         let message = "definitions at the source changed during each copy; start again when they no longer change, or use --method once";
         Err(Error::conflict(ErrorCode::SourceRedefined, message))
@@ -114,6 +117,7 @@ async fn try_copy(
             )
             .await?;
     }
+    // First come all definitions except the triggers, which must not fire for the copied rows.
     let original = read_exact_columns(&mut source_session, node, database, None).await?;
     let mut notes = copy_definitions(
         node,
@@ -148,7 +152,8 @@ async fn try_copy(
 }
 
 /// Pipes the definitions that `flags` select from the dump tool into the cluster, and returns
-/// notes.
+/// notes. `exact` has the members and defaults that replace those which the tool prints, by table
+/// name.
 async fn copy_definitions(
     node: &Node,
     source: &SourceDatabase,
@@ -192,6 +197,7 @@ struct DefinitionFilter {
 
 impl Filter for DefinitionFilter {
     fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()> {
+        // Columns are indented. Any other line ends the current table, and may begin another.
         if !line.starts_with(b"  ") {
             self.columns = self.tables.remove(line).unwrap_or_default();
         }

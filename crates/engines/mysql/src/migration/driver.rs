@@ -59,7 +59,8 @@ impl Migrator for MariaDb {
         source: &SourceDatabase,
         progress: &Progress,
     ) -> Result<Vec<String>> {
-        Ok(copy::copy(node, source, snapshot::WITHOUT_POSITION, progress).await?.0)
+        let (notes, _) = copy::copy(node, source, snapshot::WITHOUT_POSITION, progress).await?;
+        Ok(notes)
     }
 
     async fn load_dump(
@@ -98,6 +99,8 @@ impl Migrator for MariaDb {
         release_target(node).await
     }
 
+    /// Compares both sides, and fails if the source was written to since `expected_mark` was read.
+    /// That error comes before any difference, because it explains the difference.
     async fn compare(
         &self,
         node: &Node,
@@ -105,7 +108,7 @@ impl Migrator for MariaDb {
         expected_mark: &str,
         quickly: bool,
     ) -> Result<MigratedData> {
-        // A cutover adds the mark of its comparison.
+        // After a cutover, the mark has a second line: the start of the last full comparison.
         let (expected_mark, verified) =
             expected_mark.split_once('\n').unwrap_or((expected_mark, ""));
         let compared = match quickly {
@@ -136,6 +139,7 @@ impl AllowSourceWrites for MariaDb {
         source: &SourceDatabase,
         before: Option<&str>,
     ) -> Result<()> {
+        // A source that was read-only before the migration stays so.
         if before == Some(WAS_READ_ONLY) {
             return Ok(());
         }
@@ -205,7 +209,8 @@ async fn require_unshared_account(source: &SourceDatabase, session: &mut Session
     Err(Error::conflict(ErrorCode::SourceSharedAccount, message))
 }
 
-/// Returns a value that changes if an administrator writes to a read-only MariaDB.
+/// Returns a value that changes if an administrator writes to a read-only MariaDB. It is empty for
+/// MySQL, where nobody can write to a read-only database.
 async fn read_change_mark(
     node: &Node,
     source: &SourceDatabase,

@@ -55,6 +55,7 @@ pub(super) struct DumpFilter {
     vendor: Vendor,
     /// Whether tables of other storage engines are converted.
     only_innodb: bool,
+    /// `None` if the dump comes directly from the dump tool, and not from a user's file.
     upload: Option<(Upload, Databases)>,
     splitter: Splitter,
     truncation: TruncationCheck,
@@ -100,6 +101,8 @@ impl DumpFilter {
         io::Error::other(format!("line {}: {reason}", self.line))
     }
 
+    /// Reads the text of a `--` comment, which may name the dump's tool or database, or mark its
+    /// end.
     fn read_comment(&mut self, comment: &[u8]) -> io::Result<()> {
         let text = String::from_utf8_lossy(comment.trim_ascii());
         if text == "PostgreSQL database dump" {
@@ -135,6 +138,8 @@ impl DumpFilter {
         self.filter_statement(text, output)
     }
 
+    /// Adapts one statement and writes it with its delimiter. A skipped statement leaves its line
+    /// ends, so that the client's errors name the right line.
     fn filter_statement(&mut self, text: &[u8], output: &mut impl Write) -> io::Result<()> {
         let was_utf16 = self.upload.as_ref().is_some_and(|(upload, _)| upload.was_utf16);
         if was_utf16
@@ -174,7 +179,8 @@ impl DumpFilter {
         let action = self.upload.as_mut().map_or(StatementAction::Keep, |(_, databases)| {
             databases.adapt_statement(statement, kind, &mut self.pending_notes)
         });
-        if let Some(kind) = kind.filter(|_| !matches!(action, StatementAction::Skip)) {
+        let is_kept = !matches!(action, StatementAction::Skip);
+        if is_kept && let Some(kind) = kind {
             self.adapt_definition(statement, kind);
         }
         action
@@ -214,6 +220,7 @@ impl DumpFilter {
                 .iter()
                 .any(|name| name.names_any(&["utf8", "utf8mb3", "utf8mb4"]));
         }
+        // Each assignment ends at a comma or at the end of the statement.
         let ends: Vec<usize> = statement
             .top_level_indexes()
             .into_iter()
@@ -229,9 +236,9 @@ impl DumpFilter {
                 || is_global && !first.is_any(&["SESSION", "LOCAL"]);
             let (name, value) = parse_assignment(statement, start..end);
             self.truncation.read_assignment(&name, &statement.tokens[value.clone()]);
-            let is_scoped = statement.has_words_at(start, &["@", "@"])
+            let has_global_prefix = statement.has_words_at(start, &["@", "@"])
                 && statement.token(start + 2).is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"]);
-            if is_global && !first.is("@") || is_scoped || name == "sql_log_bin" {
+            if is_global && !first.is("@") || has_global_prefix || name == "sql_log_bin" {
                 self.pending_notes.add(SERVER_NOTE);
                 // One adjacent comma is removed with the assignment.
                 statement.replace(if is_any_kept { start - 1..end } else { start..end + 1 }, "");
@@ -256,6 +263,7 @@ impl DumpFilter {
             let has_mode = |at: usize| {
                 statement.token(at).value().to_ascii_uppercase().contains("NO_BACKSLASH_ESCAPES")
             };
+            // `REPLACE(@@sql_mode, 'NO_BACKSLASH_ESCAPES', '')` names the mode only to turn it off.
             let is_taken_out = statement.has_words_at(value.start, &["REPLACE"]);
             self.splitter.backslash_escapes = is_taken_out || !value.clone().any(has_mode);
             let token = statement.token(value.start);

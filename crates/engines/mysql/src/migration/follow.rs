@@ -23,6 +23,8 @@ const ROUND_BYTES: u64 = 64 << 20;
 
 #[async_trait]
 impl LiveMigration for MariaDb {
+    /// Copies the database, and records the source's position at that copy. No process follows the
+    /// source afterwards: later changes are applied by the calls below.
     async fn follow(
         &self,
         node: &Node,
@@ -54,6 +56,8 @@ impl LiveMigration for MariaDb {
         Ok(notes)
     }
 
+    /// Applies the next changes of the source, and returns how many bytes of its log remain. The
+    /// cluster catches up only through such calls.
     async fn lag(&self, node: &Node, source: &SourceDatabase, _name: &str) -> Result<u64> {
         let mut follower = Follower::open(node, source).await?;
         follower.apply(None, ROUND_BYTES).await?;
@@ -70,6 +74,8 @@ impl LiveMigration for MariaDb {
         verify::verify(node, source).await
     }
 
+    /// Stops writes at the source, and applies the rest of its log. Returns the source's mark and
+    /// `verified` as two lines, which `Migrator::compare` splits again.
     async fn cut_over(
         &self,
         node: &Node,

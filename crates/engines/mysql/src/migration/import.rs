@@ -80,6 +80,8 @@ const ADVICE: [(&[u16], &str); 15] = [
     ),
 ];
 
+/// Empties the cluster, and loads the dump as the cluster's user. Returns notes on what was left
+/// out or changed.
 pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
     let path = dump.to_owned();
     let file = tokio::task::spawn_blocking(move || DumpFile::open(&path, "--result-file"))
@@ -180,6 +182,7 @@ async fn check_loaded_databases(
     }))
 }
 
+/// Fails if a loaded table keeps its rows on disk with another storage engine than InnoDB.
 async fn require_only_innodb(session: &mut Session) -> Result<()> {
     let other = format!(
         "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} \

@@ -12,7 +12,9 @@ const END_COLUMN: usize = 4;
 const EVENTS_PER_QUERY: u32 = 10_000;
 
 pub(super) struct Event<'a> {
+    /// The event's type as the server names it, such as `Query`.
     pub kind: &'a str,
+    /// The offset at which the event ends.
     pub end: u64,
     /// For a statement, its text. It begins with `use NAME; ` if its session had selected a
     /// database.

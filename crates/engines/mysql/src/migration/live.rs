@@ -98,7 +98,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Whether the cluster has applied changes beyond this position.
+    /// Whether the cluster has applied changes beyond this position. DDL that was applied but not
+    /// yet recorded is recorded first.
     pub async fn is_past(&mut self, position: &BinlogPosition) -> Result<bool> {
         self.record_applied_ddl().await?;
         Ok(self
@@ -107,6 +108,7 @@ impl<'a> Follower<'a> {
             .is_some_and(|reached| reached.sort_key() > position.sort_key()))
     }
 
+    /// Whether the source's log has DDL for the database after this position.
     pub async fn has_ddl_after(&mut self, position: &BinlogPosition) -> Result<bool> {
         for (begin, end) in log_ranges(&mut self.source_session, Some(position.clone()), None)
             .await?
@@ -157,6 +159,7 @@ impl<'a> Follower<'a> {
                            the schema it has applied; start the migration again";
             return Err(Error::failed(ErrorCode::SourceLogGone, message));
         };
+        // This counts the DDL statements after the last row event, which begins with `Table_map`.
         let mut unrecorded = 0;
         for (begin, end) in ranges {
             let count = |event: Event| {
@@ -170,6 +173,8 @@ impl<'a> Follower<'a> {
             for_each_event(&mut self.cluster_session, &begin.file, begin.offset..end, count)
                 .await?;
         }
+        // Those are the first DDL statements of the source's log that count as missing. So the
+        // applied position moves to the end of the last of them.
         if unrecorded > 0 {
             let mut changes = vec![];
             for (begin, end) in self.missing_ranges(None).await? {
@@ -222,6 +227,8 @@ impl<'a> Follower<'a> {
         let client = self.create_applier().await?;
         let (program, vendor_flags) = dialect(self.node).binlog_tool;
         for (begin, end) in ranges {
+            // DDL cannot record its position. So the end of the cluster's own log is noted first,
+            // from which `record_applied_ddl` searches after a crash.
             if !self.ddl_positions(&begin, end).await?.is_empty()
                 && let Some(cluster_end) = end_of_log(&mut self.cluster_session).await?
             {

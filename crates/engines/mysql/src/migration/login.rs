@@ -52,6 +52,8 @@ impl SourceLogin {
     }
 }
 
+/// Writes the option file with which the tools log in at the source. The files are deleted when the
+/// result is dropped.
 pub(super) async fn source_login(node: &Node, source: &SourceDatabase) -> Result<SourceLogin> {
     let ca = match source.ca.clone() {
         Some(pem) => Some(LoginFile::with_content(node, pem).await?),

@@ -53,6 +53,7 @@ const NOT_SYSTEM_DATABASE: &str =
 /// The `MigrationPreflight::source_state` of a source that was read-only already.
 const WAS_READ_ONLY: &str = "read-only";
 
+/// Whether the source is read-only: the database in MySQL, or the whole server in MariaDB.
 async fn is_read_only(
     node: &Node,
     source: &SourceDatabase,

@@ -81,6 +81,7 @@ pub(super) async fn feed_client<F: Filter>(
     let output = Some(client_output.map_or_else(|| File::create("/dev/null"), Ok)?);
     let streams = ToolStreams { input: Some(File::from(OwnedFd::from(client_input))), output };
     let loaded = node.runtime.exec_with_streams(client, streams).await?;
+    // A broken pipe only means that the client has exited, so its own error is reported then.
     match filtering.await.map_err(Error::internal)? {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(unreadable(e)),
         Ok(filter) if loaded.status == 0 => Ok(filter),
@@ -119,6 +120,7 @@ pub(super) async fn feed_client_from_tool<F: Filter>(
     ))
 }
 
+/// Passes each line of `input` through the filter, and counts its bytes as progress.
 fn run_filter(
     input: impl Read,
     filter: &mut impl Filter,

@@ -41,9 +41,9 @@ pub(super) async fn begin(
     } else {
         session.run(ACTION, BEGIN).await?;
         let status = session.rows(ACTION, "SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position')").await?;
-        BinlogPosition::read(
-            &status.into_iter().filter_map(|row| row.into_iter().nth(1)).collect::<Vec<_>>(),
-        )
+        // MariaDB returns two rows of name and value: first the file, then the offset.
+        let values: Vec<_> = status.into_iter().filter_map(|row| row.into_iter().nth(1)).collect();
+        BinlogPosition::read(&values)
     };
     session.run(ACTION, "SAVEPOINT unlocked").await?;
     Ok(position)

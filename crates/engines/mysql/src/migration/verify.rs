@@ -18,6 +18,8 @@ use std::time::Duration;
 
 const MAX_ATTEMPTS: usize = 5;
 
+/// Compares all rows and definitions. It tries again if the two sides were not at the same
+/// position, or if definitions changed during the comparison.
 pub(super) async fn verify(node: &Node, source: &SourceDatabase) -> Result<LiveVerification> {
     let mut follower = Follower::open(node, source).await?;
     for _ in 0..MAX_ATTEMPTS {
@@ -30,7 +32,8 @@ pub(super) async fn verify(node: &Node, source: &SourceDatabase) -> Result<LiveV
     Err(Error::conflict(ErrorCode::SourceRedefined, message))
 }
 
-/// Compares once. Returns `None` if the two sides were not at the same position.
+/// Compares once. Returns `None` if the result would be meaningless: the cluster is already past
+/// the snapshot, or the sides differ and the source has run DDL since the snapshot.
 async fn try_verify(
     node: &Node,
     source: &SourceDatabase,
@@ -42,7 +45,7 @@ async fn try_verify(
     let position = snapshot::begin(node, &mut session, snapshot::WITH_POSITION)
         .await?
         .ok_or_else(no_position_error)?;
-    // A transaction is in the log before snapshots see it.
+    // A transaction is in the log before snapshots see it, so the cluster may be ahead.
     if follower.is_past(&position).await? {
         return Ok(None);
     }

@@ -15,12 +15,15 @@ const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "information_schema", "perf
 /// The first words of statements that concern the session and no database.
 const SESSION_KEYWORDS: [&str; 6] = ["SET", "START", "BEGIN", "COMMIT", "ROLLBACK", "UNLOCK"];
 
+/// What the statements so far have said about the dump's databases.
 pub(super) struct Databases {
     /// The cluster's database.
     default_database: String,
+    /// The database that the last `USE` has selected.
     current: String,
     /// The name that the dump's database had on its old server.
     old_name: Option<String>,
+    /// The databases that the dump has created so far.
     created: BTreeSet<String>,
     /// Whether the cluster's database is still empty.
     is_default_empty: bool,
@@ -82,6 +85,7 @@ impl Databases {
         name == self.default_database || self.created.contains(name)
     }
 
+    /// Handles `USE`. A database that the dump has not created is created first.
     fn use_database(&mut self, name: String, notes: &mut Notes) -> StatementAction {
         self.current.clone_from(&name);
         if SYSTEM_DATABASES.contains(&name.as_str()) {
@@ -113,6 +117,7 @@ impl Databases {
         if SYSTEM_DATABASES.contains(&name.as_str()) {
             return StatementAction::Skip;
         }
+        // `ALTER DATABASE` may leave out the name, and continue with an option.
         let is_named = !statement.token(at).is_any(&[
             "DEFAULT",
             "CHARACTER",
@@ -147,6 +152,7 @@ impl Databases {
         kind: Option<usize>,
         notes: &mut Notes,
     ) -> StatementAction {
+        // In a system database, a statement is kept only if its first tokens name another database.
         if SYSTEM_DATABASES.contains(&self.current.as_str()) {
             let is_qualified = |at: usize| {
                 statement.has_words_at(at + 1, &["."]) && self.exists(&statement.token(at).value())
@@ -155,6 +161,7 @@ impl Databases {
                 return StatementAction::Skip;
             }
         }
+        // A definition in the cluster's database, or one that names it, may put something into it.
         if self.is_default_empty
             && statement.token(0).is_any(&["CREATE", "ALTER", "RENAME", "EXECUTE"])
         {
@@ -162,6 +169,8 @@ impl Databases {
                 && statement.tokens.iter().all(|token| token.value() != self.default_database);
         }
         let Some(kind) = kind.map(|at| statement.token(at)) else { return StatementAction::Keep };
+        // `indexes` collects the tokens with the database's old name, which are replaced below. In
+        // tables and views, the server itself prints that name before each sequence.
         let is_defined_by_server = kind.is_any(&["TABLE", "VIEW"]);
         let mut indexes =
             if is_defined_by_server { databases_of_sequences(statement) } else { vec![] };
@@ -190,13 +199,14 @@ impl Databases {
     }
 
     /// Whether this is the old name of the database that goes into the cluster's. If no comment has
-    /// named it, the first unknown name counts.
+    /// named it, the first unknown name that is passed here is stored as the old name.
     fn is_old_name(&mut self, name: &str) -> bool {
         self.current == self.default_database
             && !self.exists(name)
             && self.old_name.get_or_insert_with(|| name.into()).as_str() == name
     }
 
+    /// Replaces the tokens at these indexes with the name of the cluster's database.
     fn rename(&self, statement: &mut Statement<'_>, indexes: Vec<usize>, notes: &mut Notes) {
         for at in indexes {
             notes.add(&format!(

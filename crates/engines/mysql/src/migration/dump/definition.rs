@@ -22,18 +22,23 @@ const OBJECT_KINDS: [&str; 13] = [
 /// The storage engines that store rows in their own files, and that InnoDB can replace.
 pub(super) const CONVERTIBLE_ENGINES: [&str; 4] = ["MyISAM", "Aria", "ARCHIVE", "CSV"];
 const SEQUENCE_FUNCTIONS: [&str; 3] = ["nextval", "lastval", "setval"];
+/// The keywords that a table's name follows.
 const BEFORE_A_TABLE: [&str; 8] =
     ["FROM", "JOIN", "STRAIGHT_JOIN", "INTO", "UPDATE", "TABLE", "VIEW", "REFERENCES"];
 
 /// Returns the index of the token that says what a statement creates, alters or drops.
 pub(super) fn object_kind_index(statement: &Statement<'_>) -> Option<usize> {
-    statement.token(0).is_any(&["CREATE", "ALTER", "DROP"]).then_some(())?;
+    if !statement.token(0).is_any(&["CREATE", "ALTER", "DROP"]) {
+        return None;
+    }
     let from = definer_tokens(statement).map_or(1, |account| account.end);
     (from..)
         .find(|at| !is_before_kind(statement.token(*at)))
         .filter(|at| statement.token(*at).is_any(&OBJECT_KINDS))
 }
 
+/// Whether the token can stand between the verb and the kind of object, like `OR REPLACE` in
+/// `CREATE OR REPLACE VIEW`.
 fn is_before_kind(token: Token<'_>) -> bool {
     token.is_any(&[
         "OR",
@@ -88,7 +93,7 @@ pub(super) fn definer_tokens(statement: &Statement<'_>) -> Option<Range<usize>> 
 
 /// Gives an enabled event the status `DISABLE ON REPLICA`, because it would change the data while
 /// that is loaded and compared. The cluster enables such events afterwards. Returns whether the
-/// event had that status already.
+/// event had that status already. `replica` is the vendor's keyword: `REPLICA` or `SLAVE`.
 pub(super) fn disable_event(statement: &mut Statement<'_>, replica: &str) -> bool {
     let Some(schedule) = statement.position(&["ON", "SCHEDULE"]) else { return false };
     let is_after_schedule = |at: &usize| {
@@ -112,6 +117,9 @@ pub(super) fn disable_event(statement: &mut Statement<'_>, replica: &str) -> boo
 /// Converts a table to InnoDB, and removes the options that InnoDB refuses. Returns whether it had
 /// another engine.
 pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
+    // `options` are the indexes of the tokens that may begin an option: those outside of
+    // parentheses, and all from `PARTITION BY` on, as each partition can name an engine. They end
+    // at a `SELECT`.
     let mut options = statement.top_level_indexes();
     options.truncate(
         options.iter().position(|at| statement.token(*at).is("SELECT")).unwrap_or(options.len()),
@@ -125,6 +133,7 @@ pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
                 .take_while(|at| !statement.token(*at).is("SELECT")),
         );
     }
+    // Returns the index of an option's value. The `=` before it is optional.
     let value = |at: usize| at + 1 + usize::from(statement.has_words_at(at + 1, &["="]));
     let has_option = |at: usize, name: &str, values: &[&str]| {
         statement.token(at).is(name) && statement.token(value(at)).names_any(values)
@@ -176,6 +185,8 @@ pub(super) fn database_qualifiers(statement: &Statement<'_>, database: &str) -> 
         let before = statement.tokens[..*at].iter().rev().find(|token| !token.is("("));
         let is_table = before.is_some_and(|word| word.is_any(&BEFORE_A_TABLE))
             && !is_in_function(statement, *at);
+        // The name is a database before a table, in the head of a trigger, in `name.table.column`,
+        // and in `name.function(`.
         is_table || *at < trigger_head || statement.token(at + 3).is_any(&[".", "("])
     };
     let is_named = |at: &usize| {

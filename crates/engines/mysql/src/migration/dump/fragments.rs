@@ -54,7 +54,9 @@ pub(super) fn next_fragment<'a>(
         return Ok(None);
     }
     if !splitter.is_in_statement() {
-        if let Some(length) = marker_length(line).filter(|_| !splitter.is_in_comment()) {
+        if !splitter.is_in_comment()
+            && let Some(length) = marker_length(line)
+        {
             *line = &line[length..];
             return Ok(Some(DumpFragment::Between(b"")));
         }
@@ -74,7 +76,9 @@ pub(super) fn next_fragment<'a>(
     Ok((delimiter > 0).then(|| DumpFragment::Statement(splitter.take())))
 }
 
-/// Returns the number of leading bytes that belong to no statement.
+/// Returns the number of leading bytes that belong to no statement. Those are whitespace, a
+/// comment, or a `DELIMITER` command, which is applied to `splitter`. `None` if a statement begins
+/// here. Fails for any other command of the client.
 fn gap_length(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String> {
     if splitter.is_in_comment() {
         return Ok(Some(splitter.next_span(line).1));
@@ -125,12 +129,17 @@ fn gap_length(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, Str
 fn bare_use_length(splitter: &Splitter, line: &[u8]) -> Option<usize> {
     let mut words = tokens(line, true);
     words.next().filter(|word| word.is("USE") && word.offset == 0)?;
-    let name = words.next().filter(|_| words.next().is_none())?;
-    (!name.text.windows(splitter.delimiter.len()).any(|window| window == splitter.delimiter))
-        .then(|| name.end())
+    let name = words.next()?;
+    if words.next().is_some() {
+        return None;
+    }
+    let has_delimiter =
+        name.text.windows(splitter.delimiter.len()).any(|window| window == splitter.delimiter);
+    (!has_delimiter).then(|| name.end())
 }
 
 /// Returns how many bytes belong to the statement, and the length of its delimiter if that follows.
+/// That length is 0 if the statement continues on the next line.
 fn statement_length(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usize), String> {
     let mut at = 0;
     while at < line.len() {
@@ -142,6 +151,7 @@ fn statement_length(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usiz
             (Span::Quoted | Span::Comment, _) => length,
             (_, [b'\\', b'g' | b'G', ..]) => return Ok((at, 2)),
             (_, [b'\\', b'.', ..]) => return Err(SOURCE_COMMAND_ERROR.into()),
+            // `\N` is no command: it means NULL.
             (_, [b'\\', command @ b'!'..=b'~', ..]) if *command != b'N' => {
                 return Err(client_command_error(&format!("\\{}", char::from(*command))));
             }
@@ -161,6 +171,8 @@ fn marker_length(line: &[u8]) -> Option<usize> {
     line.starts_with(BYTE_ORDER_MARK).then_some(BYTE_ORDER_MARK.len())
 }
 
+/// Returns the length of a comment that fills the rest of the line. Fails if it has a CR or a zero
+/// byte, which show that the file is not an ordinary dump.
 fn line_comment_length(comment: &[u8]) -> Result<usize, String> {
     match comment.trim_ascii_end() {
         text if text.contains(&b'\r') => Err(CARRIAGE_RETURN_ERROR.into()),

@@ -26,6 +26,7 @@ impl Token<'_> {
         words.iter().any(|word| self.is(word))
     }
 
+    /// Whether the token is a string in single or double quotes.
     pub fn is_text(&self) -> bool {
         matches!(self.text, [b'\'' | b'"', ..])
     }
@@ -93,6 +94,8 @@ fn skipped_length(rest: &[u8]) -> Option<usize> {
     }
 }
 
+/// Returns the length of the quoted text at the start of `rest`, with its quotes. A doubled quote
+/// does not end it. Without a closing quote, it is all of `rest`.
 fn quoted_length(rest: &[u8], backslash_escapes: bool) -> usize {
     let mut offset = 1;
     while offset < rest.len() {
@@ -135,6 +138,7 @@ impl<'a> Statement<'a> {
         words.iter().enumerate().all(|(n, word)| self.token(index + n).is(word))
     }
 
+    /// Returns the index of the first token from which these words follow each other.
     pub fn position(&self, words: &[&str]) -> Option<usize> {
         (0..self.tokens.len()).find(|at| self.has_words_at(*at, words))
     }
@@ -157,13 +161,14 @@ impl<'a> Statement<'a> {
         }
     }
 
+    /// Inserts `new` and a space before the token with the index `before`.
     pub fn insert(&mut self, before: usize, new: &str) {
         let offset = self.token(before).offset;
         self.edits.push((offset..offset, format!("{new} ")));
     }
 
     /// Writes the edited statement with as many lines as before, so that errors name the line of
-    /// the file.
+    /// the file. An edit that overlaps an earlier one is skipped.
     pub fn write(mut self, output: &mut impl std::io::Write) -> std::io::Result<()> {
         self.edits.sort_by_key(|(old, _)| (old.start, old.end));
         let mut offset = 0;
@@ -184,6 +189,7 @@ impl<'a> Statement<'a> {
     }
 }
 
+/// Returns only the line feeds of the text.
 pub(super) fn line_ends(text: &[u8]) -> Vec<u8> {
     text.iter().copied().filter(|byte| *byte == b'\n').collect()
 }

@@ -5,6 +5,7 @@ use super::statement::{Statement, Token};
 
 const COMPLETED: &str = "Dump completed";
 
+/// Tracks what the dump has opened and not yet closed.
 #[derive(Default)]
 pub(super) struct TruncationCheck {
     has_statements: bool,
@@ -20,6 +21,7 @@ pub(super) struct TruncationCheck {
     /// because exports have DDL inside it.
     is_in_transaction: bool,
     is_without_autocommit: bool,
+    /// Whether rows were changed without autocommit, and nothing has committed them since.
     has_uncommitted_rows: bool,
 }
 
@@ -53,12 +55,14 @@ impl TruncationCheck {
         } else if self.tool == Some(Tool::Adminer)
             && text.get(..10).is_some_and(|date| date.parse::<jiff::civil::Date>().is_ok())
         {
+            // Adminer ends its dump with a comment that begins with the date.
             self.tool = None;
             self.is_without_key_checks = false;
         }
         Ok(())
     }
 
+    /// Tracks the transactions and table locks that a statement begins or ends.
     pub fn read_statement(&mut self, statement: &Statement<'_>) {
         let verb = statement.token(0);
         let next = statement.token(1);
@@ -74,17 +78,20 @@ impl TruncationCheck {
         } else if verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
             self.has_uncommitted_rows |= self.is_without_autocommit;
         } else if verb.is_any(&["LOCK", "UNLOCK"]) {
+            // `LOCK` commits implicitly. `UNLOCK` does so only if tables are locked.
             self.has_uncommitted_rows &= verb.is("UNLOCK") && !self.has_locks;
             self.has_locks = verb.is("LOCK");
         } else if verb
             .is_any(&["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "ANALYZE", "OPTIMIZE"])
             && !next.is("TEMPORARY")
         {
+            // DDL commits implicitly.
             self.has_uncommitted_rows = false;
         }
     }
 
-    /// Reads one assignment of a `SET`.
+    /// Reads one assignment of a `SET`. `name` is in lower case, with `@` for a user variable.
+    /// Dumps save a setting with `@OLD_X = @@X`, and restore it near their end with `X = @OLD_X`.
     pub fn read_assignment(&mut self, name: &str, value: &[Token<'_>]) {
         let last = value.last().copied().unwrap_or_default();
         if self
@@ -151,6 +158,8 @@ fn missing_end_error(sign: &str) -> String {
     incomplete_error(sign, &format!("-- {COMPLETED}"))
 }
 
+/// Returns the message for a truncated dump. `sign` says what shows the truncation, and `end` is
+/// the line that a complete dump would end with.
 pub(super) fn incomplete_error(sign: &str, end: &str) -> String {
     format!(
         "it is not complete: {sign}. Dump or copy it again. Only a script that you wrote or shortened yourself may just lack the line \"{end}\" at its end"
