@@ -81,7 +81,9 @@ impl AccountManager for MariaDb {
     }
 }
 
-/// Restarts replication at its position with the current password, if that has changed.
+/// Restarts replication at its position with the current password, if that has changed. `host` and
+/// `port` are those of the replica's primary. Does nothing unless they are an IP address and a port
+/// number.
 async fn update_replication_password(
     node: &Node,
     session: &mut Session,
@@ -199,6 +201,7 @@ pub(super) fn bootstrap_statements(node: &Node) -> Vec<String> {
     statements
 }
 
+/// Creates or updates all accounts and their privileges, and the cluster's database.
 async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &replication_and_user_statements(node)).await?;
     ensure_database(node, session).await?;

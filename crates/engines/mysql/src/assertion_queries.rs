@@ -5,7 +5,7 @@
 
 use crate::{
     MariaDb,
-    connect::{self, cells, error_message, server_error},
+    connect::{self, STATEMENT_TIMEOUTS, cells, error_message, server_error},
     names::socket,
 };
 use async_trait::async_trait;
@@ -124,10 +124,13 @@ async fn run_read_only(
 
 /// Converts the error of a query, and keeps the server's message.
 fn query_error(e: sqlx::Error) -> Error {
+    const SYNTAX_ERROR: u16 = 1064;
     let message = format!("the query failed: {}", error_message(&e));
     match server_error(&e).map(|(number, _)| number) {
-        Some(1969 | 3024) => Error::timed_out("it took too long and was cancelled"),
-        Some(1064) => {
+        Some(number) if STATEMENT_TIMEOUTS.contains(&number) => {
+            Error::timed_out("it took too long and was cancelled")
+        }
+        Some(SYNTAX_ERROR) => {
             Error::invalid("query", format!("must be a single query: {}", error_message(&e)))
         }
         // The database, table or column does not exist.

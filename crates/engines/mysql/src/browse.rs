@@ -105,6 +105,8 @@ impl DataBrowser for MariaDb {
                 .flatten()
                 .map(|name| ident(&name)),
         );
+        // One more character and one more row than a page shows are read, to detect that more
+        // follow.
         let max_chars = max_value_chars(columns.len());
         let values =
             Vec::from_iter(columns.iter().map(|column| column.prefix_expression(max_chars + 1)));
@@ -137,8 +139,8 @@ impl DataBrowser for MariaDb {
     }
 }
 
-/// The server sorts by the beginning of a long text only, so rows are told apart by a hash of their
-/// values.
+/// Returns an SQL expression that hashes a row's values, to give rows a stable order. The values
+/// themselves are not enough for that, because the server sorts only by the start of a long text.
 fn row_hash(values: &[String]) -> String {
     let parts = Vec::from_iter(
         values.iter().map(|value| format!("IFNULL(HEX(CAST({value} AS BINARY)), '-')")),

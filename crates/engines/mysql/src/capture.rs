@@ -115,6 +115,7 @@ struct BackupStream {
     metadata: BackupMetadata,
     /// The table counts before the backup. They are exact only if they are the same afterwards.
     tables_before: Counts,
+    /// Whether `next` has returned the stream's entry.
     is_opened: bool,
 }
 
@@ -207,9 +208,11 @@ struct BackupToolReader {
     pipe: PipeReader,
     /// Output that was buffered on disk before the storage asked for it.
     disk_buffer: Option<File>,
+    /// Tracks the names of the files that have passed in the stream.
     files: StreamFiles,
     /// Whether the table definitions have begun, after which the consistency point follows.
     has_definitions: bool,
+    /// The task that runs the tool. `None` once its result was taken.
     tool: Option<JoinHandle<Result<ToolOutput>>>,
     /// The option file with the password. It is deleted once the tool has logged in.
     login: Option<LoginFile>,
@@ -245,6 +248,7 @@ impl BackupToolReader {
     fn buffer_rest(&mut self) -> Result<()> {
         let path = self.context.node.paths.run.join("backup.rest");
         let mut file = files::create(&path)?;
+        // The open file stays usable without its name, and a crash leaves nothing behind.
         files::remove_file(&path)?;
         let mut buffer = vec![0; 1 << 20];
         let mut size = 0;
@@ -294,6 +298,8 @@ impl BackupToolReader {
 }
 
 impl Read for BackupToolReader {
+    /// Returns the output that is buffered on disk, if any, and else reads from the pipe. At the
+    /// first table definition it waits for a group backup's gate, and then buffers the rest.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if self.context.progress.is_cancelled() {
             return Err(io::Error::other("the backup was cancelled"));
@@ -331,6 +337,8 @@ impl Drop for BackupToolReader {
     }
 }
 
+/// Runs `mariadb-backup`, which streams to `output`. `login` is the argument that names the option
+/// file with the password.
 async fn run_tool(node: Node, login: String, output: File) -> Result<ToolOutput> {
     let mut args = vec![login, "--backup".into(), "--stream=xbstream".into()];
     // At the end, commits wait for the tool's next read of the redo log. By default it reads once a

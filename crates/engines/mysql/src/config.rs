@@ -89,7 +89,8 @@ fn configuration(node: &Node) -> String {
         Exposure::Isolated => lines.extend(isolated_lines(node)),
     }
     let is_member = node.exposure == Exposure::Served && node.plan.peers.is_some();
-    render(&lines) + &if is_member { galera_config::sst_sections(node) } else { String::new() }
+    let galera_sections = if is_member { galera_config::sst_sections(node) } else { String::new() };
+    render(&lines) + &galera_sections
 }
 
 /// Returns the text of an option file with these lines in `[mysqld]`.
@@ -114,6 +115,8 @@ fn common_lines(node: &Node) -> Vec<ConfigLine> {
     ]
 }
 
+/// Returns the options of a node that serves clients. If an option appears twice, the server uses
+/// the later line, so the order matters.
 fn served_lines(node: &Node) -> Vec<ConfigLine> {
     let mut lines: Vec<ConfigLine> = vec![
         ("bind_address", node.plan.address.to_string()),
@@ -208,6 +211,8 @@ pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
 pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<ConfigureOutcome> {
     let wanted = parameters::wanted_settings((dialect(node).parameters)(), &node.plan.settings)?;
     let old_config = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
+    // The old option file has a line for each setting that was chosen. The time zone has another
+    // name there, or is left out (see `zone_setting`), so it always counts as chosen.
     let was_chosen = |name: &str| {
         name == TIME_ZONE || old_config.lines().any(|line| line.split(' ').next() == Some(name))
     };

@@ -117,6 +117,7 @@ pub(super) async fn admin_session_if_running(node: &Node) -> Result<Option<Sessi
     unless_stopped(node, admin_session(node).await).await
 }
 
+/// Like [`admin_session`], but returns the original error, so that the caller can read its code.
 pub(super) async fn try_admin_session(node: &Node) -> sqlx::Result<Session> {
     let mut session = open_session(
         &node.plan.name,
@@ -281,6 +282,8 @@ impl Session {
         Ok(result.rows_affected())
     }
 
+    /// Runs a statement with the session's timeout. Unlike [`Session::rows`], it returns the
+    /// original rows and error, so that the caller can read the server's error code.
     pub async fn try_rows(&mut self, statement: &str) -> sqlx::Result<Vec<MySqlRow>> {
         let reply = raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(self.conn.get()?);
         timeout(self.reply_timeout, reply).await.unwrap_or_else(|_| Err(timeout_error("no answer")))

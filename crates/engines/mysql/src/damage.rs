@@ -20,6 +20,7 @@ pub(super) async fn find_recent_corruption(node: &Node, now: Time) -> Result<Opt
     Ok(lines.iter().rev().find_map(|line| damaged_location(line, now)))
 }
 
+/// Returns where the corrupt page is, if this line of the error log is a recent report of one.
 fn damaged_location(line: &str, now: Time) -> Option<String> {
     let message = line.split_once('[')?.1.strip_prefix("ERROR] ")?;
     if !MESSAGES.iter().any(|start| message.starts_with(start))

@@ -29,6 +29,8 @@ const HASHING_COMPONENT: &str = "component_classic_hashing";
 
 #[async_trait]
 impl ServerMaintenance for MariaDb {
+    /// Starts the event scheduler of a multi-primary node, and applies the defaults. The second
+    /// step runs even if the first fails.
     async fn repair(&self, node: &Node) -> Result<()> {
         // The agent may have ended between the start of the server and that of its scheduler.
         let scheduler_result = event_owners::after_start(node).await;
@@ -44,10 +46,12 @@ pub(super) async fn apply_or_warn(node: &Node) {
     }
 }
 
-/// Writes only what is missing, and may run at any moment.
+/// Applies all defaults to the running server. An isolated instance gets only the time zones and
+/// the hash functions. It writes only what is missing, and may run at any moment.
 async fn apply_defaults(node: &Node) -> Result<()> {
     const ACTION: &str = "installing its hash functions";
-    // This runs once for each process of the server, and so also after a crash.
+    // `apply_defaults` runs for each new process of the server, also after a crash. So this is the
+    // place to fill MySQL's password cache, which is empty after a start.
     login_cache::fill(node).await;
     let mut session = admin_session(node).await?;
     session
@@ -59,6 +63,7 @@ async fn apply_defaults(node: &Node) -> Result<()> {
     }
     time_zones::load(&mut session).await?;
     if node.exposure == Exposure::Served {
+        // The marker shows that the time zones are loaded, so that the option file may name one.
         if !files::is_file(zone_setting::marker_file(node)) {
             node.put_files(vec![private_file(zone_setting::marker_file(node), String::new())])
                 .await?;

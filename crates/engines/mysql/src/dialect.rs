@@ -8,14 +8,16 @@ use mainstay_model::route::{ClientTls, TlsFlag};
 pub(super) const WIRE: WireProtocol =
     WireProtocol { refusal, plain_text_refusal, client_tls, ..WireProtocol::PLAIN };
 
-/// The clients share no option for TLS in a URL. mysql2 and Knex read `ssl` as JSON, here
-/// `{"ca":…}`, and can name no file. They stop at `#`, and so do not warn of an unknown option.
-/// SQLAlchemy reads on, and replaces `ssl` with its own options that begin with `ssl_`.
+/// The template of a connection URL that verifies the server's certificate. It has two sets of
+/// options, because clients share none for TLS. mysql2 and Knex read `ssl` as JSON, here
+/// `{"ca":…}`, and cannot name a file. They stop at `#`, and so do not warn of an unknown option.
+/// SQLAlchemy also reads the part after `#`, whose `ssl_` options replace `ssl`.
 pub(super) const TLS_URL: &str = "mysql://{}?ssl=%7B%22ca%22%3A{ca}%7D#&ssl_ca=ca.pem";
-/// The same with `{"rejectUnauthorized":false}`.
+/// Like [`TLS_URL`], but without verification: its JSON is `{"rejectUnauthorized":false}`.
 pub(super) const UNVERIFIED_TLS_URL: &str =
     "mysql://{}?ssl=%7B%22rejectUnauthorized%22%3Afalse%7D#&ssl_check_hostname=false";
 
+/// A hint for users on parameters that are not among the cluster's settings.
 pub(super) const OTHER_PARAMETERS: Option<&str> = Some(
     "parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection",
 );
@@ -34,8 +36,8 @@ fn plain_text_refusal(reason: &str) -> Vec<u8> {
     [&(packet.len() as u32).to_le_bytes()[..3], &[2], &packet].concat()
 }
 
-/// The client's capabilities follow the four bytes of the packet's header, low byte first.
-/// `CLIENT_SSL` is 0x0800.
+/// Says where a client's first packet shows that it wants TLS. Its capability flags follow the four
+/// bytes of the header, low byte first. So `CLIENT_SSL`, 0x0800, is the bit 0x08 of byte 5.
 fn client_tls() -> ClientTls {
     ClientTls { flag: Some(TlsFlag { offset: 5, mask: 0x08 }), ..ClientTls::default() }
 }

@@ -24,10 +24,12 @@ pub(super) struct Server {
     pub has_backup: fn(&Path) -> bool,
     /// Parses the output of `--version`.
     pub version: fn(&str) -> Option<String>,
+    /// The oldest supported version. Older installations are ignored.
     pub oldest: [u32; 3],
 }
 
-/// Before 10.11.8, `mariadb-backup` blocks commits while it copies the tables.
+/// Versions before 10.11.8 are not supported, because their `mariadb-backup` blocks commits while
+/// it copies the tables.
 pub(super) const MARIADB: Server = Server {
     program: "mariadbd",
     has_backup: |base| host_files::is_file(base.join("bin/mariadb-backup")),
@@ -35,6 +37,8 @@ pub(super) const MARIADB: Server = Server {
     oldest: [10, 11, 8],
 };
 
+/// Returns the usable installations of `server`, newest first. `extra` are the folders with
+/// unpacked packages.
 pub(super) async fn discover(
     server: &Server,
     runtime: &dyn Runtime,

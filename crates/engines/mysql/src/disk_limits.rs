@@ -55,6 +55,7 @@ impl DiskLimits for MariaDb {
             );
             return Err(Error::failed(ErrorCode::NoSpace, message).with_action(release));
         }
+        // Galera nodes have no binary log. The members of a MySQL group have one.
         let has_log = node.plan.peers.is_none() || !dialect(node).has_galera;
         let loss = if has_log { purge(node, request).await? } else { None };
         if request.goal == CleanupLevel::Routine {
@@ -63,6 +64,8 @@ impl DiskLimits for MariaDb {
         Ok(loss)
     }
 
+    /// Cancels the longest-running client statement that may be writing temporary files. Returns
+    /// whether there was one.
     async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
         const ACTION: &str = "cancelling a query";
         let (is_spilling, kill_scope) = match dialect(node).vendor {
@@ -90,6 +93,8 @@ async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
         session.rows(ACTION, SHOW_LIMITS).await?.into_iter().filter_map(first_two_values)
     {
         let Ok(current) = current.parse::<u64>() else { continue };
+        // A binary log may take a fortieth of the disk, and its size limit is only ever lowered.
+        // The other variables limit temporary files.
         let wanted = match name.as_str() {
             MAX_BINLOG_SIZE => round_down_to_step(request.space.total_bytes / 40)
                 .max(MIN_BINLOG_BYTES)

@@ -18,8 +18,8 @@ use mainstay_drivers::{
 use mainstay_model::{Error, node::NodeRole};
 use std::{collections::BTreeMap, path::Path};
 
-/// Returns `None` if the role file is missing, because the server does not start then. `log_end`
-/// reads the vendor's binary log.
+/// Reads the role and the end of the binary log of a stopped node. `log_end` reads the vendor's log
+/// format. Returns `None` if the role file is missing, because the server does not start then.
 pub(crate) async fn read(
     node: &Node,
     log_end: fn(&Path) -> Result<Option<WalEnd>>,
@@ -43,6 +43,8 @@ pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<WalEnd>> {
         data,
         &EventTypes { list: GTID_LIST, gtid: GTID },
         |server, event| {
+            // A GTID event begins with the sequence number (8 bytes) and the domain. All clusters
+            // write in domain 0.
             if event.get(8..).is_some_and(|domain| read_u32(domain) == 0) {
                 last_by_server.insert(u64::from(server), read_u64(event));
             }

@@ -19,6 +19,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Exposure, Node},
     multi_primary::MultiPrimary,
 };
+use mainstay_engine_support::Row;
 use mainstay_model::{
     amount::parse_bool,
     health::{EngineWarning, EngineWarningKind},
@@ -29,7 +30,8 @@ const SCHEDULER: &str = "event_scheduler";
 const ENABLED: &str = "ENABLED";
 const DISABLED: &str = "DISABLED";
 
-/// A one-time event that was due long ago needs no owner. Its time is in its own time zone.
+/// Selects the status of each event that needs an owner. A one-time event that was due more than a
+/// day ago needs none. The margin is a day, because its time is in its own time zone.
 const EVENT_STATUSES_QUERY: &str =
     "SELECT EVENT_SCHEMA, EVENT_NAME, STATUS FROM information_schema.EVENTS
  WHERE EXECUTE_AT IS NULL OR EXECUTE_AT > UTC_TIMESTAMP() - INTERVAL 1 DAY";
@@ -51,10 +53,12 @@ pub(super) fn config_line(node: &Node) -> Option<ConfigLine> {
     node.plan.peers.is_some().then(|| (SCHEDULER, "OFF".into()))
 }
 
+/// Whether `event_scheduler` is on, by the cluster's settings or else by the vendor's default.
 fn is_scheduler_wanted(node: &Node) -> bool {
     let chosen = node.plan.settings.get(SCHEDULER).and_then(|value| parse_bool(value));
     let rows = (dialect(node).parameters)();
-    chosen.unwrap_or_else(|| rows.iter().any(|row| row.0 == SCHEDULER && row.2 == "on"))
+    let is_on_by_default = |Row(name, _, default, ..): &Row| *name == SCHEDULER && *default == "on";
+    chosen.unwrap_or_else(|| rows.iter().any(is_on_by_default))
 }
 
 /// Gives up the events that came with a copy of another node, and then starts the scheduler. It

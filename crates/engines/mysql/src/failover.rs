@@ -49,6 +49,8 @@ impl FailoverControl for MariaDb {
         Ok(WritesStopped { position: current_position(node, &mut session).await?, stopped: false })
     }
 
+    /// Makes the server writable again, but only if its role file still says that it is the
+    /// primary.
     async fn resume_writes(&self, node: &Node) -> Result<()> {
         match role::is_replica(&node.paths.data) {
             Some(false) => {
@@ -96,6 +98,8 @@ impl FailoverControl for MariaDb {
         }
     }
 
+    /// Applies the relay log, and makes the node a writable primary. A repeated call only enables
+    /// the scheduled events.
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin_session(node).await?;
         let is_primary = replica_status(&mut session).await?.is_none()
@@ -110,6 +114,8 @@ impl FailoverControl for MariaDb {
         events::enable_replicated(&mut session).await
     }
 
+    /// Makes the node a replica of `upstream`. A stopped node only gets the role file for its next
+    /// start.
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let role = Role::ReplicaOf {
             address: upstream.address,

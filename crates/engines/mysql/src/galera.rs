@@ -194,8 +194,12 @@ impl SavedState {
         )
     }
 
+    /// Returns `None` if the UUID or the sequence number is unknown.
     fn position(&self) -> Option<WalPosition> {
-        let seqno = u64::try_from(self.seqno).ok().filter(|_| self.uuid != NIL_UUID)?;
+        if self.uuid == NIL_UUID {
+            return None;
+        }
+        let seqno = u64::try_from(self.seqno).ok()?;
         let text = format!("{}:{seqno}", self.uuid);
         Some(WalPosition::from_transactions(format!("galera/{}", self.uuid), text, seqno))
     }
@@ -210,9 +214,9 @@ fn is_partial(data: &Path, saved: Option<&SavedState>) -> bool {
     is_transfer && saved.is_none_or(|state| state.seqno < 0)
 }
 
-/// Returns the position `known`, lowered by one byte if the saved state shows an interruption that
-/// may have left the data incomplete. A node with equal data then bootstraps, and this one gets a
-/// state transfer.
+/// Returns the position by which the node that bootstraps the cluster is chosen. That is `known`,
+/// lowered by one byte if the saved state shows an interruption that may have left the data
+/// incomplete. Another node with equal data then wins, and this one gets a state transfer.
 fn bootstrap_position(saved: Option<&SavedState>, known: &SavedState) -> Option<WalPosition> {
     let position = known.position()?;
     let penalty = u64::from(saved.is_some_and(|state| state.uuid == NIL_UUID));

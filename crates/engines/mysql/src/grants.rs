@@ -22,16 +22,22 @@ const SYSTEM_DATABASE_GRANTS: [(&str, &str); 3] =
 pub(super) struct LoginStatements {
     /// Creates the account locked, unless it exists.
     pub create: String,
-    /// Set the passwords and limits, and unlock the account unless the user is disabled.
+    /// These statements set the passwords and limits, and unlock the account unless the user is
+    /// disabled.
     pub set: Vec<String>,
 }
 
+/// Creates or updates each database user of the plan. `login` returns the vendor's statements for
+/// an account. Does nothing on an isolated instance.
 pub(super) async fn ensure_all(
     node: &Node,
     session: &mut Session,
     login: &(dyn Fn(&DbAccount) -> LoginStatements + Sync),
 ) -> Result<()> {
-    for account in node.plan.accounts.users.iter().filter(|_| node.exposure == Exposure::Served) {
+    if node.exposure != Exposure::Served {
+        return Ok(());
+    }
+    for account in node.plan.accounts.users.iter() {
         ensure(node, session, &account.user, login(account)).await?;
     }
     Ok(())
@@ -126,14 +132,12 @@ async fn has_excess_privileges(session: &mut Session, user: &DbUser) -> Result<b
     let action = "reading the rights of a user";
     let user_filter = format!("WHERE User = {} AND Host = '%'", literal(&user.name));
     let flag = |is_set: bool| if is_set { "Y" } else { "N" };
-    let flags = [
-        matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner),
-        user.access == DbAccess::Owner,
-    ]
-    .map(flag);
+    // The rights to insert and to drop are enough to tell read, write and owner access apart.
+    let may_insert = flag(matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner));
+    let may_drop = flag(user.access == DbAccess::Owner);
     let expected: Vec<_> = database_patterns(user)
         .iter()
-        .map(|pattern| [pattern, flags[0], flags[1]].map(|text| Some(text.to_string())))
+        .map(|pattern| [pattern, may_insert, may_drop].map(|text| Some(text.to_string())))
         .collect();
     let granted = session
         .rows(

@@ -17,7 +17,9 @@ const DOMAIN: &str = "0";
 pub(super) fn parse(list: &str) -> Vec<Gtid> {
     let parse_gtid = |text: &str| {
         let mut parts = text.trim().split('-');
-        (parts.next()? == DOMAIN).then_some(())?;
+        if parts.next()? != DOMAIN {
+            return None;
+        }
         Some(Gtid { server: parts.next()?.parse().ok()?, number: parts.next()?.parse().ok()? })
     };
     list.split(',').filter_map(parse_gtid).collect()

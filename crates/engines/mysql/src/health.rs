@@ -23,6 +23,8 @@ const CONNECTIONS: &str = "
 SELECT COUNT(*) AS used, @@max_connections AS most FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('system user', 'event_scheduler') AND ID <> CONNECTION_ID()";
 
+/// Returns how many of the allowed connections are used, with advice for when they run out. `None`
+/// if the server does not report both numbers.
 pub(super) async fn connection_limit(
     node: &Node,
     session: &mut Session,

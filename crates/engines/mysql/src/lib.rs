@@ -1,4 +1,8 @@
-//! The MariaDB engine, for every installed version from 10.11.8 on.
+//! The MariaDB engine, for every installed version from 10.11.8 on, and the MySQL engine.
+//!
+//! The module `mysql` has the code that only MySQL needs. For most other work, [`MySql`] uses the
+//! trait implementations of [`MariaDb`], which look up the node's vendor in `dialect`. The rest of
+//! this text describes MariaDB.
 //!
 //! Replication uses GTIDs. **A node's role is stored in its data directory**, in an SQL file that
 //! the server runs before it accepts connections. Without that file the server does not start, and
@@ -76,4 +80,5 @@ mod zone_setting;
 
 pub use mysql::MySql;
 
+/// The MariaDB engine. Many of its trait implementations also serve MySQL nodes.
 pub struct MariaDb;

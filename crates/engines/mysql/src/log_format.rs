@@ -17,11 +17,14 @@ pub(super) fn parse_time(line: &str) -> Option<Time> {
     if first.ends_with('Z') {
         Time::parse(first)
     } else {
+        // MariaDB writes the hour without a leading zero.
         Time::parse(&format!("{first}T{:0>8}Z", words.next()?))
     }
 }
 
 impl LogFormat for MariaDb {
+    /// Says whether a line begins an entry, continues one, or is a heading. An entry of the slow
+    /// query log gets its time from its later line `SET timestamp=…`.
     fn parse_line(&self, line: &str) -> LogLine {
         if line.starts_with(SLOW_ENTRY_START) {
             return LogLine::Begins { at: None, severity: LogSeverity::Info, is_slow: true };
@@ -47,6 +50,8 @@ impl LogFormat for MariaDb {
         LogLine::Begins { at: Some(at), severity, is_slow: false }
     }
 
+    /// Removes the parts of an entry that may contain data. A slow query keeps only its user and
+    /// its timings. An entry of the error log keeps its first line, up to a quote or a statement.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         if line.starts_with(SLOW_ENTRY_START) {
@@ -57,8 +62,10 @@ impl LogFormat for MariaDb {
                 .unwrap_or_default();
             return format!("{line}\n{figures}\n{REDACTED}");
         }
+        if parse_time(line).is_none() {
+            return REDACTED.into();
+        }
         match ["'", "Query:", "Statement:"].iter().filter_map(|mark| line.find(mark)).min() {
-            _ if parse_time(line).is_none() => REDACTED.into(),
             Some(query_start) => format!("{}{REDACTED}", &line[..query_start]),
             None if line.len() < text.len() => format!("{line}\n{REDACTED}"),
             None => line.into(),

@@ -32,6 +32,8 @@ pub(crate) async fn pending_settings(
 
 /// Builds the observation. `replica_status` is the row of `SHOW SLAVE STATUS`, and
 /// `is_unstarted_replica` means that the node is a replica whose replication has not started.
+/// `server_status` has the number of `clients`, and for MariaDB the GTIDs that it has `written` and
+/// `applied`. MySQL's caller sets the position itself.
 pub(super) fn observe(
     server_status: &NamedRow,
     replica_status: Option<&NamedRow>,

@@ -22,6 +22,7 @@ pub(super) const NO_RESTART: bool = false;
 pub(super) const KB: u64 = 1 << 10;
 pub(super) const MB: u64 = 1 << 20;
 pub(super) const GB: u64 = 1 << 30;
+/// The number of seconds in 365 days.
 pub(super) const YEAR: i64 = 31_536_000;
 
 pub(super) fn count(min: i64, max: i64) -> ParameterKind {
@@ -304,7 +305,10 @@ pub(super) fn chosen_lines(
     settings: &BTreeMap<String, String>,
 ) -> Vec<(&'static str, String)> {
     rows.into_iter()
-        .filter_map(|row| Some((row.0, to_server_value(row.0, &row.1, settings.get(row.0)?)?)))
+        .filter_map(|Row(name, kind, ..)| {
+            let chosen = settings.get(name)?;
+            Some((name, to_server_value(name, &kind, chosen)?))
+        })
         .collect()
 }
 

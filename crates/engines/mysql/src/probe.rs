@@ -69,6 +69,8 @@ async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
+/// Observes the node, and adds its use of connections and whether it was started without the limit
+/// for its relay log.
 async fn observe_with_limits(
     node: &Node,
     session: &mut Session,
@@ -80,6 +82,7 @@ async fn observe_with_limits(
     Ok(observed)
 }
 
+/// Reads the node's role, position, clients and replicas, and its settings that wait for a restart.
 pub(crate) async fn observe_replication(
     node: &Node,
     session: &mut Session,
@@ -110,7 +113,8 @@ pub(crate) async fn observe_replication(
 
 /// Judges a node that does not answer on its socket by its process and its data.
 async fn observe_process(node: &Node, now: Time, reason: &str) -> NodeObservation {
-    // In a multi-primary cluster, a node without data gets it from another node.
+    // A missing role file means that the data is lost. That does not hold in a multi-primary
+    // cluster, where a node without data gets it from another node.
     observe_by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {reason}")),

@@ -27,6 +27,8 @@ WHERE TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE')
 
 #[async_trait]
 impl Rewinder for MariaDb {
+    /// Fails unless the former primary can follow `upstream` with its data as it is. No files need
+    /// to be rewound, so the plan has no state.
     async fn plan(
         &self,
         old: &Node,
@@ -101,7 +103,8 @@ pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
                 format!("{table} is not an InnoDB table, so it may differ after a crash"),
             ));
         }
-        // `CHECK TABLE` does not read long values, which have pages of their own.
+        // `CHECK TABLE`, which runs below, does not read long values, as they have pages of their
+        // own. This statement reads them, and returns NULL for a table that it cannot read.
         let checksums = session.rows(ACTION, &format!("CHECKSUM TABLE {table} EXTENDED")).await?;
         if checksums.iter().flatten().any(Option::is_none) {
             return Err(Error::integrity(format!("its table {table} cannot be read")));

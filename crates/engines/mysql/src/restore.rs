@@ -141,6 +141,8 @@ pub(super) fn require_same_series(node: &Node, metadata: &BackupMetadata) -> Res
 struct StreamedRestore {
     node: Node,
     handle: Handle,
+    /// The `mbstream` process that `wrap_file` has started. If there is none, `prepare_restore`
+    /// unpacks the stream from its file.
     unpacking: Mutex<Option<UnpackProcess>>,
 }
 
@@ -158,7 +160,8 @@ impl StreamedRestore {
 impl RestoreHooks for StreamedRestore {
     /// Sends the stream, which is the backup's only file, to `mbstream`.
     fn wrap_file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
-        // `prepare_restore` tries again, and reports the error.
+        // If `mbstream` does not start, the stream is written to its file. `prepare_restore` then
+        // tries again, and reports the error.
         let Ok((unpacking, writer)) = UnpackProcess::start(&self.node, &self.handle) else {
             return Ok(out);
         };

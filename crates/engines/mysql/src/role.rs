@@ -36,7 +36,8 @@ pub(super) fn role_file_path(data: &Path) -> PathBuf {
     data.join("mainstay-role.sql")
 }
 
-/// Returns a new server ID. No ID is used twice: see [`super::gtid`].
+/// Returns a new, random server ID. It is at least 2, because 0 disables replication and 1 is the
+/// server's default. No ID is used twice: see [`super::gtid`].
 fn new_server_id() -> u32 {
     rand::random::<u32>().max(2)
 }
@@ -72,6 +73,7 @@ impl Role<'_> {
         }
     }
 
+    /// Returns the comment that begins the role file, from which [`is_replica`] reads the role.
     pub fn first_line(&self) -> &'static str {
         match self {
             Role::Primary => "-- primary",

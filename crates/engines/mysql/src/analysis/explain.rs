@@ -25,8 +25,12 @@ use mainstay_model::{
 };
 
 const ACTION: &str = "planning the query";
+/// The server's error code for a write in a read-only transaction.
 const READ_ONLY_TRANSACTION: u16 = 1792;
 
+/// Returns the plan of the requested statement, with advice on indexes for its full scans. If the
+/// statement has placeholders and the request has no values, the result only lists the placeholders
+/// and has `needs_values` set.
 pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<QueryPlan> {
     let statement = single_statement(&request.statement)?;
     let (query, is_change) = to_select(&statement)?;

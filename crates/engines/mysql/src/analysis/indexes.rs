@@ -44,6 +44,7 @@ fn group_by_table(rows: Rows) -> RowsByTable {
     tables
 }
 
+/// The results of the queries about all user tables. Each field lists the values of its rows.
 struct IndexCatalogue {
     /// The estimated rows, the bytes, and the seconds since the table was created or rebuilt.
     tables: RowsByTable,
@@ -116,6 +117,8 @@ impl IndexCatalogue {
         })
     }
 
+    /// Builds the indexes of one table from the rows of their columns. Without `is_counted`, the
+    /// server's counters are incomplete, so the number of uses stays unknown.
     fn indexes(&self, table: &(String, String), is_counted: bool) -> Vec<IndexDefinition> {
         let leading_columns =
             Vec::from_iter(self.leading_columns.get(table).into_iter().flatten().flatten());
@@ -138,7 +141,7 @@ impl IndexCatalogue {
                     .iter()
                     .any(|other| other.to_lowercase() == column.to_lowercase()),
                 is_usable: is_visible == "1",
-                uses: uses.filter(|_| is_counted),
+                uses: if is_counted { uses } else { None },
                 size_bytes: find_number(&self.sizes, table, name),
                 drop: format!(
                     "ALTER TABLE {}.{} DROP INDEX {};",
@@ -176,9 +179,13 @@ async fn counted_seconds(session: &mut Session) -> Result<Option<u64>> {
     let mut status: BTreeMap<String, String> =
         rows.into_iter().filter_map(first_two_values).collect();
     let uptime = status.remove("Uptime").and_then(|seconds| seconds.parse::<u64>().ok());
-    Ok(uptime.filter(|_| status.values().all(|lost| lost == "0")))
+    // The remaining values count what the performance schema had no room for.
+    let has_lost_nothing = status.values().all(|lost| lost == "0");
+    Ok(if has_lost_nothing { uptime } else { None })
 }
 
+/// Reports the problems of existing indexes, and the large tables that are scanned most. `queries`
+/// are the recorded statements, from which an index for such a table is suggested.
 pub(super) async fn index_advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
     let mut session = statistics_session(node).await?;
     let uptime = counted_seconds(&mut session).await?;
@@ -196,11 +203,12 @@ pub(super) async fn index_advice(node: &Node, queries: &[QueryStats]) -> Result<
     let catalogue = IndexCatalogue::read(node, &mut session).await?;
     let mut scanned = vec![];
     for (key, figures) in &catalogue.tables {
+        let (database, name) = key;
         let figure = |at: usize| -> Option<u64> { figures.first()?.get(at)?.parse().ok() };
         // The counters of a table are reset when it is altered.
         let counted_seconds =
             uptime.map(|uptime| uptime.min(figure(AGE_SECONDS).unwrap_or(uptime)));
-        let table = TableOfFinding { database: &key.0, name: &key.1, counted_seconds };
+        let table = TableOfFinding { database, name, counted_seconds };
         advice.findings.extend(table.index_findings(&catalogue.indexes(key, uptime.is_some())));
         let rows = figure(ESTIMATED_ROWS).unwrap_or(0);
         let rows_read = find_number(&catalogue.uses, key, NO_INDEX).unwrap_or(0);

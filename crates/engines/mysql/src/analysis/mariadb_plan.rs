@@ -26,12 +26,12 @@ pub(super) fn parse_plan(json: &str, query: &str) -> Result<PlanTree> {
 /// Repairs the JSON, in which the server does not escape the quotes and backslashes of a condition.
 /// Each member of an object has its own line.
 fn escape_strings(json: &str) -> String {
-    let line = |line: &str| {
+    let escape = |line: &str| {
         let (key, rest) = line.split_once("\": \"")?;
         let (value, end) = rest.rsplit_once('"')?;
         Some(format!("{key}\": {}{end}", Value::from(value)))
     };
-    Vec::from_iter(json.lines().map(|text| line(text).unwrap_or_else(|| text.into()))).join("\n")
+    Vec::from_iter(json.lines().map(|line| escape(line).unwrap_or_else(|| line.into()))).join("\n")
 }
 
 /// Returns a step that only combines its inputs.
@@ -52,6 +52,8 @@ fn parse_steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> 
     found
 }
 
+/// Returns the steps for one key of a JSON object and its value. A key that names no operation adds
+/// no step of its own, and only the steps inside its value are returned.
 fn steps_of_member(key: &str, member: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
     let operation = match key {
         "table" => return vec![table_step(member, query, loops)],
@@ -92,6 +94,8 @@ fn step_conditions(node: &Value) -> Vec<PlanCondition> {
     Vec::from_iter(text.map(|text| PlanCondition { text: text.into(), rows: None }))
 }
 
+/// Returns the step that reads one table. It also sets `loops` to the number of rows that pass this
+/// step, because the next table of a join is read once for each of them.
 fn table_step(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
     let Some(alias) = node["table_name"].as_str() else {
         return group_step(node["message"].as_str().unwrap_or("No table"), vec![]);
@@ -110,12 +114,12 @@ fn table_step(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
     let rows_read = *loops * rows.unwrap_or(0.0);
     *loops = (rows_read * node["filtered"].as_f64().unwrap_or(100.0) / 100.0).max(1.0);
     let step = group_step(&format!("{kind} on {alias}{using}"), parse_steps(node, query, &mut 1.0));
-    let is_full = matches!(access, "ALL" | "hash_ALL" | "index" | "hash_index");
+    let is_full_scan = matches!(access, "ALL" | "hash_ALL" | "index" | "hash_index");
     PlanTree {
         detail: step_detail(node),
         rows,
         cost: Some(rows_read + step.cost_of_inputs()),
-        scan: find_relation(query, alias).filter(|_| is_full),
+        scan: if is_full_scan { find_relation(query, alias) } else { None },
         conditions: step_conditions(node),
         ..step
     }

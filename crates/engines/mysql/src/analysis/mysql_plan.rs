@@ -25,10 +25,12 @@ fn cost(node: &Value) -> Option<f64> {
     node["estimated_total_cost"].as_f64()
 }
 
+/// Converts one node of the JSON tree, with its inputs, into a step.
 fn parse_step(node: &Value) -> PlanTree {
     let is_loop = node["join_algorithm"] == "nested_loop";
     let is_dependent = |input: &Value| input["dependent"] == true;
-    let input = |(at, input): (usize, &Value)| PlanTree {
+    // The second input of a nested loop is read again for each row of the first.
+    let parse_input = |(at, input): (usize, &Value)| PlanTree {
         is_repeated: is_dependent(input) || (is_loop && at == 1),
         ..parse_step(input)
     };
@@ -52,7 +54,7 @@ fn parse_step(node: &Value) -> PlanTree {
         is_repeated: false,
         scan: scanned_relation(node),
         conditions: conditions.collect(),
-        inputs: inputs.into_iter().enumerate().map(input).collect(),
+        inputs: inputs.into_iter().enumerate().map(parse_input).collect(),
     }
 }
 

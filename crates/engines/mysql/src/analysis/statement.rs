@@ -74,6 +74,7 @@ pub(super) fn single_statement(text: &str) -> Result<String> {
 /// Whether the digest is so long that the server may have dropped its end. The remainder can be
 /// valid SQL with a very different plan.
 pub(super) fn may_be_truncated(digest: &str) -> bool {
+    // The server stores a quoted name with its text, and any other token as a code of two bytes.
     let size = |token: &str| if token.starts_with('`') { token.len() + 2 } else { 2 };
     tokens(digest).into_iter().map(size).sum::<usize>() + MAX_TOKEN_BYTES > MAX_DIGEST_BYTES
 }
@@ -115,16 +116,19 @@ pub(super) fn to_select(text: &str) -> Result<(String, bool)> {
             .copied()
             .find(|at| *at >= start && is_any(tokens[*at], first) && is_followed(*at))
     };
+    // These trailing clauses do not affect which rows are found, so the query ends before them.
     let ends = [
         find(0, &["FOR"], Some("UPDATE")),
         find(0, &["ON"], Some("DUPLICATE")),
         find(0, &["RETURNING"], None),
     ];
     let end = ends.into_iter().flatten().min().unwrap_or(tokens.len());
+    // Returns the text of the tokens from the index `from` up to, but without, `to`.
     let part = |from: usize, to: usize| match from < to {
         true => &text[ranges[from].start..ranges[to - 1].end],
         false => "",
     };
+    // Without a verb that changes rows, the statement is a query already.
     let verb = find(0, &VERBS, None).filter(|at| *at < end && !is_any(tokens[*at], &["SELECT"]));
     let Some(verb) = verb else { return Ok((part(0, end).into(), false)) };
     let with = part(0, verb);
@@ -140,6 +144,7 @@ pub(super) fn to_select(text: &str) -> Result<(String, bool)> {
         let from = using.or(find(verb, &["FROM"], None)).ok_or_else(failures::not_a_query)?;
         format!("{with} SELECT * FROM {}", part(from + 1, end))
     } else {
+        // An `INSERT` or `REPLACE` has a plan only if a query provides its rows.
         let select = find(verb, &["SELECT", "WITH"], None).ok_or_else(failures::not_a_query)?;
         part(select, end).into()
     };

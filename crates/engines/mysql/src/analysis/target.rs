@@ -4,8 +4,8 @@ use crate::connect::{Session, ident, literal};
 use mainstay_drivers::Result;
 use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
 
-/// A longer column gets a prefix index. Three columns of this length fit into InnoDB's limit of
-/// 3,072 bytes.
+/// A longer column gets a prefix index, on its first 63 characters. Three columns of this length
+/// fit into InnoDB's limit of 3,072 bytes.
 const MAX_KEY_CHARS: u64 = 255;
 /// The endings of the names of types that cannot have an ordinary index.
 const UNINDEXABLE_TYPES: [&str; 8] =
@@ -26,11 +26,11 @@ pub(super) async fn read(
     let Ok(rows) = session.scalar(action, &rows_query).await?.parse::<u64>() else {
         return Ok(None);
     };
-    let leading = format!(
+    let leading_query = format!(
         "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE {table_filter} AND SEQ_IN_INDEX = 1 AND INDEX_TYPE = 'BTREE'"
     );
     let leading: Vec<String> =
-        session.rows(action, &leading).await?.into_iter().flatten().flatten().collect();
+        session.rows(action, &leading_query).await?.into_iter().flatten().flatten().collect();
     let columns_query = format!(
         "SELECT COLUMN_NAME, DATA_TYPE, CHARACTER_MAXIMUM_LENGTH FROM information_schema.COLUMNS WHERE {table_filter}"
     );
@@ -42,6 +42,8 @@ pub(super) async fn read(
     }))
 }
 
+/// Converts a row of name, type and maximum length. `leading` are the columns with which an index
+/// already begins. `None` if the column cannot have an ordinary index.
 fn key_column(row: Vec<Option<String>>, leading: &[String]) -> Option<KeyColumn> {
     let [name, kind, length] = <[_; 3]>::try_from(row).ok()?;
     let name = name?;

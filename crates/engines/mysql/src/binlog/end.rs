@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 const QUERY_EVENT: u8 = 2;
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const END_EVENTS: [u8; 3] = [16, 38, 40];
+/// The starts of the logged statements after which a transaction is still open.
 const INSIDE_A_TRANSACTION: [&[u8]; 4] = [b"BEGIN", b"XA START", b"XA END", b"SAVEPOINT"];
 
 /// The event types that differ between MariaDB and MySQL.
@@ -21,7 +22,8 @@ pub(crate) struct EventTypes {
 }
 
 /// Reads the newest log that has its GTID list, and returns the body of that event. `visit` gets
-/// the server ID and the GTID event of each complete transaction in the log.
+/// the server ID and the GTID event of each complete transaction in the log. Returns `None` if no
+/// log has such a list.
 pub(crate) fn read_newest_log(
     data: &Path,
     types: &EventTypes,
@@ -63,6 +65,8 @@ pub(crate) fn read_newest_log(
     Ok(None)
 }
 
+/// Whether this event is the last of its transaction: one of [`END_EVENTS`], or a statement that is
+/// not in [`INSIDE_A_TRANSACTION`], such as DDL.
 fn ends_transaction(kind: u8, body: &[u8]) -> bool {
     let is_standalone =
         |statement: &[u8]| !INSIDE_A_TRANSACTION.iter().any(|start| statement.starts_with(start));

@@ -26,10 +26,12 @@ pub(crate) const GTID: u8 = 162;
 /// The type of the event with the last GTID of each server before this file.
 pub(crate) const GTID_LIST: u8 = 163;
 
+/// What a replay needs to know about one transaction of a log.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Transaction {
     /// The offset in the file.
     pub offset: u64,
+    /// The Unix time of its GTID event.
     pub second: i64,
     pub gtid: Gtid,
     /// The error with which its statement failed after it had changed something.
@@ -37,7 +39,9 @@ pub(super) struct Transaction {
     /// Whether the statement drops several objects. `DROP TABLE present, absent` fails and drops
     /// one table, but is logged with both names and without an error.
     pub drops_several: bool,
+    /// Whether it has row events.
     pub has_rows: bool,
+    /// `None` unless it is a half of an XA transaction.
     pub xa: Option<Xa>,
 }
 
@@ -89,7 +93,8 @@ pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
         .map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
 }
 
-/// Parses the body of a [`GTID_LIST`] event.
+/// Parses the body of a [`GTID_LIST`] event. Only the GTIDs of domain 0 are returned, because all
+/// clusters write in that domain.
 pub(crate) fn parse_gtid_list(body: &[u8]) -> Vec<Gtid> {
     // The four highest bits of the count are flags.
     let count = read_u32(body) & 0x0fff_ffff;
@@ -101,6 +106,8 @@ pub(crate) fn parse_gtid_list(body: &[u8]) -> Vec<Gtid> {
         .collect()
 }
 
+/// Adds one event to `events`. A GTID event of domain 0 begins a transaction, and the events after
+/// it add details to that transaction.
 fn add_event(events: &mut Events, event: &Event<'_>) {
     let body = event.body;
     if event.kind == GTID_LIST {
@@ -154,7 +161,9 @@ fn parse_xa(body: &[u8]) -> Option<Xa> {
     const PREPARED: u8 = 64;
     const ENDED: u8 = 128;
     let flags = *body.get(GTID_FLAGS_AT).filter(|flags| **flags & (PREPARED | ENDED) != 0)?;
+    // The flags end at byte 13. The ID of a group commit has 8 bytes.
     let id = body.get(if flags & IN_GROUP == 0 { 13 } else { 21 }..)?;
+    // The format has 4 bytes, and each of the two lengths has one.
     let id = crc32c::crc32c(id.get(..6 + usize::from(*id.get(4)?) + usize::from(*id.get(5)?))?);
     Some(if flags & PREPARED == 0 { Xa::Ended(id) } else { Xa::Prepared(id) })
 }

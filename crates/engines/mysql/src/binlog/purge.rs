@@ -57,7 +57,8 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     }
     let readers = log_consumers(request)?;
     let slowest = readers.iter().map(|reader| reader.reached).min();
-    if let Some(reached) = slowest.filter(|_| request.goal != CleanupLevel::Emergency) {
+    let is_emergency = request.goal == CleanupLevel::Emergency;
+    if !is_emergency && let Some(reached) = slowest {
         count = count_fully_read(node, &logs[..=count], reached).await?;
     }
     if count == 0 {
@@ -67,14 +68,16 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
         .await?
         .run(ACTION, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name)))
         .await?;
-    // The server keeps a log that it is sending or has not flushed.
-    let oldest = list_logs(&node.paths.data)?
+    // The server keeps a log that it is sending or has not flushed, so it may have deleted nothing.
+    let new_oldest = list_logs(&node.paths.data)?
         .into_iter()
         .next()
         .filter(|oldest| oldest.name != logs[0].name);
-    match oldest.filter(|_| request.goal == CleanupLevel::Emergency && !readers.is_empty()) {
-        Some(oldest) => Ok(describe_loss(node, &oldest, &readers).await),
-        None => Ok(None),
+    match new_oldest {
+        Some(oldest) if is_emergency && !readers.is_empty() => {
+            Ok(describe_loss(node, &oldest, &readers).await)
+        }
+        _ => Ok(None),
     }
 }
 
@@ -109,9 +112,9 @@ fn log_consumers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
         .transpose()?
         .flatten()
         .map(|position| position.bytes);
-    let with_spool = |reader: &WalConsumer| WalConsumer {
-        reached: spooled.filter(|_| reader.is_archive).unwrap_or(reader.reached),
-        ..reader.clone()
+    let with_spool = |reader: &WalConsumer| match spooled {
+        Some(reached) if reader.is_archive => WalConsumer { reached, ..reader.clone() },
+        _ => reader.clone(),
     };
     Ok(request.readers.iter().map(with_spool).collect())
 }
@@ -149,7 +152,8 @@ async fn start_position(node: &Node, session: &mut Session, log: &BinaryLog) -> 
         return Ok(gtid::position(earlier.trim_start_matches('[').trim_end_matches(']'))
             .map_or(0, |position| position.bytes));
     }
-    // The transactions that came with the node's data are in no log.
+    // MySQL's position is the number of all earlier transactions. Those that came with the node's
+    // data are in no log, so `gtid_purged` is added to the set.
     let union = format!(
         "SELECT CONCAT(@@GLOBAL.gtid_purged, ',', GTID_SUBTRACT({}, @@GLOBAL.gtid_purged))",
         literal(&earlier)

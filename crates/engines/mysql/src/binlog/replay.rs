@@ -85,6 +85,7 @@ struct ReplayStep {
     harmless_errors: Vec<u16>,
 }
 
+/// The ranges of the staged logs that are replayed, in order, and where the replay ends.
 #[derive(Debug, PartialEq)]
 struct BinlogReplayPlan {
     steps: Vec<ReplayStep>,
@@ -100,8 +101,8 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let mut session = admin_session(node).await?.with_long_timeout();
     let base = backup_gtid(node, &mut session).await?;
     let staging = staging_dir(node);
-    let from = staging.clone();
-    let plan = tokio::task::spawn_blocking(move || plan_replay(&from, base, goal.until))
+    let log_dir = staging.clone();
+    let plan = tokio::task::spawn_blocking(move || plan_replay(&log_dir, base, goal.until))
         .await
         .map_err(Error::internal)??;
     // Sequence numbers continue from the backup's. The largest rows need the largest statements.
@@ -118,6 +119,7 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
         session.run(ACTION, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
     }
     defaults::apply_or_warn(node).await;
+    // Consecutive steps share one client, unless a step has errors to ignore.
     for steps in
         plan.steps.chunk_by(|a, b| a.harmless_errors.is_empty() && b.harmless_errors.is_empty())
     {
@@ -170,6 +172,8 @@ pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
 async fn prepared_xids(session: &mut Session) -> Result<Vec<String>> {
     let rows =
         session.rows(ACTION, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
+    // A row has the format, the lengths of the XID's two parts, and its data. MariaDB returns the
+    // data as SQL. MySQL returns both parts as one hexadecimal number, which is split here.
     let id = |row: &Vec<Option<String>>| {
         let [Some(format), Some(length), _, Some(data)] = row.as_slice() else { return None };
         let Some(digits) = data.strip_prefix("0x") else { return Some(data.clone()) };
@@ -215,12 +219,13 @@ async fn backup_gtid(node: &Node, session: &mut Session) -> Result<Gtid> {
 /// A log is replayed up to where the next one begins. A crash may leave a partial transaction at
 /// its end, and after a promotion the new primary's log overlaps the end of the old one's.
 fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
-    let end = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
+    // This is `until` rounded up to a whole second.
+    let end_second = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
     let logs = list_logs(staging)?;
     if logs.is_empty() {
         return Err(missing_log_error(&base.position().text));
     }
-    let is_later = |transaction: &Transaction| transaction.second >= end;
+    let is_later = |transaction: &Transaction| transaction.second >= end_second;
     let mut plan = BinlogReplayPlan { steps: vec![], last: base, last_time: None };
     let mut xids_without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(read_log_events).peekable();
@@ -231,6 +236,8 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
         if events.contradicts(base) {
             return Err(diverged_backup_error(&base.position().text));
         }
+        // The number of the last transaction before the next log. Later ones are taken from that
+        // log.
         let next_start = logs
             .peek()
             .and_then(|next| next.as_ref().ok()?.1.previous_number())
@@ -238,6 +245,8 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
         let with_errors = events.transactions.into_iter().map(|transaction| {
             (transaction, harmless_errors(&transaction, &mut xids_without_rows))
         });
+        // `new` has the transactions that neither the backup nor an earlier step has. `errors` has
+        // the harmless errors of each, at the same index.
         let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = with_errors
             .filter(|(transaction, _)| transaction.gtid.number > plan.last.number)
             .unzip();
@@ -245,6 +254,8 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
             .iter()
             .position(|transaction| is_later(transaction) || transaction.gtid.number > next_start);
         let replayed = &new[..stop.unwrap_or(new.len())];
+        // A transaction with harmless errors gets its own step, so that they are ignored only for
+        // it.
         let mut first = 0;
         for group in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
             let to = new.get(first + group.len()).map(|next| next.offset);
@@ -282,11 +293,11 @@ fn harmless_errors(transaction: &Transaction, xids_without_rows: &mut BTreeSet<u
         }
         _ => {}
     }
-    transaction
-        .error
-        .into_iter()
-        .chain(NOTHING_TO_DROP.into_iter().filter(|_| transaction.drops_several))
-        .collect()
+    let mut errors = Vec::from_iter(transaction.error);
+    if transaction.drops_several {
+        errors.extend(NOTHING_TO_DROP);
+    }
+    errors
 }
 
 fn read_log_events(log: PathBuf) -> Result<(PathBuf, Events)> {
@@ -344,6 +355,7 @@ async fn replay_steps(node: &Node, steps: &[ReplayStep]) -> Result<()> {
             format!("node {}, {ACTION}: {}", node.plan.name, sanitize_server_message(error)),
         ));
     }
+    // After ignored errors the exit code says nothing, but a signal is still a failure.
     if ignored.is_empty() || applied.status < 0 {
         require_success("mariadb", node, applied)?;
     }

@@ -80,8 +80,8 @@ pub(crate) trait LogReader {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum SpoolProgress {
-    /// The spool has the logs up to `end_count`. `is_complete` says whether that is the node's last
-    /// transaction.
+    /// The spool has the logs up to the position `to`. `is_complete` says whether that is the
+    /// node's last transaction.
     Copied { to: WalPosition, is_complete: bool },
     /// The node's logs lack the transactions that follow the spool's last one.
     Gap,
@@ -97,12 +97,14 @@ pub(super) fn list(spool: &Path) -> Result<Vec<SpooledLog>> {
         .collect())
 }
 
+/// Returns the entry that [`resume`] has written. `None` if the spool has begun a new archive.
 pub(super) fn last_archived(spool: &Path) -> Result<Option<SpooledLog>> {
     Ok(read_list(spool, ARCHIVED_FILE)?.pop())
 }
 
 /// Makes the spool continue an archive. Its logs are numbered on from the archive's last one,
-/// because a replay takes them in that order.
+/// because a replay takes them in that order. The entry for that log has only its number and its
+/// end; the other fields are placeholders.
 pub(super) fn resume(
     spool: &Path,
     node: &NodeId,
@@ -163,13 +165,14 @@ pub(super) fn copy_new_logs(
             is_complete = false;
             break;
         }
+        // A log that has grown is appended to its copy. Any other log gets the next number.
         let existing_copy = logs.pop_if(|log| log.is_copy_of(node, source));
-        copied_bytes += source.bytes - existing_copy.as_ref().map_or(0, |log| log.bytes);
-        let number = existing_copy.as_ref().map_or_else(
-            || logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1),
-            |log| log.number,
-        );
         let known_bytes = existing_copy.as_ref().map_or(0, |log| log.bytes);
+        copied_bytes += source.bytes - known_bytes;
+        let number = match &existing_copy {
+            Some(log) => log.number,
+            None => logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1),
+        };
         append(&data.join(&source.file), &spool.join(log_name(number)), known_bytes, source.bytes)?;
         let (from, last) = read_span(&spool.join(log_name(number)), source, existing_copy, format)?;
         if logs.last().is_some_and(|before| from > before.end_count()) {
@@ -193,7 +196,8 @@ pub(super) fn copy_new_logs(
 }
 
 /// Returns the index of the node's first log that has anything new. A new spool begins with the
-/// newest log. After a promotion, the new primary's logs overlap those of the old one.
+/// newest log. After a promotion, the new primary's logs overlap those of the old one. `last` is
+/// the last log that was copied. Returns `None` if no log of the node continues it.
 fn first_new_source(
     last: Option<&SpooledLog>,
     node: &NodeId,
@@ -260,6 +264,7 @@ fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
     Ok(copy.sync_data()?)
 }
 
+/// Replaces a list file atomically.
 fn write_list(spool: &Path, name: &str, logs: &[SpooledLog]) -> Result<()> {
     let temporary = spool.join("list.new");
     let mut file = files::create(&temporary)?;

@@ -70,10 +70,12 @@ pub(crate) fn walk(
     Ok(())
 }
 
+/// Reads a little-endian number from the start of `bytes`. Returns 0 if there are too few.
 pub(crate) fn read_u32(bytes: &[u8]) -> u32 {
     bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes))
 }
 
+/// Like [`read_u32`], for a number of eight bytes.
 pub(crate) fn read_u64(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }

@@ -38,6 +38,7 @@ const BATCH_ROWS: usize = 100;
 const BATCH_BYTES: usize = 64 << 10;
 /// A larger row is skipped.
 const MAX_ROW_BYTES: usize = 2 << 20;
+/// How often an idle console checks that its session still exists.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[async_trait]
@@ -225,6 +226,8 @@ async fn read_in_transaction(conn: &mut MySqlConnection) -> Result<bool> {
     }
 }
 
+/// Where running a statement failed: on the connection to the server, or while its output was sent
+/// to the user.
 enum StatementFailure {
     Server(sqlx::Error),
     Sink(Error),
@@ -250,6 +253,7 @@ async fn stream_results(
     sink: &mut dyn ConsoleSink,
 ) -> std::result::Result<ConsoleDone, StatementFailure> {
     let statement = AssertSqlSafe(statement.to_string()).into_sql_str();
+    // This stays `None` unless the statement returns a result set.
     let mut row_count = None;
     let mut affected = 0;
     let mut is_new_result = true;
@@ -258,6 +262,7 @@ async fn stream_results(
     let mut largest_skipped = 0;
     let mut parts = raw_sql(statement.clone()).fetch_many(&mut *conn);
     while let Some(part) = parts.try_next().await? {
+        // A part is either a row (`Right`) or the end of one result (`Left`).
         match part {
             Either::Right(row) => {
                 if std::mem::take(&mut is_new_result) {

@@ -26,6 +26,7 @@ fn default_database(source: &Node) -> &str {
     source.plan.accounts.user.database.as_deref().unwrap_or(USER)
 }
 
+/// Lists all user databases, and the tables of the default database only.
 pub(super) async fn list_contents(source: &Node) -> Result<BackupContents> {
     const DATABASES: &str = "
         SELECT SCHEMA_NAME
@@ -110,6 +111,7 @@ async fn export_sql(
         let mut columns = read_columns(session, database, name).await?;
         columns.retain(|column| !column.is_generated);
         let insert_start = insert_prefix(&quoted, &columns);
+        // The size of the rows in the current `INSERT`. It is 0 only before the first row.
         let mut batch_bytes = 0;
         let mut rows = session
             .stream(select_query(
@@ -124,6 +126,8 @@ async fn export_sql(
                 .replace('\0', "\\0")
                 .replace('\r', "\\r")
                 .replace('\n', "\\n");
+            // A row begins the first `INSERT`, begins a new one if the current is full, or
+            // continues it.
             let separator = match batch_bytes {
                 0 => insert_start.clone(),
                 _ if batch_bytes + row.len() > BATCH_BYTES / 2 => format!(";\n{insert_start}"),

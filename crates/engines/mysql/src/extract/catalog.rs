@@ -82,7 +82,9 @@ pub(super) fn scope_condition(
 
 /// Describes where `information_schema` lists the objects of one kind.
 struct CatalogQuery {
+    /// The kind of object, as messages name it.
     name: &'static str,
+    /// The view in `information_schema`. It ends with `WHERE` or `AND`, as a condition follows.
     from: &'static str,
     /// The columns with an object's database, table and name.
     keys: [&'static str; 3],
@@ -90,8 +92,10 @@ struct CatalogQuery {
     definition: &'static str,
 }
 
+/// An empty SQL string, which is selected where an object has no table, name or definition.
 const NO_COLUMN: &str = "''";
 
+/// Describes objects that belong to a table. `key` is the column with their names.
 const fn table_object(
     name: &'static str,
     from: &'static str,
@@ -101,6 +105,8 @@ const fn table_object(
     CatalogQuery { name, from, keys: ["TABLE_SCHEMA", "TABLE_NAME", key], definition }
 }
 
+/// Describes objects that belong to no table. `schema` and `key` are the columns with their
+/// database and their names.
 const fn database_object(
     name: &'static str,
     from: &'static str,
@@ -186,6 +192,7 @@ const MYSQL_CHECKS: CatalogQuery = table_object(
     "IF(ENFORCED = 'NO', 'NOT ENFORCED', '')",
 );
 
+/// Identifies a table, column, index, routine or other object within its database.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Object {
     /// Empty for an object that belongs to no table.
@@ -211,8 +218,9 @@ impl std::fmt::Display for Object {
 pub(crate) struct Catalog(pub BTreeMap<Object, BTreeSet<String>>);
 
 impl Catalog {
-    /// Reads a whole database. With `only`, it reads the table of the first name, and lists it
-    /// under the second. `node` selects the dialect.
+    /// Reads the objects of a whole database. With `only` as `[table, listed_as]`, it reads just
+    /// those of `table`, and lists them as if the table had the name `listed_as`. That makes a
+    /// table comparable with a renamed copy. `node` selects the dialect.
     pub async fn read(
         session: &mut Session,
         node: &Node,
@@ -222,21 +230,27 @@ impl Catalog {
         let mut catalog = Catalog::default();
         let checks =
             if dialect(node).vendor == Vendor::MySql { &MYSQL_CHECKS } else { &MARIADB_CHECKS };
-        for kind in
-            KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NO_COLUMN)
-        {
+        for kind in KINDS.iter().chain([checks]) {
             let [schema, table, name] = kind.keys;
+            let belongs_to_table = table != NO_COLUMN;
+            if only.is_some() && !belongs_to_table {
+                continue;
+            }
             let CatalogQuery { from, definition, .. } = kind;
             let scope = scope_condition(schema, database, table, only.map(|[name, _]| name));
-            for row in session.rows(ACTION, &format!("SELECT {table}, {name}, {definition} FROM information_schema.{from} {scope}")).await?
-            {
+            let query = format!(
+                "SELECT {table}, {name}, {definition} FROM information_schema.{from} {scope}"
+            );
+            for row in session.rows(ACTION, &query).await? {
                 let mut row = row.into_iter().map(Option::unwrap_or_default);
                 let table = row.next().unwrap_or_default();
                 let name = row.next().unwrap_or_default();
+                let parts: Vec<String> = row.filter(|part| !part.is_empty()).collect();
                 // Older versions have another name for this character set.
-                let definition = row.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ").replace("utf8mb3", "utf8");
-                let table = only.map_or(table, |[_, name]| name.into());
-                catalog.0.entry(Object { table, kind: kind.name, name }).or_default().insert(definition);
+                let definition = parts.join(" ").replace("utf8mb3", "utf8");
+                let table = only.map_or(table, |[_, listed_as]| listed_as.into());
+                let object = Object { table, kind: kind.name, name };
+                catalog.0.entry(object).or_default().insert(definition);
             }
         }
         // The columns of views follow from their definitions.

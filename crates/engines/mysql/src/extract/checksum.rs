@@ -15,6 +15,7 @@ use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
 
 const ACTION: &str = "comparing the rows";
 
+/// The number of rows of a table, and the checksum of its stored columns.
 pub(crate) struct Checksum {
     pub rows: u64,
     sum: String,
@@ -94,6 +95,7 @@ impl Checksum {
         self.columns.iter().map(|column| column.name.as_str()).collect()
     }
 
+    /// Computes a separate checksum for each column, in the order of `columns`.
     async fn sums_by_column(&self, session: &mut Session) -> Result<Vec<Option<String>>> {
         let sums: Vec<String> = self.columns.chunks(1).map(sum_expression).collect();
         Ok(session
@@ -103,6 +105,7 @@ impl Checksum {
     }
 }
 
+/// Returns the SQL expression for the checksum of these columns over all rows.
 fn sum_expression(columns: &[Column]) -> String {
     let values: String = columns
         .iter()

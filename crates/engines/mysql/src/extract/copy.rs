@@ -76,11 +76,12 @@ pub(super) async fn copy(
     let mut backup = backup_session(source).await?;
     let (name, source_database, tables) =
         select_tables(&mut backup, requested_database(target, spec), spec).await?;
-    let target_database = spec
-        .rename
-        .clone()
-        .filter(|_| spec.name.is_none())
-        .unwrap_or_else(|| source_database.clone());
+    // `rename` is the new name of the database only if a whole database is copied.
+    let is_whole_database = spec.name.is_none();
+    let target_database = match &spec.rename {
+        Some(new_name) if is_whole_database => new_name.clone(),
+        _ => source_database.clone(),
+    };
     let mut copier = TableCopier {
         backup,
         cluster: cluster_session(target).await?,
@@ -106,7 +107,7 @@ pub(super) async fn copy(
         left_out.extend(copier.add_foreign_keys(table, &tables).await?);
         left_out.extend(copier.add_triggers(table).await?);
     }
-    if spec.name.is_none() {
+    if is_whole_database {
         left_out.extend(copier.uncopied_objects().await?);
     }
     let names: Vec<[&str; 2]> =
@@ -198,7 +199,7 @@ impl TableCopier<'_> {
     }
 
     /// Creates and fills the copy of a table, and compares both by checksum. Returns the number of
-    /// rows.
+    /// rows. A message for each thing that the copy lacks is added to `left_out`.
     async fn copy_table(&mut self, table: &TableNames, left_out: &mut Vec<String>) -> Result<u64> {
         let name = table.original.as_str();
         let staging_table = qualified_name(&self.target_database, &table.staging);
@@ -221,6 +222,7 @@ impl TableCopier<'_> {
                 sanitize(&self.source_database)
             ));
         }
+        // The server may print members and defaults inexactly, so those of the copy are checked.
         if let Some(columns) =
             read_exact_columns(&mut self.backup, self.target, &self.source_database, Some(name))
                 .await?
@@ -341,6 +343,7 @@ impl TableCopier<'_> {
             .flatten()
             .flatten()
             .collect();
+        // Each key's name, and the clause of `ALTER TABLE` that adds it.
         let mut keys = vec![];
         let query = foreign_keys_query(&self.source_database, &table.original);
         for row in self.backup.rows(ACTION, &query).await? {
@@ -350,6 +353,7 @@ impl TableCopier<'_> {
             else {
                 continue;
             };
+            // A key refers to the staged copy of its parent table, if that table is copied too.
             let is_same_database = *schema == self.source_database;
             let copy = tables
                 .iter()

@@ -48,6 +48,7 @@ pub(super) async fn raise(
 }
 
 /// Advances the counters of all tables and sequences that both the source and the cluster have.
+/// `originals` are the source's tables, and `copies` the cluster's.
 pub(crate) async fn raise_all(
     source: &mut Session,
     cluster: &mut Session,

@@ -98,8 +98,9 @@ pub(crate) fn require_exact_columns(
     differing.map_or(Ok(()), |(column, _)| Err(inexact_error(table, column)))
 }
 
-/// Reads the members of an `ENUM` or `SET`. The column of a recursive query has the type of its
-/// first row, so each number that is put there becomes a member.
+/// Reads the members of an `ENUM` or `SET` as hexadecimal literals, separated by commas. `kind` is
+/// the printed type, such as `enum('a','?')`. The column of a recursive query has the type of its
+/// first row, so each number that is put there becomes a member. `None` if that has not worked.
 async fn read_members(
     session: &mut Session,
     table: &str,
@@ -122,7 +123,8 @@ async fn read_members(
     );
     let found: Vec<String> =
         session.rows(ACTION, &query).await?.into_iter().flatten().filter_map(hex_literal).collect();
-    // A server that converted the column to a string would return the number itself.
+    // A server that converted the column to a string would return the number itself. So a first
+    // value of `1`, which is `x'31'`, counts only if the type's first member is `'1'`.
     let are_members = found.len() == count && (found[0] != "x'31'" || kind.contains("('1'"));
     Ok(are_members.then(|| found.join(",")))
 }
@@ -176,6 +178,7 @@ pub(crate) fn patch_column_line(line: &[u8], columns: &ExactColumns) -> Vec<u8> 
     if let Some(default) = &exact.default
         && let Some(start) = find(&line, 0, b" DEFAULT '").map(|at| at + " DEFAULT ".len())
     {
+        // The empty pattern matches the first byte after the quoted default.
         let end = find(&line, start, b"").unwrap_or(line.len());
         line.splice(start..end, default.bytes());
     }
@@ -236,7 +239,7 @@ impl Trigger {
 const STEM_CHARS: usize = 50;
 
 /// Returns the name for a copied trigger whose own name is in use. Trigger names are unique in a
-/// database.
+/// database. So the name is shortened, and gets the last six characters of `stage` as a suffix.
 pub(super) fn staging_trigger_name(name: &str, stage: &str) -> String {
     format!(
         "{}_{}",
@@ -254,6 +257,7 @@ pub(super) async fn rename_triggers(
     stage: &str,
 ) -> Result<()> {
     let suffix = staging_trigger_name("", stage);
+    // A name of full length may have been shortened, so its original is unknown and it stays.
     let original_name = |trigger: &Trigger| {
         trigger
             .name
@@ -262,12 +266,12 @@ pub(super) async fn rename_triggers(
             .map(String::from)
     };
     let triggers = read_triggers(session, database, table).await?;
-    let in_use = format!(
+    let names_query = format!(
         "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
         literal(database)
     );
     let in_use: Vec<String> =
-        session.rows(ACTION, &in_use).await?.into_iter().flatten().flatten().collect();
+        session.rows(ACTION, &names_query).await?.into_iter().flatten().flatten().collect();
     let mut statements = vec![];
     for (trigger, original) in
         triggers.iter().filter_map(|trigger| Some((trigger, original_name(trigger)?)))
@@ -282,6 +286,7 @@ pub(super) async fn rename_triggers(
                 next.create(&qualified_name(database, &original), &qualified_name(database, table)),
             ]);
         } else if triggers.iter().all(|other| other.name != original) {
+            // A trigger of another table has the original name, so the staging name stays.
             continue;
         }
         statements.push(format!("DROP TRIGGER {}", qualified_name(database, &trigger.name)));

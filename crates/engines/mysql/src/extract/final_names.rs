@@ -64,6 +64,8 @@ pub(super) async fn check(
     if typed.is_empty() || spec.rename.as_ref().is_some_and(String::is_empty) {
         return Err(Error::invalid("table", "the name of a table cannot be empty"));
     }
+    // The typed name is `table` or `database.table`. Both readings are looked up in the backup's
+    // metadata. If it lists neither, a name with a dot is taken to include its database.
     let typed = unquoted(typed);
     let qualified = format!("{database}.{typed}");
     let listed = [&typed, &qualified]
@@ -284,6 +286,8 @@ async fn rename_tables(
         )
         .await?;
     }
+    // `unlock` releases the lock once the rename waits for it, or after ten seconds. It then never
+    // ends, so the result is that of the rename unless `unlock` has failed.
     let id = session.scalar(ACTION, "SELECT CONNECTION_ID()").await?;
     let unlock = async {
         let count_waiting = format!(
@@ -425,6 +429,7 @@ async fn drop_staged(
     if with_database && others.is_empty() {
         return session.run(ACTION, &format!("DROP DATABASE {}", ident(&list.database))).await;
     }
+    // `false` sorts first, so the list comes last.
     staged.sort_by_key(|name| {
         *name == list_name(stage, PUBLISHED) || *name == list_name(stage, UNPUBLISHED)
     });

@@ -33,12 +33,14 @@ pub(super) fn exact_expression(text: &str) -> Option<String> {
     Some(tokens(text).map(to_sql).collect())
 }
 
-/// Returns the number as an SQL literal if parsing it as JSON text would change it.
+/// Returns the number as an SQL literal if parsing it as JSON text would change it. That is so for
+/// a number with an exponent, for an integer beyond 64 bits, and for a fraction that is a `DECIMAL`
+/// or a `DOUBLE` with many digits. `None` for all other text.
 fn exact_literal(number: &str) -> Option<String> {
-    let double: f64 = number
-        .parse()
-        .ok()
-        .filter(|_| number.bytes().all(|b| b.is_ascii_digit() || b"+-.eE".contains(&b)))?;
+    if !number.bytes().all(|b| b.is_ascii_digit() || b"+-.eE".contains(&b)) {
+        return None;
+    }
+    let double: f64 = number.parse().ok()?;
     if number.contains(['e', 'E']) {
         return Some(number.into());
     }
@@ -50,6 +52,7 @@ fn exact_literal(number: &str) -> Option<String> {
     let printed = if double.fract() == 0.0 { format!("{double:.1}") } else { double.to_string() };
     let is_double =
         printed == number && double.abs() < 1e15 && (double == 0.0 || double.abs() >= 1e-15);
+    // In SQL, the suffix `e0` makes a literal a `DOUBLE`. Without it, a fraction is a `DECIMAL`.
     match is_double {
         true => (number.len() > DOUBLE_DIGITS).then(|| format!("{number}e0")),
         false => Some(number.into()),
@@ -63,6 +66,7 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
         text = text.trim_start();
         let end = match text.chars().next()? {
             '"' => {
+                // It begins as true, so that the opening quote is not taken for the closing one.
                 let mut is_escaped = true;
                 let is_closing_quote = |byte: u8| {
                     let was_escaped = is_escaped;

@@ -54,6 +54,7 @@ impl Column {
         self.kind != "bit" && self.type_contains_any(&BINARY_TYPES)
     }
 
+    /// Whether the values can be written as quoted UTF-8 strings without loss.
     fn is_text(&self) -> bool {
         !self.has_lossy_charset
             && ![BINARY_TYPES, SPATIAL_TYPES].iter().any(|types| self.type_contains_any(types))
@@ -100,10 +101,11 @@ impl Column {
     /// Formats a value that [`Column::readable_expression`] has selected. Bytes are converted to
     /// hexadecimal here, because the server's `HEX()` returns NULL for large values.
     pub fn display_value<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
-        let float = value
-            .filter(|_| self.kind == "float")
-            .and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
-        if let Some(float) = float {
+        let parse_double = |text: &[u8]| str::from_utf8(text).ok()?.parse::<f64>().ok();
+        // A `FLOAT` was selected as a `DOUBLE`, which has more digits than people expect.
+        if self.kind == "float"
+            && let Some(float) = value.and_then(parse_double)
+        {
             return Some((float as f32).to_string().into_bytes().into());
         }
         value.map(|bytes| {
@@ -207,6 +209,7 @@ impl RowWriter<'_> {
         );
         let mut rows = source.stream(query).map_err(self.read_error)?;
         let mut statement = prefix.clone();
+        // The number of `ENUM` values 0 in the batch, for which `insert_batch` expects warnings.
         let mut empty_enums = 0;
         while let Some(row) = rows.try_next().await.map_err(self.read_error)? {
             let tuple = row_literal(&row, &columns);
@@ -241,7 +244,8 @@ impl RowWriter<'_> {
     }
 
     /// Runs one `INSERT`. The `ENUM` value 0 can be written only without strict mode, and causes
-    /// one warning each time. Any other warning is an error.
+    /// one warning each time. `empty_enums` is the number of such values in the statement. Any
+    /// other warning is an error.
     async fn insert_batch(
         &mut self,
         statement: &str,

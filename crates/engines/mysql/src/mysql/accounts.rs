@@ -14,6 +14,7 @@ use mainstay_model::{Secret, db_user::DbAccount};
 /// sizes.
 const REPLICATION_PRIVILEGES: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
 
+/// Creates or updates all accounts and their privileges, and the cluster's database.
 pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &replication_and_user_statements(node)).await?;
     ensure_database(node, session).await?;
@@ -50,7 +51,7 @@ pub(crate) fn login_statements(
             format!("ALTER USER {account_name} DISCARD OLD PASSWORD"),
         ],
     };
-    // An empty password cannot be retained.
+    // The account is created with its password, because an empty one cannot be retained.
     LoginStatements { create: format!("CREATE USER IF NOT EXISTS {current} ACCOUNT LOCK"), set }
 }
 

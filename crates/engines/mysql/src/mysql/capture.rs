@@ -177,6 +177,7 @@ enum Phase {
     End,
 }
 
+/// A backup that returns the clone's files, and then the files of [`LATE_DIR`].
 struct Capture {
     handle: Handle,
     node: Node,
@@ -188,7 +189,9 @@ struct Capture {
     tables_before: Counts,
     /// The binary log that was current when the clone began. Only a group backup has it.
     first_log: Option<String>,
+    /// The total size of the clone's files.
     bytes: u64,
+    /// The entries of the current phase that were not returned yet.
     items: IntoIter<CloneEntry>,
     phase: Phase,
     checksums: Arc<Checksums>,
@@ -243,6 +246,7 @@ impl Capture {
             if self.phase == Phase::End {
                 return Ok(None);
             }
+            // This is no busy loop: `is_complete` waits for the readers.
             while !self.checksums.is_complete()? {
                 self.require_not_cancelled()?;
             }
@@ -265,6 +269,8 @@ impl Capture {
         Ok(())
     }
 
+    /// Converts a file or directory into an entry for the storage. A file's checksum is recorded
+    /// when it has been read to its end.
     fn entry(&self, item: CloneEntry) -> Result<SourceEntry> {
         let CloneEntry { source, path, metadata, size, is_scratch } = item;
         let mode = metadata.mode() & 0o7777;
@@ -305,6 +311,8 @@ impl Capture {
     /// Returns the entries that follow the clone. In a group backup, it fixes the consistency point
     /// now, and adds the binary logs up to that point.
     fn late_entries(&mut self) -> Result<Vec<CloneEntry>> {
+        // The directories of this phase exist only in the backup. They take their mode and time
+        // from the node's root directory.
         let mut items = vec![CloneEntry::read(self.node.paths.root.clone(), LATE_DIR.into())?];
         let Some(gate) = &self.gate else { return Ok(items) };
         let Some(first) = &self.first_log else { return Ok(items) };

@@ -133,6 +133,7 @@ impl Read for Crc32Reader {
 /// Checks that each listed file is below `data` with its size and checksum. A file that is not in
 /// `written` is read from disk.
 pub(super) fn verify_files(data: &Path, written: &WrittenFiles) -> Result<Check> {
+    // A list that cannot be read counts as incomplete. Its last line must have the number of files.
     let list = files::read_to_string(data.join(CHECKSUM_LIST)).unwrap_or_default();
     let lines: Vec<&str> = list.lines().collect();
     let Some((last, files)) =

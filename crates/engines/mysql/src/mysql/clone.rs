@@ -52,6 +52,8 @@ pub(super) fn scratch_path(root: &Path) -> PathBuf {
     root.join(format!("{}{:08x}", *PROCESS_PREFIX, rand::random::<u32>()))
 }
 
+/// Deletes the temporary clones that earlier processes of Mainstay have left in the node's
+/// directory.
 pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
     for entry in files::read_dir(&node.paths.root)?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -145,6 +147,7 @@ async fn run_clone(
 struct RunningClone {
     node: Node,
     source: CloneSource,
+    /// The connection ID of the session that runs the clone.
     id: String,
     handle: Handle,
     has_ended: bool,
@@ -205,6 +208,8 @@ fn not_innodb_error(tables: &[[String; 3]]) -> Error {
     )
 }
 
+/// Fails unless the node's disk has room for a clone of `size` bytes, with a tenth more and its
+/// logs. `name` is the node that is cloned.
 async fn require_free_space(node: &Node, name: &str, size: u64) -> Result<()> {
     let needed = size.saturating_add(size / 10).saturating_add(LOG_BYTES);
     let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;

@@ -105,6 +105,8 @@ fn common_lines(node: &Node) -> Vec<ConfigLine> {
     lines
 }
 
+/// Returns the options of a node that serves clients. If an option appears twice, the server uses
+/// the later line, so the order matters.
 fn served_lines(node: &Node) -> Vec<ConfigLine> {
     let mut lines: Vec<ConfigLine> = vec![
         ("bind_address", node.plan.address.to_string()),

@@ -50,6 +50,7 @@ fn split_transaction(head: &[u8]) -> Option<Vec<u8>> {
     let gtid = String::from_utf8_lossy(
         head.strip_prefix(GTID_PREFIX)?.split(|byte| *byte == b'\'').next()?,
     );
+    // If the server has the GTID already, the rows get it too, so that they are skipped as well.
     let before =
         format!("SET @mainstay_has = GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)/*!*/;\n");
     let after = format!(

@@ -1,5 +1,8 @@
 //! Implements `Engine` for MySQL: its description, its capabilities, and delegation to the other
 //! modules.
+//!
+//! Where MySQL needs no code of its own, it uses the trait implementations of `MariaDb`, which
+//! handle both vendors.
 
 use super::{
     MySql, NAME,
@@ -227,11 +230,10 @@ impl AccountManager for MySql {
             && let Some(status) = replica_status(&mut session).await?
         {
             let password = &node.plan.accounts.replication;
-            let Some((address, port)) =
-                source_address(&status).filter(|_| !has_password(&node.paths.data, password))
-            else {
+            let Some((address, port)) = source_address(&status) else { return Ok(()) };
+            if has_password(&node.paths.data, password) {
                 return Ok(());
-            };
+            }
             return role::update_replication_password(node, &mut session, address, port).await;
         }
         ensure_all(node, &mut session).await?;

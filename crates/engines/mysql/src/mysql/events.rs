@@ -26,6 +26,7 @@ pub(super) struct Transaction {
     pub offset: u64,
     /// The commit time on the server where the transaction originated.
     pub committed: Time,
+    /// The UUID of the server where the transaction originated. With `number`, it forms the GTID.
     pub server: [u8; 16],
     pub number: u64,
 }

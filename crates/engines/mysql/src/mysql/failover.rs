@@ -104,6 +104,8 @@ impl FailoverControl for MySql {
         }
     }
 
+    /// Applies the relay log, and makes the node a writable primary. A repeated call only enables
+    /// the scheduled events.
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin_session(node).await?;
         let is_primary = replica_status(&mut session).await?.is_none()
@@ -122,6 +124,8 @@ impl FailoverControl for MySql {
         events::enable_selected(&mut session, DISABLED_ON_REPLICA).await
     }
 
+    /// Makes the node a replica of `upstream`, unless it has transactions that `upstream` lacks. A
+    /// stopped node only gets the role file, and is compared after its next start.
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let role = replica_of(node, upstream.address, upstream.port);
         let Some(mut session) = admin_session_if_running(node).await? else {

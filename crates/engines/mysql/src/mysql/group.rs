@@ -47,11 +47,13 @@ pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
     require_auth: false,
 };
 
+/// Selects the group's members. `own` is 1 in the row of this server.
 const MEMBERS: &str = "
 SELECT
     MEMBER_ID = @@server_uuid AS own,
     MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
 FROM performance_schema.replication_group_members";
+/// Selects the executed GTID set, and whether the server refuses writes.
 const SELECT_EXECUTED: &str =
     "SELECT @@GLOBAL.gtid_executed AS held, @@GLOBAL.read_only AS refuses";
 
@@ -194,6 +196,8 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
         else {
             continue;
         };
+        // A node on another host is reachable only at its preferred address, which the tunnel
+        // forwards.
         if node.plan.remote_nodes.contains_key(&other.node)
             && candidate_addresses(&other.node, other.address).next() != peer_address.parse().ok()
         {
@@ -216,7 +220,9 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     node.put_files(vec![private_file(addresses_file(node), render(&lines))]).await
 }
 
-/// The addresses that a node may have in its group, the preferred one first.
+/// The addresses that a node may have in its group, the preferred one first. A node on a network
+/// address prefers that address with the default port. The other candidates are 100 consecutive
+/// ports on `127.0.0.1`, of which the first is derived from the node's ID.
 fn candidate_addresses(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> {
     let (first, count) = SHARED_PORTS;
     let begin = crc32c::crc32c(id.as_str().as_bytes()) % u32::from(count);

@@ -15,6 +15,7 @@ pub(super) fn group_name(cluster: &ClusterId) -> String {
     format_uuid(&Sha256::digest(cluster.as_str().as_bytes())[..16])
 }
 
+/// Whether the server joins a group. An isolated instance of a multi-primary node does not.
 pub(super) fn is_member(node: &Node) -> bool {
     node.plan.peers.is_some() && node.exposure == Exposure::Served
 }
@@ -46,6 +47,8 @@ pub(super) fn lines(node: &Node) -> Vec<ConfigLine> {
     ]
 }
 
+/// Returns the line with which a member's option file includes [`addresses_file`]. It is empty for
+/// other servers.
 pub(super) fn include_directive(node: &Node) -> String {
     if is_member(node) {
         format!("!include {}\n", arg(&addresses_file(node)))

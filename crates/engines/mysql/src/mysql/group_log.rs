@@ -68,6 +68,7 @@ enum CountScope {
 /// Counts complete transactions. A crash may leave a partial one, which the server rolls back.
 fn count_in_log(log: &Path, scope: CountScope) -> io::Result<u64> {
     let mut total = 0;
+    // A transaction is open from its GTID event up to its last event.
     let mut is_open = false;
     walk(
         log,

@@ -24,7 +24,8 @@ fn count_by_origin(set: &str, server: &str) -> (u64, u64) {
 
 /// Counts the transactions in a set.
 pub(crate) fn count_transactions(set: &str) -> u64 {
-    count_by_origin(set, "").0
+    let (total, _) = count_by_origin(set, "");
+    total
 }
 
 /// Returns the highest number among one server's untagged transactions in a set.
@@ -76,10 +77,11 @@ pub(super) fn archive_position(last: String, number: u64) -> WalPosition {
 }
 
 /// Returns how many bytes a server is behind `wanted`, from the set that it lacks and the set that
-/// it has executed.
+/// it has executed. The result is the larger of two measures: the transactions that it lacks, and
+/// the difference between the two positions.
 pub(super) fn missing_bytes(lacking: &str, executed: &str, wanted: &WalPosition) -> u64 {
-    let lacking = count_by_origin(lacking, "").0;
-    let executed = count_by_origin(executed, "").0;
+    let lacking = count_transactions(lacking);
+    let executed = count_transactions(executed);
     (lacking * TRANSACTION_BYTES).max(wanted.bytes.saturating_sub(executed * TRANSACTION_BYTES))
 }
 

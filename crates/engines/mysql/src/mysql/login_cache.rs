@@ -30,12 +30,14 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// more login follows after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(3);
 
+/// Selects each unlocked account, with the columns that change when its password does.
 const ACCOUNTS: &str =
     "SELECT User, password_last_changed, HEX(authentication_string), User_attributes
  FROM mysql.user WHERE Host = '%' AND account_locked = 'N'";
 
-/// The key has the digest of the password, because the plans of two callers can differ during a
-/// rotation.
+/// The last login that this process has made with each password on each node, so that probes do not
+/// repeat it. The key has the digest of the password, because the plans of two callers can differ
+/// during a rotation.
 static LAST_LOGINS: Mutex<BTreeMap<LoginKey, LastLogin>> = Mutex::new(BTreeMap::new());
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -48,10 +50,12 @@ struct LoginKey {
 struct LastLogin {
     /// The account's row of [`ACCOUNTS`] before the login.
     row: Vec<Option<String>>,
+    /// When one more login is due, by [`REPEAT_AFTER`]. `None` once that was made.
     repeat_at: Option<Instant>,
 }
 
 impl LastLogin {
+    /// Whether no login is needed: the account still has this `row`, and no repeat is due.
     fn is_current(&self, row: &[Option<String>], now: Instant) -> bool {
         self.row == row && self.repeat_at.is_none_or(|at| now < at)
     }

@@ -78,7 +78,8 @@ impl WalArchiver for MySql {
         }
         let logs = ServerLogs::list(&mut session).await?;
         let unlogged = unlogged_gtids(node, &mut session, &logs).await?;
-        // The common file is the one that earlier versions read.
+        // The set is recorded in this primary's own file, and in the common file that earlier
+        // versions of Mainstay read.
         [format!("{UNLOGGED_PREFIX}-{}", node.plan.id), UNLOGGED_PREFIX.into()]
             .iter()
             .try_for_each(|name| record_unlogged(spool, name, &unlogged))?;
@@ -155,7 +156,8 @@ async fn unlogged_gtids(node: &Node, session: &mut Session, logs: &ServerLogs) -
     subtract_gtids(session, &literal(&purged), &literal(&deleted)).await
 }
 
-/// Adds a set to the file atomically. The sets of earlier primaries stay, as their logs do.
+/// Adds a set to the file atomically. The sets of earlier primaries stay, as their logs do. Does
+/// nothing if the set is empty, or is in the file already.
 fn record_unlogged(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
     let path = spool.join(name);
     let temporary = spool.join("unlogged.new");
@@ -167,6 +169,7 @@ fn record_unlogged(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
     Ok(files::rename(&temporary, &path)?)
 }
 
+/// Lists the names of the files with unlogged sets in `dir`, without the temporary one.
 fn unlogged_files(dir: &Path) -> Vec<String> {
     let names = files::read_dir(dir)
         .into_iter()
@@ -190,12 +193,14 @@ struct MySqlFormat(u64);
 
 impl LogReader for MySqlFormat {
     fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<TransactionSpan> {
-        let Events { before: set, transactions: found } = events::read(log, from, to)?;
-        let Some(first) = before.or_else(|| Some(self.0 + count_transactions(set.as_deref()?)))
-        else {
+        let MySqlFormat(unlogged) = *self;
+        let Events { before: earlier_gtids, transactions: found } = events::read(log, from, to)?;
+        let count_earlier = || Some(unlogged + count_transactions(earlier_gtids.as_deref()?));
+        let Some(first) = before.or_else(count_earlier) else {
             return Ok(TransactionSpan { from: None, last: None });
         };
-        let last = found.last().map(Transaction::gtid).or(set);
+        // A log without transactions ends with the GTID set of the earlier logs.
+        let last = found.last().map(Transaction::gtid).or(earlier_gtids);
         Ok(TransactionSpan {
             from: Some(first),
             last: last.map(|text| archive_position(text, first + found.len() as u64)),
@@ -235,6 +240,8 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
         .await
         .map_err(Error::internal)??;
     let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
+    // The archive has a gap if a transaction that precedes one of its logs is neither in the backup
+    // nor replayed.
     if is_empty
         || !subtract_gtids(
             &mut session,
@@ -246,6 +253,7 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     {
         return Err(missing_log_error(&executed));
     }
+    // The backup has diverged if it has a transaction that the archive's history does not know.
     let diverged = subtract_gtids(
         &mut session,
         &literal(&executed),
@@ -272,10 +280,11 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
 
 /// Returns the union of the sets as an SQL literal.
 fn union(sets: &[&str]) -> String {
-    let all: Vec<&str> = sets.iter().copied().filter(|set| !set.is_empty()).collect();
-    literal(&all.join(","))
+    let non_empty: Vec<&str> = sets.iter().copied().filter(|set| !set.is_empty()).collect();
+    literal(&non_empty.join(","))
 }
 
+/// Selects the logs and transactions up to the first one that was committed after `until`.
 fn plan_replay(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
     let mut plan = GtidReplayPlan::default();
     let mut before = vec![];

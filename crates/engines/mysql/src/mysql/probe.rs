@@ -15,6 +15,7 @@ use mainstay_model::{Time, node::NodeObservation};
 const COUNT_CLIENTS: &str = "SELECT COUNT(*) AS clients FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')";
 
+/// Reads the node's role, position, clients and replicas, and its settings that wait for a restart.
 pub(crate) async fn observe_replication(
     node: &Node,
     session: &mut Session,
@@ -30,7 +31,8 @@ pub(crate) async fn observe_replication(
         .first()
         .map(to_named_row)
         .map(with_mariadb_names);
-    let replica_status = replica_status.filter(|_| node.plan.peers.is_none());
+    // A member of a multi-primary group never counts as a replica.
+    let replica_status = if node.plan.peers.is_none() { replica_status } else { None };
     let replica_hosts = session.try_rows("SHOW REPLICAS").await?;
     let is_served = node.exposure == Exposure::Served;
     // The role file says replica, but replication has not started: the node's GTID set was not
@@ -40,15 +42,11 @@ pub(crate) async fn observe_replication(
         && replica_status
             .as_ref()
             .is_none_or(|status| are_threads_stopped(status) && !has_error(status));
+    let started_status = if is_unstarted_replica { None } else { replica_status.as_ref() };
     let mut observed = NodeObservation {
         replicas: replica_hosts.iter().filter_map(|row| to_named_row(row).remove("Host")).collect(),
         position: Some(parse_position(&executed, replica_status.as_ref())),
-        ..observe(
-            &clients,
-            replica_status.as_ref().filter(|_| !is_unstarted_replica),
-            is_unstarted_replica,
-            now,
-        )
+        ..observe(&clients, started_status, is_unstarted_replica, now)
     };
     if is_served {
         observed.pending_settings = pending_settings(node, session).await?;

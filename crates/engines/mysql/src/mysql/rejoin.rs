@@ -21,6 +21,8 @@ const FLUSH_SETTING: &str = "innodb_flush_log_at_trx_commit";
 
 #[async_trait]
 impl Rewinder for MySql {
+    /// Fails unless the former primary can follow `upstream` with its data as it is. No files need
+    /// to be rewound, so the plan has no state.
     async fn plan(
         &self,
         old: &Node,
@@ -43,8 +45,8 @@ impl Rewinder for MySql {
             gtid::highest_number(&executed, &end.history),
             upstream,
         )?;
-        // The node may also have more transactions of an earlier primary than the current primary
-        // has.
+        // Of each earlier primary, the node may have fewer transactions than `upstream`, as it then
+        // replicates the rest. It must not have more. `min` leaves only that case unequal.
         for (server, _) in end.text.split(',').filter_map(|member| member.trim().split_once(':')) {
             let highest = gtid::highest_number(&end.text, server);
             require_same_end(

@@ -122,7 +122,8 @@ async fn clone_upstream(
     if node.isolation.sandbox.is_none() {
         clone_to(node, &source, &staging, progress).await?;
     } else {
-        // The other server writes only in its own directory, which may be on another disk.
+        // In a sandbox, the other server writes only in its own directory. That may be on another
+        // disk, so the clone is moved with `mv` and not renamed.
         let upstream_scratch =
             scratch_path(&node.paths.root.with_file_name(upstream.node.as_str()));
         let clone_and_move = async {

@@ -27,6 +27,8 @@ const START_REPLICA: &str = "START REPLICA";
 const RESET_REPLICA: &str = "RESET REPLICA ALL";
 const ACCEPT_WRITES: &str = "SET GLOBAL read_only = OFF";
 
+/// Returns the statements that give a server this role. For a replica, `START REPLICA` must stay
+/// the last one, because [`write_pending_replica_role`] cuts that off.
 fn role_statements(role: &Role<'_>) -> Vec<String> {
     match role {
         Role::Primary => vec![RESET_REPLICA.into(), ACCEPT_WRITES.into()],
@@ -67,8 +69,8 @@ fn render<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> Str
 }
 
 /// Leaves out the statement that allows writes, because the group does that for a member. A server
-/// that cannot join returns to its earlier state, and writes that it accepted then would be on no
-/// other node.
+/// that cannot join returns to its earlier `read_only` value. If that allowed writes, they would be
+/// on no other node.
 fn member_statements(statements: &[String]) -> impl Iterator<Item = &String> {
     statements.iter().filter(|statement| *statement != ACCEPT_WRITES)
 }
