@@ -194,6 +194,7 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
     add_on(app, by, cluster, (None, None), None).await
 }
 
+/// Fails if the engine supports only one mode, which is a single node.
 async fn require_replication(app: &App, cluster: &Cluster) -> Result<()> {
     match app
         .first_host_description()
@@ -259,6 +260,8 @@ pub async fn plan_add(
     Ok(placed)
 }
 
+/// Starts adding a node, and returns its ID and the operation. Without `size`, it is like the
+/// others.
 pub async fn add_on(
     app: &App,
     by: &Actor,
@@ -267,7 +270,8 @@ pub async fn add_on(
     size: Option<NodeSize>,
 ) -> Result<(NodeId, OperationId)> {
     let host = plan_add(app, cluster, at, size.as_ref()).await?.hosts.remove(0);
-    let state = add_node_state(app, cluster, host, at.1, size).await?;
+    let (_, shard) = at;
+    let state = add_node_state(app, cluster, host, shard, size).await?;
     Ok((state.node.clone(), submit::<add_node::AddNode>(app, by, cluster, &state).await?))
 }
 
@@ -324,6 +328,8 @@ pub async fn add_on_machine(
     submit::<on_machines::OnMachines<add_node::AddNode>>(app, by, cluster, state).await
 }
 
+/// Builds the state of the operation that adds a node. Fails if the cluster or the shard has the
+/// most replicas already.
 async fn add_node_state(
     app: &App,
     cluster: &Cluster,
@@ -359,7 +365,8 @@ async fn add_node_state(
     })
 }
 
-/// Returns where these nodes, which are on one host, would go.
+/// Returns where these nodes, which are on one host, would go. `to` names the host, if a user chose
+/// it.
 pub async fn plan_move(
     app: &App,
     topology: &Topology,
@@ -393,6 +400,7 @@ pub async fn plan_move(
     Ok(all)
 }
 
+/// Starts the operation that replaces each of these nodes by a new one on another host.
 pub async fn move_away(
     app: &App,
     by: &Actor,
@@ -419,8 +427,8 @@ pub async fn move_away(
     submit::<move_node::MoveNode>(app, by, cluster, &state).await
 }
 
-/// The node, if the cluster can do without it. Of several primaries, one may have to go before the
-/// others can start.
+/// Finds the node, and fails unless the cluster can do without it. A cluster with several primaries
+/// need not run, as one node may have to go before the others can start.
 pub async fn find_removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Result<&'a Node> {
     let cluster = &topology.cluster;
     match cluster.is_multi_primary() {
@@ -513,8 +521,9 @@ pub async fn keeps_sessions(app: &App, cluster: &Cluster) -> Result<bool> {
     Ok(engines::get(app, &cluster.engine).await?.capabilities.iter().any(|c| c == "sessions"))
 }
 
-/// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other
-/// way.
+/// Decides how the node would be promoted. Without `allow_data_loss`, only a planned promotion is
+/// possible. With it, a node that may be reinstated is; otherwise the promotion is forced only if
+/// the planned one is refused because data could be lost.
 pub async fn choose_promotion(
     app: &App,
     topology: &Topology,
@@ -549,6 +558,7 @@ pub async fn choose_promotion(
     }
 }
 
+/// Starts the promotion that [`choose_promotion`] decides on. `confirm` is the name of the node.
 pub async fn promote(
     app: &App,
     by: &Actor,
@@ -603,6 +613,7 @@ fn already_primary_error(node: &Node) -> Error {
     Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name))
 }
 
+/// Starts the restart of one node.
 pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Result<OperationId> {
     services::clusters::require_running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
@@ -621,7 +632,8 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await
 }
 
-/// A replica stops following a primary that has restarted with a higher limit than its own.
+/// Fails if a replica waits for a restart to raise a limit. It would stop following a primary that
+/// has restarted with a higher limit than its own.
 async fn require_replicas_restarted(app: &App, topology: &Topology) -> Result<()> {
     services::monitoring::probe::probe_cluster(app, topology).await?;
     for replica in topology.replicas() {

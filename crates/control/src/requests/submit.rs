@@ -55,8 +55,9 @@ pub(crate) async fn on_backup(app: &App, submit: Submission) -> Result<Operation
     retry_during_automatic_work(app, || app.runner.submit(submit.clone())).await
 }
 
-/// Submits again for a while, if the cluster or the backup is locked by something that nobody
-/// requested.
+/// Calls `submit`, and repeats it for a while if automatic work locks the cluster or the backup. If
+/// the request is still refused because of a cluster's first backup, that backup is cancelled once,
+/// and the wait begins anew. A dry run does not wait.
 pub(crate) async fn retry_during_automatic_work<T, F: Future<Output = Result<T>>>(
     app: &App,
     submit: impl Fn() -> F,
@@ -94,6 +95,8 @@ pub(crate) async fn submit_with_lock<O: Operation>(
     submit_once::<O>(app, by, cluster, state, lock, None).await
 }
 
+/// Submits the operation in one transaction with the check that the cluster is unchanged, and with
+/// the redirection of clients to `to`. An attached cluster allows no operation but its deletion.
 async fn submit_once<O: Operation>(
     app: &App,
     by: &Actor,
@@ -131,8 +134,9 @@ async fn is_locked_by_automatic_work(app: &App, refused: &Error) -> bool {
         && holder.status != ExecutionStatus::Stuck
 }
 
-/// The backup after a restore must not keep a user from undoing that restore for hours. It is made
-/// again later. Returns whether that backup was the reason for the refusal.
+/// Cancels the operation that caused the refusal if it is the first backup after a restore, and
+/// returns whether it did. That backup must not keep a user from undoing the restore for hours, and
+/// is made again later.
 async fn cancel_first_backup(app: &App, refused: &Error) -> Result<bool> {
     let Some(holder) = refused.operation.as_deref().and_then(OperationId::parse) else {
         return Ok(false);

@@ -75,6 +75,8 @@ pub async fn require_deletable(app: &App, cluster: &Cluster, deletion: &Deletion
     }
 }
 
+/// Starts the deletion. If rented machines are to be destroyed, the same operation does that after
+/// the cluster is deleted.
 pub async fn delete(
     app: &App,
     by: &Actor,
@@ -87,6 +89,7 @@ pub async fn delete(
         cluster: cluster.id.clone(),
         final_backup: !deletion.skip_final_backup,
         keep_backups: !deletion.delete_backups,
+        // `None`: without a final backup, the backups that the user keeps have no time limit.
         bin_days: (!deletion.skip_final_backup || !deletion.keep_backups)
             .then_some(app.options.final_backup_days),
         wanted_before: None,
@@ -95,6 +98,7 @@ pub async fn delete(
         stays: Default::default(),
         kept_machines: vec![],
     };
+    // The operation reports a sentence for each rented machine that stays.
     let kept_machines = match deletion.machines {
         Some(machines) if machines.destroyed.is_empty() => machines.kept,
         Some(machines) => {

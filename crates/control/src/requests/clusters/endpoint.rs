@@ -13,7 +13,9 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-/// Whether the endpoint is where a new cluster's would be.
+/// Whether the endpoint is where a new cluster's would be: at the configured endpoint address, or
+/// on loopback if none is configured. It is always true for an attached cluster, whose address
+/// Mainstay does not choose.
 pub fn has_current_endpoint_address(app: &App, cluster: &Cluster) -> bool {
     if cluster.setup.attached {
         return true;
@@ -35,6 +37,8 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
     submit::<move_endpoint::MoveEndpoint>(app, by, cluster, &state).await
 }
 
+/// Fails if the endpoint is at the right address already, if the nodes have endpoints of their own
+/// and are running, or if pooling is on.
 pub fn require_movable_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     require_not_deleted(cluster).and_then(|()| require_managed(cluster))?;
     if cluster.is_sharded() {
@@ -72,7 +76,7 @@ pub fn require_movable_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// Returns the clusters whose endpoint is at another address. Each stays there until it is moved.
 pub async fn with_endpoint_elsewhere(app: &App) -> Result<Vec<Cluster>> {
-    let mut all = app.live_clusters().await?;
-    all.retain(|cluster| !has_current_endpoint_address(app, cluster));
-    Ok(all)
+    let mut clusters = app.live_clusters().await?;
+    clusters.retain(|cluster| !has_current_endpoint_address(app, cluster));
+    Ok(clusters)
 }

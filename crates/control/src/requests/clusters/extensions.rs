@@ -16,6 +16,7 @@ pub struct ExtensionChange<'a> {
     /// `None` for the cluster's own database.
     pub database: Option<&'a str>,
     pub name: &'a str,
+    /// `true` creates the extension, and `false` removes it.
     pub wanted: bool,
 }
 
@@ -67,7 +68,8 @@ pub async fn find_available(
     }
 }
 
-/// People know some by the name of their project, such as `pgvector` for `vector`.
+/// Finds an extension by its name, or else by the name without the prefix `pg`: users know some by
+/// the name of their project, such as `pgvector` for `vector`.
 fn find_by_name<'a>(extensions: &'a [Extension], name: &str) -> Option<&'a Extension> {
     [Some(name), name.strip_prefix("pg")]
         .into_iter()
@@ -75,6 +77,7 @@ fn find_by_name<'a>(extensions: &'a [Extension], name: &str) -> Option<&'a Exten
         .find_map(|name| extensions.iter().find(|e| e.name == name))
 }
 
+/// Starts the operation that creates or removes the extension.
 pub async fn set(
     app: &App,
     by: &Actor,

@@ -1,4 +1,5 @@
-//! Turns a cluster's extra endpoint on or off.
+//! Turns a cluster's extra endpoint on or off: a second port for another service of the engine,
+//! such as its management page.
 
 use crate::{
     Actor, App,
@@ -14,7 +15,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::FindPort;
 
-/// Returns the port that the endpoint should get, or `None` if it is to be off.
+/// Returns the port that the endpoint should get, or `None` if it is to be off. Fails if the engine
+/// has no extra endpoint, or a node does not serve it yet.
 pub async fn plan_port(app: &App, cluster: &Cluster, enabled: bool) -> Result<Option<u16>> {
     require_not_deleted(cluster)?;
     require_managed(cluster)?;
@@ -41,7 +43,8 @@ pub async fn set(app: &App, by: &Actor, cluster: &Cluster, enabled: bool) -> Res
     submit::<set_extra_endpoint::SetExtraEndpoint>(app, by, cluster, &state).await
 }
 
-/// Nodes outlive an upgrade of Mainstay, so one may still run without the port behind the endpoint.
+/// Fails if a serving node does not listen on the port behind the extra endpoint. That happens if
+/// an earlier version of Mainstay started the node, as nodes keep running during an upgrade.
 async fn require_nodes_listening(app: &App, cluster: &Cluster, title: &str) -> Result<()> {
     let nodes = app.cluster_nodes(&cluster.id).await?;
     for node in nodes {
@@ -52,6 +55,7 @@ async fn require_nodes_listening(app: &App, cluster: &Cluster, title: &str) -> R
         let port = node_port(node.address.port);
         let verb = FindPort { address, port, node: None, cluster: None };
         let found = app.agent.on(node.host.as_ref()).call(&verb).await?;
+        // The agent returns the first free port from `port` on, so nothing listens there.
         if found.port == port {
             let restart = ActionKind::RestartCluster.on(&cluster.name);
             let sentence = format!(

@@ -27,7 +27,9 @@ pub async fn broken_group_warnings(app: &App, cluster: &Cluster) -> Result<Vec<S
     Ok(groups.iter().map(sentence).collect())
 }
 
-/// Returns the sessions of the cluster's endpoints, summed over all hosts that answer.
+/// Returns the status of the cluster's route on the first host, with the sessions of the other
+/// reachable hosts added. It is `None` if one of these calls fails, or if the first host has no
+/// route for the cluster.
 pub async fn total_route_status(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
     let hosts = app.agent.reachable_hosts();
     let mut replies = futures::future::join_all(
@@ -35,18 +37,19 @@ pub async fn total_route_status(app: &App, cluster: &ClusterId) -> Option<RouteS
     )
     .await
     .into_iter();
-    let mut all = replies.next()?.ok()?.remove(cluster.as_str())?;
+    // The first reply is that of the first host.
+    let mut total = replies.next()?.ok()?.remove(cluster.as_str())?;
     for statuses in replies {
         let Some(other) = statuses.ok()?.remove(cluster.as_str()) else { continue };
-        all.read_write_sessions += other.read_write_sessions;
-        all.read_only_sessions += other.read_only_sessions;
-        all.peers = all.peers.zip(other.peers).map(|(mut peers, more)| {
+        total.read_write_sessions += other.read_write_sessions;
+        total.read_only_sessions += other.read_only_sessions;
+        total.peers = total.peers.zip(other.peers).map(|(mut peers, more)| {
             more.into_iter()
                 .for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
             peers
         });
     }
-    Some(all)
+    Some(total)
 }
 
 /// Open connections on both endpoints, or only on the one for writes.

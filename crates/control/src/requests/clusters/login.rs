@@ -33,6 +33,8 @@ pub struct Login {
     pub all_hosts_url: Option<String>,
     /// The URL with TLS; `None` where the endpoint does not offer it.
     pub tls_url: Option<String>,
+    /// The most important thing to know before connecting: that the user is disabled, a problem
+    /// with a certificate, or a note of the engine.
     pub note: Option<Message>,
 }
 
@@ -50,19 +52,19 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
     credentials_of(app, cluster, None).await
 }
 
-/// Like [`credentials`], for the database user `name` if there is one.
+/// Like [`credentials`], but for the database user `name`. `None` is the cluster's own user.
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
     crate::services::clusters::require_managed(cluster)?;
     let mut accounts =
         store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id)
             .await?;
-    let mut disabled = None;
+    let mut disabled_note = None;
     let mut is_pooled = true;
     if let Some(name) = name {
         let DbAccount { user, password, .. } =
             crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.is_replication_user();
-        disabled = user.disabled.then(|| {
+        disabled_note = user.disabled.then(|| {
             let enable = ActionKind::EnableDbUser.on(&cluster.name).target(name);
             Message::new(
                 format!("this user is disabled; to enable it: {}", enable.command),
@@ -76,6 +78,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             database: user.databases.into_iter().next().or(accounts.user.database),
         };
     }
+    // The parts that all URLs have in common.
     let properties = app.first_host_description().await?.engine_properties;
     let properties = properties.get(&cluster.engine);
     let forms = UrlForms::new(cluster, properties, app.options.ca_certificate.as_deref());
@@ -103,6 +106,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
                 tls_url: forms.verified.filter(|_| offers_tls).map(|form| form.with(&rest)),
             }
         });
+    // With several hosts, a client can connect to the endpoint on any of them.
     let mut host_addresses: Vec<_> = hosts::all(app)
         .await?
         .iter()
@@ -126,7 +130,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
             .as_ref()
             .filter(|_| offers_tls)
             .map(|form| url_at(form, endpoint.to_string())),
-        note: disabled
+        note: disabled_note
             .or_else(|| certificates::problem(app, &nodes).map(Message::from))
             .or_else(|| login_note(properties?, &endpoint).map(Message::from)),
         endpoint,
@@ -134,7 +138,8 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     })
 }
 
-/// Clients that discover the nodes themselves begin with an address, and take no URL.
+/// Returns the engine's note on connecting. If its clients discover the nodes themselves, the note
+/// also names the bootstrap server, because those clients take no URL.
 fn login_note(properties: &EngineProperties, endpoint: &SocketAddress) -> Option<String> {
     if properties.clients != ClientRouting::EveryNode {
         return properties.login_note.clone();

@@ -25,6 +25,7 @@ pub struct WindowChange {
     pub weekly_restart: Option<bool>,
 }
 
+/// Saves the changed window, and returns the updated cluster.
 pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<Cluster> {
     clusters::require_managed(cluster)?;
     require_auto_upgrade_support(app, &cluster.engine, change).await?;
@@ -32,6 +33,8 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     clusters::require_not_deleted(&row)?;
     let wanted = apply_change(app, row.setup.maintenance_window.as_deref(), change)?;
+    // Any change ends the alert about the last window. A build that failed to start is remembered
+    // only while automatic upgrades stay on.
     if let Some(log) = &mut row.setup.maintenance_log {
         log.last.iter_mut().for_each(|last| last.alert_for = None);
         log.bad_build = log
@@ -85,7 +88,9 @@ async fn require_auto_upgrade_support(
     Err(Error::invalid("auto_upgrade", why).with_action(upgrade))
 }
 
-/// Applies the change. If anything changes, a window that is open now counts as not handled.
+/// Returns the window after the change, or `None` if there is no window then. Turning on automatic
+/// upgrades or weekly restarts without a window sets the default one. If anything changes, a window
+/// that is open now counts as not handled.
 fn apply_change(
     app: &App,
     before: Option<&MaintenanceWindow>,

@@ -42,6 +42,7 @@ pub struct MigrationRequest {
     pub cluster: String,
     /// `None` loads the dump that was uploaded.
     pub source: Option<NewSource>,
+    /// Whether a failed check that guards against a malicious source is only a warning.
     pub trusts_source: bool,
     /// `None` is live where that is possible.
     pub method: Option<MigrationMethod>,
@@ -66,6 +67,7 @@ pub struct NewSource {
     pub options: BTreeMap<String, String>,
 }
 
+/// A migration with the results of its checks, which the user has to confirm.
 #[derive(Debug, Clone)]
 pub struct CheckedMigration {
     pub cluster: Cluster,
@@ -80,6 +82,8 @@ pub struct CheckedMigration {
     source: Option<SourceDatabase>,
 }
 
+/// Runs the checks of source and target, and chooses the method. A failed check is part of the
+/// result, and only [`start`] refuses because of it.
 pub async fn check(
     app: &App,
     project: &ProjectId,
@@ -153,6 +157,7 @@ pub async fn start(
         return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, sentence));
     }
     migration::require_no_blockers(&survey.checks)?;
+    // The password is stored as an encrypted secret, and not in the state of the operation.
     let password = source.as_ref().map(|s| s.password.clone());
     let source = source.map(|s| SourceDatabase { password: Secret::new(""), ..s });
     let state = State {
@@ -182,7 +187,8 @@ pub async fn start(
     Ok((cluster, operation))
 }
 
-/// Lets a live migration change over to the cluster, as soon as the last changes are near.
+/// Requests the cutover of the live migration into this cluster, and returns its operation. The
+/// operation finds the request in the store, and cuts over when the cluster has almost caught up.
 pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
     let awaits_cutover = |v: &OperationView| {
@@ -201,7 +207,8 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     Ok(operation)
 }
 
-/// Keeps a part of a dump until a migration loads it. It cannot be changed while one does.
+/// Stores a part of an uploaded dump on the primary's host, where it stays until a migration loads
+/// it. Fails while an operation locks the cluster, as that may be loading the dump.
 pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>) -> Result<()> {
     require_running(cluster)?;
     if let Some(holder) = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await? {

@@ -1,4 +1,7 @@
 //! Checks an upgrade to another minor version, and finalizes or undoes one that is pending.
+//!
+//! An upgrade is pending until it is finalized, which enables the features of the new version. It
+//! is rolled out once all nodes run that version.
 
 use crate::{
     Actor, App,
@@ -20,7 +23,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{CheckFeatureLevel, PlanUpgrade};
 
-/// Fails unless every node can go to version `to`. `is_named` says whether the user chose it.
+/// Fails unless every node can go to version `to`. `is_named` says whether the user chose that
+/// version, which is required for an upgrade that cannot be undone.
 pub(super) async fn require_upgradable_nodes(
     app: &App,
     topology: &Topology,
@@ -46,6 +50,7 @@ pub(super) async fn require_upgradable_nodes(
     Ok(())
 }
 
+/// Fails if an upgrade is pending whose version has not reached all nodes yet.
 fn require_rolled_out(cluster: &Cluster) -> Result<()> {
     if cluster.pending_upgrade().is_none_or(|pending| pending.is_rolled_out) {
         return Ok(());

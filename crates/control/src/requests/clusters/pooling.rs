@@ -14,7 +14,8 @@ use mainstay_model::{
 use mainstay_rpc::verbs::CheckPooler;
 
 /// Returns the mode and the pool size that the request leads to. Without a mode, pooling is turned
-/// off.
+/// off and the result is `None`. Without a size, the current one or the default applies. Fails
+/// unless every reachable host can run the pooler.
 pub async fn plan_change(
     app: &App,
     cluster: &Cluster,

@@ -47,7 +47,7 @@ use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store::{self as store, Paging, dry_run::until_effect, restores::RestoreFilter};
 use std::{cmp::Reverse, time::Duration};
 
-/// A request whose checks take longer is offered all the same: slow is not refused.
+/// A remedy whose dry run takes longer than this is offered all the same.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many backups are tried until one can be restored.
 const MAX_BACKUPS_TRIED: usize = 3;
@@ -69,8 +69,8 @@ const DATA_REPLACING_KINDS: [&str; 9] = [
 const UNDOABLE_RESTORE_KINDS: [&str; 4] =
     [RestoreInPlace::KIND, DeltaRestore::KIND, RefreshLatest::KIND, UndoRestore::KIND];
 
-/// Finds the remedies by the probes that `view` was made of. There are none if the cluster is
-/// healthy.
+/// Returns the remedies for the state that `view` shows. There are none if the cluster is healthy.
+/// Of the backups whose restore passes its dry run, only the first is offered.
 pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
     let cluster = &view.cluster;
     if cluster.deleted_at.is_some() {
@@ -96,6 +96,7 @@ pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
     Ok(if offered.is_empty() { Vec::from_iter(remedies::last_resort(&facts)) } else { offered })
 }
 
+/// Whether the remedy restores a backup without replaying WAL.
 fn is_plain_restore(remedy: &Remedy) -> bool {
     remedy.action == RemedyAction::Restore && remedy.until.is_none()
 }
@@ -160,6 +161,8 @@ pub async fn perform(
     }
 }
 
+/// Runs the remedy's request up to its first effect. Returns `false` only if the request is
+/// refused; a timeout does not count as a refusal.
 async fn passes_dry_run(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
     use RemedyAction::{Abandon, Cancel, ForceCancel, Manual, RemoveHost, Retry, Wait};
     // The runner has said which decisions it accepts, and any silent host can be removed.
@@ -180,6 +183,8 @@ async fn passes_dry_run(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
     }
 }
 
+/// Sends the request that the remedy stands for, with the confirmation that it needs. The remedy's
+/// target is a node, a backup, a restore or an operation, depending on the action.
 async fn submit(app: &App, by: &Actor, cluster: &Cluster, remedy: &Remedy) -> Result<OperationId> {
     let target = remedy.target.as_deref().unwrap_or_default();
     let name = Some(cluster.name.as_str());
@@ -242,6 +247,8 @@ async fn restore(
     Ok(restores::start(app, by, &cluster.project, planned).await?.1)
 }
 
+/// Describes the operation that locks the cluster, if there is one. An operation with an exclusive
+/// lock comes before one with a shared lock.
 async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<LockingOperation>> {
     let exclusive = app.runner.blocker(cluster.id.as_str(), LockMode::ExclusiveWithShared).await?;
     let is_exclusive = exclusive.is_some();
@@ -263,6 +270,8 @@ async fn lock_holder(app: &App, cluster: &Cluster) -> Result<Option<LockingOpera
     }))
 }
 
+/// Reads the facts from which the remedies are chosen. Restore points are read only if the cluster
+/// should run, and has an outage or an interrupted operation.
 async fn gather_cluster_state<'a>(
     app: &App,
     view: &'a ClusterView,
@@ -333,6 +342,7 @@ async fn gather_node_state<'a>(
     })
 }
 
+/// Returns the node's host if its last health check has failed. The first host is never returned.
 async fn silent_host(app: &App, node: &Node) -> Result<Option<UnreachableHost>> {
     let entry = node.host.as_ref().and_then(|id| app.agent.joined_host(id));
     let Some(entry) = entry.filter(|entry| entry.last_seen.health_error.is_some()) else {
@@ -344,14 +354,16 @@ async fn silent_host(app: &App, node: &Node) -> Result<Option<UnreachableHost>> 
     Ok(Some(UnreachableHost { name: entry.host.name, has_other_clusters }))
 }
 
-/// The end of the WAL archive and the newest backups. Replaced data is offered only if there is no
-/// other.
+/// Returns the points that a restore could go back to: the end of the WAL archive if it is later
+/// than the newest backup, the newest backups, and those of the cluster that this one was recovered
+/// from. Data that a restore or an upgrade has replaced is offered only if there is no other.
 async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoint>> {
     let conn = &mut *app.store.read().await?;
     let live = offsite::load_inventory(conn, &view.cluster.id).await?;
     let mut inventory = live.with_replaced_data();
     let is_replaced = inventory.lineage != live.lineage;
     let replayed = inventory.newest().filter(|point| point.replays_wal);
+    // Without WAL, the remaining restore points are the backups themselves.
     inventory.parts.clear();
     let mut plain = inventory.restore_points(None);
     // A running Mainstay knows of every restore, so it need not doubt a safety backup.

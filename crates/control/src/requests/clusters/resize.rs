@@ -32,11 +32,14 @@ pub struct PlannedResize {
     /// `name=value` of the settings that change, for people.
     pub changes: String,
     pub needs_restart: bool,
+    /// Whether the cluster has only one node, so that a restart disconnects its clients.
     pub is_single: bool,
     pub warnings: Vec<String>,
     state: resize::State,
 }
 
+/// Returns the size plan that the request asks for, based on the offered plans and the cluster's
+/// current one.
 pub async fn choose_size(app: &App, cluster: &Cluster, request: &SizeRequest) -> Result<SizePlan> {
     require_running(cluster)?;
     request.choose(plans::offered(app).await?.plans, cluster.setup.plan.as_ref())
@@ -49,11 +52,13 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     let topology = topology::load(app, &cluster.id).await?;
     let node_hosts: Vec<Option<HostId>> =
         topology.nodes.iter().map(|node| node.host.clone()).collect();
-    let others =
+    // A node that was added with its own size loses that size.
+    let nodes_with_own_size =
         topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
-    let mut warnings: Vec<_> = others
+    let mut warnings: Vec<_> = nodes_with_own_size
         .map(|node| format!("{} has a size of its own now, and gets the new one too", node.name))
         .collect();
+    // Check the hosts of the nodes. A shared size reserves nothing, so it fits everywhere.
     for host in hosts::all(app)
         .await?
         .iter()
@@ -79,6 +84,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
             &resources,
         ));
     }
+    // Adapt the settings that depend on the size, and the reasons that are shown for them.
     let mut settings = cluster.settings.clone();
     let mut reasons = cluster.setup.reasons.clone();
     for (name, recommended) in setting_changes(app, cluster, &size, &node_hosts).await? {
@@ -158,6 +164,8 @@ async fn setting_changes(
     Ok(plan::clusters::resize::setting_changes(cluster, &old, &new))
 }
 
+/// Asks the primary's agent whether the current data fits this size with these settings. A shared
+/// size has no limits, and always fits.
 async fn require_data_fits(
     app: &App,
     topology: &Topology,
@@ -184,8 +192,9 @@ pub async fn resize(
     submit::<resize::Resize>(app, by, cluster, &planned.state).await
 }
 
-/// Returns the source as a copy with this plan inherits it. Settings that depend on the size follow
-/// the plan, also if a user chose them.
+/// Returns the source cluster with the size plan `plan` and the settings for it, as a copy inherits
+/// them. Settings that depend on the size follow the plan, also if a user chose them. Fails if the
+/// data is known not to fit.
 pub(crate) async fn source_with_plan(app: &App, source: &Cluster, plan: &str) -> Result<Cluster> {
     let size = plans::choose(app, Some(plan)).await?;
     let engine = source.engine.as_str();
@@ -243,6 +252,8 @@ pub async fn size_for_new_node(
     plan_node_size(app, cluster, choose_size(app, cluster, request).await?).await.map(Some)
 }
 
+/// Returns the size of one additional node, with the settings in which it differs from the cluster.
+/// Settings that all nodes must share are left out. Fails if the data does not fit.
 pub(crate) async fn plan_node_size(
     app: &App,
     cluster: &Cluster,
@@ -253,14 +264,15 @@ pub(crate) async fn plan_node_size(
         .await?
         .map(|facts| facts.shared_settings)
         .unwrap_or_default();
-    let own = setting_changes(app, cluster, &size, &[topology.primary()?.host.clone()])
+    let changes = setting_changes(app, cluster, &size, &[topology.primary()?.host.clone()])
         .await?
         .into_iter()
         .filter(|(name, _)| !shared.contains(name));
     let own = NodeSize {
         plan: size,
-        settings: own.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect(),
+        settings: changes.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect(),
     };
+    // A made-up node gives the complete settings that the new node would have.
     let mut with_node = cluster.clone();
     let node = mainstay_model::NodeId::new();
     with_node.setup.node_sizes.insert(node.clone(), own.clone());

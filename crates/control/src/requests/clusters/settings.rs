@@ -44,6 +44,7 @@ pub struct SettingsView {
     pub recommended: Vec<RecommendedSetting>,
 }
 
+/// Reads the settings. It probes a running cluster first, so that the pending settings are current.
 pub async fn view(app: &App, cluster: &Cluster) -> Result<SettingsView> {
     let parameters = engines::get(app, &cluster.engine).await?.parameters;
     let mut in_force = Settings::new();
@@ -126,7 +127,8 @@ async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
     Ok(app.cluster_nodes(&cluster.id).await?.into_iter().map(|node| node.host).collect())
 }
 
-/// Fails if the smallest of the hosts does not have the resources for these settings.
+/// Fails if the host with the least memory does not have the resources for these settings. `all`
+/// are the settings after the change, and `changed` those among them that the change sets.
 pub async fn validate_on_hosts(
     app: &App,
     (engine, version): (&str, &str),
@@ -166,7 +168,8 @@ pub async fn needing_restart(
     Ok(plan::clusters::settings::needing_restart(&parameters, &cluster.settings, &planned.settings))
 }
 
-/// The settings after the change.
+/// Validates the change, and returns the state of the operation that applies it, with all settings
+/// after the change. A setting that the request names takes precedence over its recommendation.
 pub async fn plan_change(
     app: &App,
     cluster: &Cluster,
@@ -176,6 +179,7 @@ pub async fn plan_change(
     let engine = engines::get(app, &cluster.engine).await?;
     let mut reasons = cluster.setup.reasons.clone();
     let mut changes = change.settings.clone();
+    // Only values that Mainstay has chosen have a reason.
     reasons.retain(|name, _| !changes.contains_key(name));
     if change.recommended {
         for recommendation in recommend_for_cluster(app, cluster).await? {
@@ -187,15 +191,15 @@ pub async fn plan_change(
     }
     let mut settings = cluster.settings.clone();
     settings.retain(|name, _| !changes.contains_key(name));
-    let set = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let set = plan::clusters::settings::validate_and_normalize(&engine, &set)?;
-    settings.extend(set.clone());
+    let typed = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let new_values = plan::clusters::settings::validate_and_normalize(&engine, &typed)?;
+    settings.extend(new_values.clone());
     validate_on_hosts(
         app,
         (&cluster.engine, &cluster.version),
         &hosts_of(app, cluster).await?,
         &settings,
-        &set,
+        &new_values,
     )
     .await?;
     let server_defaults = change.recommended.then_some(true);
@@ -220,6 +224,8 @@ pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String>
     })
 }
 
+/// Starts the operation that applies the change. Fails if the cluster was changed since it was
+/// read.
 pub async fn change(
     app: &App,
     by: &Actor,
@@ -241,7 +247,8 @@ pub async fn change(
     Ok(operation)
 }
 
-/// Warnings about the settings, each with what to do.
+/// Returns a warning about settings that were refused, and one for each setting in `waiting`, which
+/// needs a restart. Each says what to do.
 pub fn notes(cluster: &Cluster, waiting: &[PendingSetting]) -> Vec<Message> {
     let pending_note = |pending: &PendingSetting| {
         let current = match pending.in_force.as_str() {

@@ -19,8 +19,8 @@ use mainstay_model::{
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 
-/// Replaces the list. Schedules and the WAL archive that had the same storages as the list follow
-/// it.
+/// Replaces the cluster's list of storages. Schedules and the WAL archive that had exactly the
+/// storages of the old list get the new one too.
 pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Cluster> {
     clusters::require_not_deleted(cluster)?;
     let mut tx = app.store.begin_write().await?;
@@ -48,14 +48,14 @@ pub async fn add(
     cluster: &Cluster,
     storage: &StorageRow,
 ) -> Result<(BackupId, OperationId)> {
-    let existing = match backups::require_can_back_up(app, cluster).await {
+    let backup_to_copy = match backups::require_can_back_up(app, cluster).await {
         Ok(()) => None,
         Err(stopped) => Some(backups::latest(app, &cluster.id, None).await.map_err(|_| stopped)?),
     };
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, &cluster.id).await?;
     add_everywhere(&mut tx, &mut cluster, &storage.id).await?;
-    let started = match existing {
+    let started = match backup_to_copy {
         Some(backup) => {
             services::backups::copies::require_can_copy_to(&backup, storage)?;
             let submit = copy_to_storage::required_submission(&backup, &storage.id, &by.name)?;
@@ -97,6 +97,8 @@ async fn first_backup(
     ))
 }
 
+/// Adds the storage to the cluster's list, its WAL archive and one of its schedules. A schedule of
+/// a group gets it too, once all members of that group use it.
 async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId) -> Result<()> {
     let list = with_storage(cluster_storages::load_ids(tx, cluster).await?, storage);
     cluster_storages::replace(tx, cluster, list).await?;
@@ -120,8 +122,8 @@ async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId)
     Ok(())
 }
 
-/// Unless an active schedule writes to the storage, the one with the fewest runs does from now on.
-/// A frequent schedule is often meant for a storage nearby.
+/// Adds the storage to the schedule with the fewest runs, preferring enabled ones, unless an
+/// enabled schedule has it already. A frequent schedule is often meant for a storage nearby.
 async fn add_to_a_schedule(
     tx: &mut Tx,
     schedules: Vec<Schedule>,

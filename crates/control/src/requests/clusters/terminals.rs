@@ -1,4 +1,5 @@
-//! Terminals: limits, and the connection to the agent.
+//! Opens terminals, in which a user types statements for a node, and relays their input and output
+//! to and from the node's agent. The agent calls a terminal a console.
 //!
 //! Input and output are neither stored nor logged. Dropping a terminal ends it: the agent notices,
 //! cancels the statement and closes the connection.
@@ -29,6 +30,7 @@ use mainstay_rpc::{
 
 /// An open terminal.
 pub struct Terminal {
+    /// The first message of the agent, which describes the connection.
     pub opened: ConsoleOpened,
     output: ChunkStream,
     pub line: TerminalInput,
@@ -67,7 +69,8 @@ pub struct TerminalOptions {
     pub full: bool,
 }
 
-/// Returns when the engine has accepted the login.
+/// Opens a terminal on the node, in `database` or else in the cluster's own database. Returns when
+/// the engine has accepted the login.
 pub async fn open(
     app: &App,
     by: &Actor,
@@ -125,6 +128,7 @@ impl TerminalInput {
         self.agent.call(&SendConsoleLine { console: self.console.clone(), line }).await.map(drop)
     }
 
+    /// Cancels the statement that is running. The terminal stays open.
     pub async fn interrupt(&self) -> Result<()> {
         self.agent.call(&InterruptConsole { console: self.console.clone() }).await.map(drop)
     }

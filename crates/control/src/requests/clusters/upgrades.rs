@@ -115,7 +115,9 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     })
 }
 
-/// A cluster that runs on packages stays with packages wherever one matches.
+/// Chooses the version to upgrade to, and asks the primary's agent for the plan. A cluster that
+/// runs on packages stays with packages wherever one matches. Otherwise a build is chosen, which
+/// must be installed on all hosts of the cluster.
 async fn plan_target(
     app: &App,
     topology: &Topology,
@@ -127,6 +129,7 @@ async fn plan_target(
         plan: plan.clone(),
         version: version.map(Into::into),
     };
+    // Packages come first. Only a requested version that no package has goes on to the builds.
     if !is_pinned(&cluster.version) && !requested.is_some_and(|requested| requested.contains('+')) {
         match app.agent.call(&plan_verb(requested)).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && requested.is_some() => {}
@@ -135,13 +138,14 @@ async fn plan_target(
     }
     let entry = engines::get(app, &cluster.engine).await?;
     let chosen = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, requested);
-    // Only a patch knows of newer libraries, and of a newer build that the engine needs, such as
-    // Java.
+    // The newest patch of the cluster's build is preferred: it also has newer libraries, and newer
+    // builds that the engine needs, such as Java.
     let matches_request = |patch: &String| match requested {
         Some(requested) => requested == patch,
         None => chosen.as_ref().is_none_or(|chosen| compare_versions(chosen, patch).is_le()),
     };
     let patch = builds::newest_patch_version(app, cluster).await?.filter(matches_request);
+    // Without a matching build, a package is the last possibility.
     let Some(version) = patch.or(chosen) else {
         if requested.is_some_and(|requested| requested.contains('+')) {
             return Err(missing_build_error(&entry, cluster, requested));
@@ -218,6 +222,8 @@ fn build_choices(entry: &EngineEntry, cluster: &Cluster, wants_extensions: bool)
         .into()
 }
 
+/// Returns the error for a requested version that is neither installed nor a known build. Without a
+/// version number in the request, it is about the cluster's major version.
 fn missing_build_error(entry: &EngineEntry, cluster: &Cluster, requested: Option<&str>) -> Error {
     let VersionRequirement { version, tags } =
         VersionRequirement::parse(requested.unwrap_or_default());
@@ -251,6 +257,7 @@ fn missing_build_error(entry: &EngineEntry, cluster: &Cluster, requested: Option
     .with_actions(hint.actions)
 }
 
+/// Returns the error for an upgrade to the current version. It names the newer versions, if any.
 fn same_version_error(cluster: &Cluster, entry: &EngineEntry) -> Error {
     let name = &cluster.name;
     let current_version = plain_version(&cluster.version);
@@ -298,8 +305,8 @@ async fn require_good_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence).with_action(back_up))
 }
 
-/// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on
-/// meanwhile.
+/// Starts the planned upgrade. With `rehearse`, an upgrade by copy is first tried with the backup,
+/// and other work on the cluster goes on meanwhile.
 pub async fn upgrade(
     app: &App,
     by: &Actor,
@@ -341,7 +348,8 @@ pub async fn upgrade(
     }
 }
 
-/// Refuses a second upgrade, which would rehearse for nothing.
+/// Fails if another major upgrade of the cluster is active and not stuck. The lock does not prevent
+/// that, as an upgrade holds none while it rehearses.
 async fn require_no_other_upgrade(app: &App, cluster: &Cluster) -> Result<()> {
     let kind = Some(major::UpgradeCluster::KIND.into());
     let others = OperationFilter {
@@ -370,8 +378,8 @@ async fn require_no_other_upgrade(app: &App, cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// Starts only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. A
-/// minor version needs neither.
+/// Starts only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. Fails
+/// for an upgrade that only restarts the nodes.
 pub async fn rehearse(
     app: &App,
     by: &Actor,
@@ -470,6 +478,8 @@ async fn require_version_installed(app: &App, engine: &str, version: &str) -> Re
     Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
 }
 
+/// Starts the undo of the last major upgrade. With several primaries, clients are sent to the node
+/// that has the old data.
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let old = plan_undo(app, cluster).await?;
     let new = release_of(cluster);

@@ -41,6 +41,8 @@ pub struct PlannedReshard {
     lower_sizes: Vec<RecommendedSetting>,
 }
 
+/// Plans the change to `count` shards: which slots move, where new nodes go, and which nodes are
+/// deleted. Fails unless the cluster serves.
 pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedReshard> {
     clusters::load_serving_topology(app, cluster).await?;
     let entry = engines::get_supporting_mode(app, &cluster.engine, ClusterMode::Sharded).await?;
@@ -53,11 +55,13 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     } else {
         shards::serving_shard_states(app, &topology)?
     };
+    // Which slots move. A cluster without shards counts as shard 1 with all slots.
     let current_slots =
         if converts { [(1, HashSlots::all())].into() } else { slot_map::current_map(&states) };
     let numbers = slot_map::shard_numbers(current_slots.keys().copied(), count);
     let moves = slot_map::moves(&current_slots, &slot_map::balanced(&current_slots, &numbers));
     slot_map::require_enough_memory(&states, &moves)?;
+    // Place the new shards, each with as many nodes as the first one has.
     let added: Vec<u32> =
         numbers.iter().copied().filter(|number| !current_slots.contains_key(number)).collect();
     let nodes_per_shard =
@@ -79,7 +83,8 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
         cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number))
     };
     let mut warnings = plan::nodes::shards::warnings(count as usize, nodes_per_shard - 1);
-    // A sharded cluster has its clients, and loses only its failover.
+    // The first warning is about cluster clients, which a sharded cluster has already. The second
+    // is about failover, and matters only if there will be too few shards for it.
     if !converts {
         warnings =
             warnings.split_off(if count < plan::nodes::shards::MIN_SHARDS_FOR_FAILOVER as u32 {
@@ -128,7 +133,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
     })
 }
 
-/// `hosts` are those of the new nodes.
+/// Returns the memory settings that must be lowered when the new nodes run on `hosts`.
 async fn lower_sizes(
     app: &App,
     cluster: &Cluster,
@@ -142,6 +147,7 @@ async fn lower_sizes(
     Ok(plan::nodes::shards::lowered_size_settings(cluster, recommended))
 }
 
+/// Asks each shard that gives up slots for large keys in them, and returns warnings about those.
 async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> Result<Vec<String>> {
     let mut searches = vec![];
     // The moves of one shard follow each other.
@@ -178,7 +184,8 @@ async fn require_convertible(app: &App, topology: &Topology) -> Result<()> {
     app.agent.call(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
 }
 
-/// A conversion must be confirmed, as clients that know no shards stop working.
+/// Starts the planned change. A conversion must be confirmed, as clients that know no shards stop
+/// working.
 pub async fn set(
     app: &App,
     by: &Actor,
