@@ -58,8 +58,8 @@ pub struct HostView {
     pub gateway: Option<GatewayState>,
 }
 
-/// Lets the control plane use other hosts; call it before the runner starts. The first host keeps
-/// `address` from now on.
+/// Lets the control plane use other hosts; call it before the runner starts. If `address` is given,
+/// it is stored with `listen_address` as the address of the first host.
 pub async fn open(
     app: &App,
     network: Arc<dyn HostNetwork>,
@@ -115,12 +115,15 @@ pub async fn list(app: &App) -> Result<Vec<HostView>> {
 /// Checks the host now, and returns its view.
 pub async fn show(app: &App, host: Host) -> Result<HostView> {
     if let Some(mut entry) = app.agent.joined_host(&host.id) {
+        // Without a description, the check asks the host for a new one.
         entry.last_seen.description = None;
         hosts::check_health(app, &entry).await;
     }
     view(app, host).await
 }
 
+/// Builds the view of a host. A joined host is shown as of its latest health check; the first host
+/// has no such checks, and its agent is asked now.
 async fn view(app: &App, host: Host) -> Result<HostView> {
     let observation = match app.agent.joined_host(&host.id) {
         Some(entry) => entry.last_seen,
@@ -151,6 +154,7 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
                 .map(Message::from),
         ),
     };
+    // Only one reason is shown: the first that is found from here on, unless there is one already.
     let is_standby = host.standby && host.member.is_some() && app.options.standby_secret.is_some();
     let lacks_database = is_standby
         && !store::lease::is_standby_connected(&mut *app.store.read().await?, &host.id).await?;
@@ -200,6 +204,7 @@ fn version_mismatch_warning(description: &AgentDescription) -> Option<Message> {
     }
 }
 
+/// Says why the host is unreachable. For a joined host with an address, it adds what to check.
 fn unreachable_message(host: &Host, why: &str) -> Message {
     let Some(address) = host.address.filter(|_| host.member.is_some()) else { return why.into() };
     let remove = ActionKind::RemoveGoneHost.target(&host.name);
@@ -286,6 +291,7 @@ pub async fn drain(
     drain_to(app, by, host, None).await
 }
 
+/// Like [`drain`]. `to` names the host that gets the nodes; without it, they are placed as usual.
 async fn drain_to(
     app: &App,
     by: &Actor,

@@ -33,9 +33,12 @@ pub struct Access {
 struct ReachedMachine {
     remote: Box<dyn RemoteMachine>,
     inspection: MachineInspection,
+    /// Whether the machine accepts Mainstay's own SSH key already.
     has_own_key: bool,
 }
 
+/// Signs in with Mainstay's key or, if that is refused, with the one-time credential, and inspects
+/// the machine.
 async fn connect_and_inspect(
     app: &App,
     Access { login, one_time_credential }: &Access,
@@ -58,6 +61,8 @@ async fn connect_and_inspect(
     Ok(ReachedMachine { inspection: remote.inspect().await?, remote, has_own_key })
 }
 
+/// Authorizes Mainstay's key on the machine unless it is accepted already, and tests it by signing
+/// in.
 async fn install_own_key(app: &App, login: &SshLogin, reached: &ReachedMachine) -> Result<()> {
     if !reached.has_own_key {
         reached.remote.authorize(&ssh::public_key(app).await?).await?;
@@ -69,6 +74,8 @@ async fn install_own_key(app: &App, login: &SshLogin, reached: &ReachedMachine) 
     Ok(())
 }
 
+/// Saves the SSH login of a joined host, after checking that it leads to that host. Without a
+/// fingerprint, the stored one must match.
 pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()> {
     if host.member.is_none() {
         return Err(Error::conflict(
@@ -96,6 +103,7 @@ pub async fn validate_unused_name(app: &App, name: &str) -> Result<String> {
     }
 }
 
+/// The names of all hosts and rented machines, which share one namespace.
 pub(crate) async fn taken_names(app: &App) -> Result<Vec<String>> {
     let hosts = hosts::all(app).await?.into_iter().map(|host| host.name.to_ascii_lowercase());
     Ok(hosts
@@ -109,6 +117,7 @@ pub struct NewHost {
     pub address: Option<IpAddr>,
     pub region: Option<String>,
     pub labels: std::collections::BTreeMap<String, String>,
+    /// Whether etcd is not to be installed on the host.
     pub no_etcd: bool,
 }
 
@@ -129,16 +138,19 @@ pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<Planne
     let given_address =
         new_host.address.map(|address| fleet::check_reachable("address", address)).transpose()?;
     let reached = connect_and_inspect(app, &access).await?;
-    let all = hosts::all(app).await?;
+    let known_hosts = hosts::all(app).await?;
+    // The two ends of the SSH connection: this machine's and the new one's.
     let (local_address, remote_address) = reached.remote.addresses();
     require_unused_machine(
-        &all,
+        &known_hosts,
         &reached.inspection,
         (local_address, remote_address),
         given_address,
     )?;
     plan::hosts::machines::require_installable(&reached.inspection, plan::hosts::machines::ARCH)?;
-    let first_host_address = all.first().and_then(|first| first.address);
+    // A first host without an address gets that of this connection, if the new host can reach it
+    // there.
+    let first_host_address = known_hosts.first().and_then(|first| first.address);
     if first_host_address.is_none()
         && (fleet::check_reachable("ssh", local_address).is_err()
             || fleet::is_public(remote_address) && !fleet::is_public(local_address))
@@ -192,10 +204,14 @@ pub async fn plan(app: &App, new_host: NewHost, access: Access) -> Result<Planne
     })
 }
 
+/// Whether a new host gets etcd: not if the user has refused it, or if an external etcd is used.
 pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
     !is_refused && app.options.external_etcd.is_none()
 }
 
+/// Fails if the machine is a host already, if another host has its address, or if it has nodes from
+/// an earlier use. It is the first host itself if both ends of the SSH connection have the same
+/// address, other than loopback.
 fn require_unused_machine(
     all: &[Host],
     inspection: &MachineInspection,
@@ -227,6 +243,8 @@ fn require_unused_machine(
     if inspection.has_nodes { Err(Error::conflict(ErrorCode::HasNodes, why)) } else { Ok(()) }
 }
 
+/// Installs Mainstay's SSH key on the machine, and starts the operation that adds it. If that
+/// cannot be started, a key that was added for it is removed again.
 pub async fn add(
     app: &App,
     by: &Actor,

@@ -49,7 +49,8 @@ pub async fn copy_to_shared_store(
     store::commit(tx).await.map(|()| first)
 }
 
-/// Makes this host the first one, if it is not.
+/// Records that the host `id` is the first one, and the former first host an ordinary member. It
+/// can be repeated. `name` is used only if the host's row has none.
 pub async fn become_first(
     shared: &Store,
     id: &HostId,
@@ -62,10 +63,13 @@ pub async fn become_first(
         .await?
         .into_iter()
         .find(|host| host.member.is_none() && host.id != *id);
+    // A node's host is `None` on the first host. So the nodes of the former first host get its ID,
+    // and those of the new one get `None`.
     for mut node in store::nodes::all(&mut tx).await? {
         let host =
             node.host.clone().or(old.as_ref().map(|old| old.id.clone())).filter(|host| host != id);
-        if std::mem::replace(&mut node.host, host) != node.host {
+        if node.host != host {
+            node.host = host;
             store::nodes::update(&mut tx, &node).await?;
         }
     }
@@ -95,7 +99,8 @@ pub async fn become_first(
     store::commit(tx).await
 }
 
-/// A cluster's row names its endpoints as they are on the first host.
+/// Rewrites the endpoints of all clusters for the new first host, because a cluster's row names its
+/// endpoints as they are on the first host.
 async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
     for mut cluster in
         store::clusters::all_alive(tx).await?.into_iter().filter(|cluster| !cluster.setup.attached)

@@ -38,17 +38,18 @@ pub struct BuildPlacement {
 
 /// Lists the builds by name, and newest first. Hosts of a version without builds have none.
 pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
-    let mut all = hosts::all(app).await?;
-    all.retain(|host| {
+    let mut askable_hosts = hosts::all(app).await?;
+    askable_hosts.retain(|host| {
         app.agent
             .require_protocol(host.id_unless_first().as_ref(), min_protocol(ListBuilds::NAME))
             .is_ok()
     });
-    let lists = join_all(all.iter().map(|host| async {
+    let lists = join_all(askable_hosts.iter().map(|host| async {
         app.agent.on(host.id_unless_first().as_ref()).call(&ListBuilds {}).await
     }))
     .await;
     let mut known = builds::list_known(app).await?;
+    // Add the builds that only other hosts have. `installed` is about the first host.
     for other in lists.iter().flatten().flatten().filter(|build| build.installed) {
         if known.iter().all(|build| build.id != other.id) {
             known.push(EngineBuild { installed: false, ..other.clone() });
@@ -59,13 +60,13 @@ pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
         let has = |list: &Vec<EngineBuild>| {
             list.iter().any(|found| found.id == build.id && found.installed)
         };
-        let hosts = all
+        let hosts = askable_hosts
             .iter()
             .zip(&lists)
             .filter(|(_, list)| list.as_ref().is_ok_and(has))
             .map(|(host, _)| host.clone())
             .collect();
-        let unknown = all
+        let unknown = askable_hosts
             .iter()
             .zip(&lists)
             .filter_map(|(host, list)| Some((host.clone(), list.as_ref().err()?.message.clone())))
@@ -75,7 +76,8 @@ pub async fn list(app: &App) -> Result<Vec<BuildPlacement>> {
     Ok(known.into_iter().map(place).collect())
 }
 
-/// The one build that `spec` means, among those that take space on a host.
+/// Finds the one build that `spec` means, among those that take space on a host: they are installed
+/// somewhere, or the first host has their files.
 pub async fn resolve(app: &App, spec: &str) -> Result<BuildPlacement> {
     let mut all = list(app).await?;
     all.retain(|placed| !placed.hosts.is_empty() || placed.build.download_bytes == 0);
@@ -94,6 +96,7 @@ pub async fn resolve(app: &App, spec: &str) -> Result<BuildPlacement> {
     }
 }
 
+/// The builds to install, and where.
 pub struct Install {
     /// In the order in which they need each other.
     pub builds: Vec<EngineBuild>,
@@ -101,6 +104,8 @@ pub struct Install {
     pub hosts: Vec<(HostId, String)>,
 }
 
+/// Chooses the builds that `specs` name, for the first host and the named hosts. Fails if one of
+/// these hosts is unreachable or too old.
 pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) -> Result<Install> {
     if specs.is_empty() {
         return Err(Error::invalid(
@@ -123,6 +128,8 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
     }
     for spec in specs {
         let chosen = choose(app, spec, &known).await?;
+        // Add the builds that the chosen one needs on any of the hosts, preferring installed ones.
+        // The hosts are asked only about a build that needs no download.
         let mut needed = vec![];
         for host in std::iter::once(None)
             .chain(install.hosts.iter().map(|(key, _)| Some(key)))
@@ -146,7 +153,8 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
     Ok(install)
 }
 
-/// For an engine without builds, the error says where else it comes from.
+/// Chooses the build that `spec` means. For an engine without builds, the error says where else it
+/// comes from.
 async fn choose(app: &App, spec: &str, known: &[EngineBuild]) -> Result<EngineBuild> {
     let refusal = match build::choose_build(spec, known) {
         Ok(build) => return Ok(build),
@@ -252,10 +260,13 @@ pub async fn remove(
     .await
 }
 
+/// Stores a part of an uploaded file of builds on the first host.
 pub async fn store_upload(app: &App, upload: &str, offset: u64, data: Vec<u8>) -> Result<()> {
     app.agent.call(&StoreUpload { upload: upload.into(), offset, data }).await.map(drop)
 }
 
+/// Imports a complete upload, and returns its builds, which can then be installed without a
+/// download.
 pub async fn import_upload(app: &App, upload: &str) -> Result<Vec<EngineBuild>> {
     app.agent.call(&ImportUpload { upload: upload.into() }).await
 }

@@ -53,7 +53,8 @@ pub async fn enforce_stored_claim(
     Ok(())
 }
 
-/// Returns the kind of this start, and the claim's record with the time of the latest recovery.
+/// Returns the kind of this start, and the claim's record with the time of the latest recovery. The
+/// database was recovered since the claim was made if the stored record has another such time.
 async fn load(app: &App) -> Result<(Start, Record)> {
     let mut conn = app.store.read().await?;
     let recovered_at = store::kv::get(&mut conn, RECOVERED_AT).await?;
@@ -69,6 +70,8 @@ async fn load(app: &App) -> Result<(Start, Record)> {
                 && token.name == tokens::ADMINISTRATOR_TOKEN_NAME
                 && token.revoked_at.is_none()
         });
+        // A database that has run since its recovery, and has no claim, was recovered by a version
+        // without claims.
         let earlier =
             recovered_at.as_deref().and_then(Time::parse).filter(|_| has_run && stored.is_none());
         earlier.map_or(Start::Recovered, Start::RecoveredEarlier)
@@ -76,7 +79,8 @@ async fn load(app: &App) -> Result<(Start, Record)> {
     Ok((start, Record { recovered_at, ..record }))
 }
 
-/// Call it before the first host's new address is stored.
+/// Records the first host's former address, so that this start counts as a move. Call it before the
+/// new address is stored.
 pub(super) async fn record_address_change(app: &App, former: IpAddr) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let record = claims::read(&mut tx).await?.unwrap_or_default();
@@ -91,8 +95,9 @@ pub async fn former_address(app: &App) -> Result<Option<IpAddr>> {
     Ok(record.moved_from.filter(|_| start == Start::Moved))
 }
 
-/// Call it before the runner and the tasks start. Afterwards this control plane has made its claim
-/// known, or has stepped down.
+/// Compares this control plane's claim with the highest one that hosts and storages know, and
+/// either leads or steps down. Any start but a usual one stores the claim that it has decided on.
+/// Call it before the runner and the tasks start.
 pub async fn claim_or_step_down(app: &App) -> Result<()> {
     if app.leadership.replaced().is_some() {
         return Ok(());
@@ -169,6 +174,7 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
     let mut tx = app.store.begin_write().await?;
     own_history::note_take_over(&mut tx, record.claim.number, claim.number, app.now()).await?;
     for cluster in store::clusters::all_alive(&mut tx).await? {
+        // This makes a new backup of the cluster due.
         FirstBackup::default().save(&mut tx, &cluster.id).await?;
     }
     claims::write(&mut tx, &Record { claim, moved_from: None, replaced: None, ..record }).await?;
@@ -177,6 +183,7 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
         .await?;
     alerts::clear(&mut tx, app.now(), AlertKind::ControlPlaneReplaced, ALERT_OBJECT).await?;
     store::commit(tx).await?;
+    // Cancelling this token restarts the process.
     app.leadership.restart.cancel();
     Ok(())
 }

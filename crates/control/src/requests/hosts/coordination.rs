@@ -14,6 +14,7 @@ use mainstay_model::{
 const MIN_PROTOCOL_FOR_LEASE: u32 = 2;
 
 pub struct CoordinationView {
+    /// Whether a member of etcd answers, and no rebuild is under way.
     pub is_available: bool,
     /// Whether users should do something about it.
     pub is_unwell: bool,
@@ -24,6 +25,7 @@ pub struct CoordinationView {
     pub members: Vec<(String, Option<bool>)>,
 }
 
+/// Describes etcd as of the latest checks, with one sentence on its state and what to do.
 pub async fn show(app: &App) -> Result<CoordinationView> {
     let stored = leaders::load_state(app).await?;
     let all = hosts::all(app).await?;
@@ -38,12 +40,13 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
         .zip(stored.coordination.etcd_members())
         .map(|(name, id)| (name, app.failover.is_member_reachable(&id)))
         .collect();
+    // Each host reports on etcd. Of several texts, `min` picks the same one every time.
     let (has_rolled_back, warning, first_error) = {
-        let all = app.failover.etcd.lock();
+        let reports = app.failover.etcd.lock();
         (
-            all.values().any(|etcd| etcd.has_rolled_back),
-            all.values().filter_map(|etcd| etcd.warning.clone()).min(),
-            all.values().filter_map(|etcd| etcd.first_error.clone()).min(),
+            reports.values().any(|etcd| etcd.has_rolled_back),
+            reports.values().filter_map(|etcd| etcd.warning.clone()).min(),
+            reports.values().filter_map(|etcd| etcd.first_error.clone()).min(),
         )
     };
     let unreachable_members: Vec<&str> = members
@@ -69,6 +72,7 @@ pub async fn show(app: &App) -> Result<CoordinationView> {
             first_error.as_deref().unwrap_or("none")
         ),
     };
+    // The first arm that matches decides. An empty list of members means that there is no etcd yet.
     let sentence = match (&members[..], &unreachable_members[..]) {
         _ if stored.is_rebuilding => {
             "etcd is being rebuilt, which needs all hosts to answer; until then there is no \
@@ -171,6 +175,7 @@ pub(crate) async fn require_lease_support(app: &App, protocol: u32) -> Result<()
     Ok(())
 }
 
+/// Fails if one of the joined hosts cannot be called.
 fn require_all_hosts(app: &App) -> Result<()> {
     for entry in app.agent.joined_hosts() {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
@@ -181,7 +186,8 @@ fn require_all_hosts(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Failover works with older versions of etcd than its clusters need.
+/// Says how to install etcd on these hosts. The package of any distribution will do, as failover
+/// works with older versions of etcd than clusters of the engine etcd need.
 fn how_to_install(hosts: &[&str]) -> String {
     match (DistroPackages { names: "etcd-server", distributions: Distribution::ALL })
         .install_command(Distribution::detect())

@@ -17,6 +17,7 @@ use crate::{
 };
 use mainstay_model::{Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
 
+/// Plans which rented machines are destroyed when the cluster is deleted, and which have to stay.
 pub async fn plan_with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Machines> {
     let nodes = app.cluster_nodes(&cluster.id).await?;
     plan(app, by, &nodes, DeleteCluster::VOTES).await

@@ -23,6 +23,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Fewer bytes are not worth cancelling a query or deleting a replication slot.
 const MIN_BYTES_WORTH_FREEING: u64 = 16 << 20;
 
+/// The space that one node takes for one purpose besides its database.
 pub struct DiskUse {
     pub cluster: String,
     pub node: String,
@@ -54,12 +55,13 @@ pub async fn on_disk(
     Ok(tokio::time::timeout(MEASURE_TIMEOUT, measure(app, &nodes)).await.ok().and_then(Result::ok))
 }
 
-/// All `nodes` must be on one host.
+/// Asks the agent what these nodes keep on disk, and adds the command that frees each item, largest
+/// first. All data of a fenced node counts as replaced data. All `nodes` must be on one host.
 async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
     let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
     let verb = MeasureDiskUse { nodes: nodes.iter().map(|(_, node)| node.id.clone()).collect() };
     let measured = app.agent.on(first.host.as_ref()).call(&verb).await?;
-    let mut all = vec![];
+    let mut disk_uses = vec![];
     for &(topology, node) in nodes {
         let cluster = topology.cluster.name.as_str();
         let row = |kind, bytes, command| DiskUse {
@@ -71,7 +73,7 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
         };
         if node.is_fenced() {
             let usage = app.agent.call(&GetNodeUsage { node: node.id.clone() }).await?;
-            all.push(row(
+            disk_uses.push(row(
                 DiskUseKind::ReplacedData,
                 usage.data_bytes,
                 Some(format!("mainstay node remove {cluster} {}", node.name)),
@@ -96,11 +98,11 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
                     Some(format!("mainstay disk free {cluster} --replaced-data"))
                 }
             };
-            all.push(row(disk_use.kind, disk_use.bytes, command));
+            disk_uses.push(row(disk_use.kind, disk_use.bytes, command));
         }
     }
-    all.sort_by_key(|disk_use| Reverse(disk_use.bytes));
-    Ok(all)
+    disk_uses.sort_by_key(|disk_use| Reverse(disk_use.bytes));
+    Ok(disk_uses)
 }
 
 /// Returns the command that deletes the slot that holds the most WAL, unless its consumer is
@@ -111,8 +113,9 @@ fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
     is_worth_it.then(|| format!("mainstay cluster slots {} --delete {}", cluster.name, slot.name))
 }
 
-/// Deletes the log that nothing needs, and if asked for all replaced data. Returns how many bytes
-/// that has freed.
+/// Deletes the engine's log (WAL or binary log) that nothing needs, on the hosts that are
+/// reachable. With `with_replaced_data`, which needs a confirmation, it also deletes the data that
+/// is kept for an undo. Returns how many bytes that has freed.
 pub async fn free(
     app: &App,
     cluster: &Cluster,

@@ -25,9 +25,12 @@ use std::{
     path::PathBuf,
 };
 
+/// The bytes that Mainstay's database is given to record one request.
 const SPACE_FOR_REQUEST: u64 = 1 << 20;
 
-/// Asks the agents for all disks. Those of other hosts are named `host:path`.
+/// Asks the agents for all disks, adds the measurement to each disk's history, and returns the
+/// disks with their tenants. Those of other hosts are named `host:path`. A disk that was not
+/// measured now is listed with its last values, and `is_known` is false.
 pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     let cache = cached_clusters(app).await?;
     let (storages, thresholds) = {
@@ -57,6 +60,7 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     }
     app.disks.record(disks, now);
     let topologies: Vec<_> = cache.not_deleting().collect();
+    // For each node, the index of its cluster in `topologies`.
     let mut owners = HashMap::new();
     for (index, topology) in topologies.iter().enumerate() {
         owners.extend(topology.nodes.iter().map(|node| (&node.id, index)));
@@ -85,7 +89,7 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         is_known: history.at == now,
         disk: history.disk.clone(),
     };
-    // Every request for a cluster needs the lock.
+    // The tenants are added after the lock is released, as every request for a cluster needs it.
     let all: Vec<DiskUsage> = app.disks.lock().iter().map(usage).collect();
     Ok(all.into_iter().map(|usage| DiskUsage { tenants: tenants(&usage.disk), ..usage }).collect())
 }

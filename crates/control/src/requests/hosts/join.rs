@@ -23,6 +23,7 @@ use mainstay_rpc::verbs::peers::{JoinInstallation, JoinedHost};
 use mainstay_store as store;
 use std::{collections::BTreeMap, net::IpAddr};
 
+/// Issues a token with which one machine can join. The host gets this region and these labels.
 pub async fn invite(
     app: &App,
     by: &str,
@@ -39,6 +40,7 @@ pub async fn invite(
     .await
 }
 
+/// Parses a region. A blank text means no region.
 pub(super) fn parse_region(text: &str) -> Result<Option<String>> {
     Some(text)
         .filter(|text| !text.trim().is_empty())
@@ -46,6 +48,7 @@ pub(super) fn parse_region(text: &str) -> Result<Option<String>> {
         .transpose()
 }
 
+/// Fails if a host other than `own` has this name, in upper or lower case.
 pub(super) fn require_unused_name(all: &[Host], name: &str, own: Option<&HostId>) -> Result<()> {
     match all.iter().any(|host| host.name.eq_ignore_ascii_case(name) && Some(&host.id) != own) {
         true => Err(Error::conflict(
@@ -63,6 +66,7 @@ pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
     let mut tokens = load_unexpired(&mut tx, app.now()).await?;
+    // The machine that has used a token may use it again, as the reply may have been lost.
     let is_usable = |kept: &&mut StoredHostToken| {
         kept.hash == hash(&request.secret)
             && kept.used_by.as_ref().is_none_or(|key| *key == request.public_key)
@@ -78,6 +82,7 @@ pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<
     let mut host =
         host_row(app, &request, token, &others.chain([first.clone()]).collect::<Vec<_>>())?;
     let (chain, certificate_until) = app.agent.network()?.sign_host(&host, &request.public_key)?;
+    // The key of a host that was removed is accepted again.
     leaders::change_in(&mut tx, |stored| _ = stored.removed.remove(&request.public_key)).await?;
     host.member = Some(HostIdentity { public_key: request.public_key, certificate_until });
     store::hosts::put(&mut tx, &host).await?;
@@ -92,6 +97,9 @@ pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<
     Ok(JoinedHost { host: host.id, name: host.name, chain })
 }
 
+/// Returns the row for the joining machine. A machine whose public key is known keeps its row, and
+/// only gets its new addresses. Fails if the address or the name is taken, if the machine is a
+/// clone of a running host, or if it is new and has nodes.
 fn host_row(
     app: &App,
     request: &JoinInstallation,
@@ -100,10 +108,10 @@ fn host_row(
 ) -> Result<Host> {
     let address = Some(fleet::check_reachable("address", request.address)?);
     let listen_address = request.listen_address;
-    let before = all.iter().find(|host| {
+    let known_host = all.iter().find(|host| {
         host.member.as_ref().is_some_and(|member| member.public_key == request.public_key)
     });
-    let own = before.map(|host| &host.id);
+    let own = known_host.map(|host| &host.id);
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
         let address = request.address;
         let name = &other.name;
@@ -114,17 +122,17 @@ fn host_row(
         );
         return Err(Error::conflict(ErrorCode::AddressTaken, why).with_action(remove));
     }
-    if let Some(before) = before {
-        let has_clone = app.leadership.clones.lock().contains_key(&before.id);
-        if has_clone && before.address != address && !app.agent.is_unreachable(own) {
+    if let Some(known_host) = known_host {
+        let has_clone = app.leadership.clones.lock().contains_key(&known_host.id);
+        if has_clone && known_host.address != address && !app.agent.is_unreachable(own) {
             let why = format!(
                 "this machine is a clone of host {}, which still runs; to add it as a new host, \
                  run `mainstay down --engines`, delete its data directory and join again",
-                before.name
+                known_host.name
             );
             return Err(Error::conflict(ErrorCode::HostInUse, why));
         }
-        return Ok(Host { address, listen_address, ..before.clone() });
+        return Ok(Host { address, listen_address, ..known_host.clone() });
     }
     if request.has_nodes {
         let why = "this data directory has nodes of a host that was removed, or of another installation; stop them with `mainstay down \
@@ -133,6 +141,8 @@ fn host_row(
     }
     let name = fleet::parse_name("name", &request.name)?;
     require_unused_name(all, &name, None)?;
+    // A token of an operation that sets the host up names its ID, and the host stays drained until
+    // that operation ends. Otherwise the default is a new ID.
     let id = token.host.clone().unwrap_or_default();
     let drained = token.host.is_some();
     let region = token.region.clone();

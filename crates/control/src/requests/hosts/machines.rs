@@ -181,6 +181,7 @@ fn spread_machines(
     spread::are_apart(strategy, &order, &placements)
 }
 
+/// Fails unless the host has a public IPv4 address, at which rented machines can reach it.
 fn require_public_address(host: &Host) -> Result<()> {
     let remedy = match host.member {
         _ if host.address.is_some_and(|address| address.is_ipv4() && fleet::is_public(address)) => {
@@ -196,6 +197,8 @@ fn require_public_address(host: &Host) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoHostAddress, why))
 }
 
+/// Finds the ordered plan. Fails if it is unavailable, or if its price is not the one that the user
+/// saw.
 fn choose_plan(plans: Vec<MachinePlan>, order: &RentalRequest) -> Result<MachinePlan> {
     let missing = || {
         Error::invalid(
@@ -236,7 +239,8 @@ pub struct MachineView {
     pub reason: Option<Message>,
 }
 
-/// Asks the providers now. Returns also why some could not be asked.
+/// Lists the machines of these accounts, by comparing Mainstay's rows with what the providers list
+/// now. Also returns the errors of the providers that could not be asked.
 pub async fn list(
     app: &App,
     accounts: &[ProviderAccount],
@@ -245,7 +249,7 @@ pub async fn list(
     let answers = join_all(accounts.iter().map(|account| ask(&account.id))).await;
     let rows = providers::machines(app).await?;
     let hosts = hosts::all(app).await?;
-    let mut all = vec![];
+    let mut views = vec![];
     let is_adding = active_host_addition(app).await?.is_some();
     for (account, answer) in accounts.iter().zip(&answers) {
         let listed = answer.as_deref().unwrap_or_default();
@@ -264,7 +268,7 @@ pub async fn list(
             let row = Some(row.clone());
             let found = found.cloned();
             let host = host.cloned();
-            all.push(MachineView {
+            views.push(MachineView {
                 row,
                 found,
                 provider: account.name.clone(),
@@ -273,13 +277,14 @@ pub async fn list(
                 reason,
             });
         }
+        // Machines that the provider lists, and of which Mainstay has no row.
         for found in listed.iter().filter(|found| {
             !rows.iter().any(|row| row.matches(found.machine.as_ref(), &found.remote_id))
         }) {
             let reason = Some("Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed".into());
             let found = Some(found.clone());
             let provider = account.name.clone();
-            all.push(MachineView {
+            views.push(MachineView {
                 row: None,
                 found,
                 provider,
@@ -289,7 +294,7 @@ pub async fn list(
             });
         }
     }
-    Ok((all, answers.into_iter().filter_map(Result::err).collect()))
+    Ok((views, answers.into_iter().filter_map(Result::err).collect()))
 }
 
 /// Returns an active operation that adds a host.
@@ -306,7 +311,7 @@ async fn active_host_addition(app: &App) -> Result<Option<OperationId>> {
 }
 
 /// Returns the status and its reason. `found` is the machine as its provider lists it. `has_nodes`
-/// is `None` if the machine is no host.
+/// is `None` if the machine is no host. `is_adding` says whether an operation is adding any host.
 fn machine_status(
     row: &Machine,
     found: Option<&FoundMachine>,

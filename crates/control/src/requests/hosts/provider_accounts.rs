@@ -16,7 +16,8 @@ use mainstay_model::{
 use mainstay_store as store;
 
 const MAX_MACHINES: u32 = 1000;
-/// One order asks for the plans several times, and their list may have many pages.
+/// How long a region's plans are cached. One order asks for them several times, and their list may
+/// have many pages.
 const PLAN_CACHE_SECONDS: f64 = 60.0;
 
 /// A field that is `None` stays as it is, or gets the default.
@@ -91,6 +92,7 @@ fn parse_public_key(line: &str) -> Result<String> {
     }
 }
 
+/// Adds an account at a provider. It is saved only if its credentials can list the regions.
 pub async fn add(
     app: &App,
     name: &str,
@@ -126,6 +128,8 @@ pub async fn add(
     save(app, account, &secret).await
 }
 
+/// Saves the account and its secret. The first account also creates the label that marks the
+/// machines of this installation.
 async fn save(app: &App, account: ProviderAccount, secret: &Secret) -> Result<ProviderAccount> {
     let mut tx = app.store.begin_write().await?;
     if store::kv::get(&mut tx, INSTALLATION_LABEL_KEY).await?.is_none() {
@@ -135,7 +139,8 @@ async fn save(app: &App, account: ProviderAccount, secret: &Secret) -> Result<Pr
     store::commit(tx).await.map(|()| account)
 }
 
-/// New credentials must see what the old ones have created, or machines would seem to be gone.
+/// Changes an account. New credentials must see the firewall that the old ones have created, or
+/// they are of another account and the machines would seem to be gone.
 pub async fn change(
     app: &App,
     old: ProviderAccount,
@@ -146,9 +151,9 @@ pub async fn change(
         store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id)
             .await?;
     let (account, secret) = settings.apply(old)?;
-    let is_new = secret.is_some() || account.access_key != old_key;
+    let has_new_credentials = secret.is_some() || account.access_key != old_key;
     let secret = secret.unwrap_or(stored_secret);
-    if is_new {
+    if has_new_credentials {
         let provider = providers::open_with(app, account.clone(), secret.clone()).await?;
         provider.regions().await?;
         let machines = providers::machines(app).await?;
@@ -167,7 +172,8 @@ pub async fn change(
     Ok(saved)
 }
 
-/// Returns a warning for each machine that is left behind.
+/// Removes the account. If it has machines, `keeps_machines` is required and all must be set up;
+/// Mainstay then forgets them. Returns a warning for each machine that is left behind.
 pub async fn remove(
     app: &App,
     account: &ProviderAccount,
@@ -219,6 +225,8 @@ pub async fn plans(app: &App, id: &ProviderId, region: &str) -> Result<(String, 
     Ok((region, plans))
 }
 
+/// Like [`plans`], without the cache. Plans with another processor than the first host's are marked
+/// as unavailable.
 async fn fetch_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec<MachinePlan>)> {
     let regions: Vec<String> =
         provider.regions().await?.into_iter().map(|region| region.name).collect();
@@ -249,7 +257,8 @@ async fn fetch_plans(provider: &dyn Provider, region: &str) -> Result<(String, V
     Ok((region.clone(), plans))
 }
 
-/// Makes each call to the provider that changes nothing, and returns its result.
+/// Tests the account with each call to the provider that changes nothing. Returns the name and the
+/// result of each. Calls that need a region use the first one, and are left out if there is none.
 pub async fn check(
     app: &App,
     account: &ProviderAccount,

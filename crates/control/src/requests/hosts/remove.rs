@@ -20,7 +20,8 @@ use mainstay_model::{
     remedy,
 };
 
-/// Says what removing the host means for each of its nodes. Fails if it cannot be removed.
+/// Says what removing the host means for each of its nodes. A host with nodes can be removed only
+/// if it does not answer and the user has declared it lost for good (`is_gone`).
 pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<Message>> {
     let name = &host.name;
     require_not_first_host(host)?;
@@ -96,8 +97,9 @@ pub async fn remove(
     Ok(Removal { lost, ssh_key_left })
 }
 
-/// Call it while the host has its row, so that an interrupted request can be repeated. A dry run
-/// does not wait for a lost machine.
+/// Removes Mainstay's SSH key from the machine, and returns why the key may be left there. Call it
+/// while the host has its row, so that an interrupted request can be repeated. A dry run skips it,
+/// so that it does not wait for a lost machine.
 async fn revoke_ssh_key(app: &App, host: &Host) -> Result<Option<String>> {
     match &host.ssh {
         Some(login) if !mainstay_store::dry_run::is_active() => ssh::revoke(app, login).await,
@@ -146,6 +148,9 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
     Ok(view)
 }
 
+/// Replaces the host `old` by `new`. If `old` answers, it is drained to `new` and stays. Otherwise
+/// it is removed, and its nodes are rebuilt on `new`, except in clusters whose only primary was
+/// there.
 pub async fn replace(
     app: &App,
     by: &Actor,
@@ -185,6 +190,7 @@ pub async fn replace(
 
 /// A warning if failover between hosts would end without this host.
 pub async fn failover_loss_warning(app: &App, host: &Host) -> Result<Option<String>> {
+    // The first host is not among the joined ones, so their number is that of the hosts that stay.
     let is_needed = leaders::load_state(app).await?.coordination.etcd.contains(&host.id)
         && app.agent.joined_hosts().len() < 3;
     Ok(is_needed.then(|| {

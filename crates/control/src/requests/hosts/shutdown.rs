@@ -51,7 +51,8 @@ struct HostShutdown<'a> {
     announced_at: Instant,
 }
 
-/// `key` is `None` for the first host. Returns sentences for the host's journal.
+/// Hands over the primaries of the host that is shutting down. `key` is its ID, or `None` for the
+/// first host. Returns sentences for the host's journal.
 pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     let all = hosts::all(app).await?;
     let host = all
@@ -109,6 +110,8 @@ impl HostShutdown<'_> {
         Ok(messages)
     }
 
+    /// Waits a while for the cluster's running operation, and then replaces its primaries on this
+    /// host. Returns a sentence for each of them.
     async fn hand_over_cluster(&self, id: &ClusterId) -> Result<Vec<String>> {
         while self.announced_at.elapsed() < OPERATIONS_TIMEOUT
             && has_running_operation(self.app, id).await?
@@ -133,6 +136,8 @@ impl HostShutdown<'_> {
         Ok(messages)
     }
 
+    /// Promotes a replica on another host in place of `old`, and returns a sentence on the outcome.
+    /// Fails if no promotion was started.
     async fn replace_primary(&self, id: &ClusterId, old: &NodeId) -> Result<String> {
         let app = self.app;
         let stored = app.cluster(id).await?;
@@ -177,7 +182,9 @@ impl HostShutdown<'_> {
         })
     }
 
-    /// A promotion that a host leaves halfway would keep clients waiting until that host is back.
+    /// Returns why no promotion is started: failover is off, it is too late, or another host that
+    /// the promotion needs is shutting down too. A promotion that a host leaves halfway would keep
+    /// clients waiting until that host is back.
     fn reason_not_to_promote(&self, topology: &Topology) -> Option<String> {
         if !topology.cluster.auto_failover {
             return Some("automatic failover is turned off for its cluster".into());
@@ -199,8 +206,8 @@ impl HostShutdown<'_> {
             .map(|host| format!("host {} is shutting down too", host.name))
     }
 
-    /// The first replica on another host that can be promoted without loss. Drained hosts come
-    /// last, and other regions before them.
+    /// Returns the first replica on another host that can be promoted without loss. Hosts that are
+    /// not drained are tried first, and among equals those in the same region.
     async fn choose_successor<'t>(&self, topology: &'t Topology, old: &Node) -> Result<&'t Node> {
         let mut replicas: Vec<&Node> = topology.replicas().collect();
         replicas.retain(|node| {
@@ -223,7 +230,8 @@ impl HostShutdown<'_> {
         Err(refusal)
     }
 
-    /// The task `leaders` tells the hosts. Returns a sentence if it has not done so in time.
+    /// Waits until the task `leaders` has told all hosts of the new roles and the leaving replicas.
+    /// Returns a warning if it has not done so in time.
     async fn wait_for_hosts(&self) -> Result<Option<String>> {
         let started_at = Instant::now();
         loop {

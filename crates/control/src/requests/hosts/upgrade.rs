@@ -25,8 +25,9 @@ pub struct PlannedHostUpgrade {
     pub warnings: Vec<Message>,
 }
 
-/// Finds the hosts that run another program, among the named ones or all. It signs in to each of
-/// them, so that the operation does not end half way.
+/// Finds the hosts that do not run the first host's binary, among the named ones or all. It signs
+/// in to each of them, so that the operation does not end half way. If no host is named, those
+/// without an SSH login are left out with a warning.
 pub async fn plan(app: &App, names: &[String]) -> Result<PlannedHostUpgrade> {
     let mut planned = PlannedHostUpgrade::default();
     let mut chosen = hosts::all(app).await?;
@@ -68,6 +69,8 @@ pub async fn plan(app: &App, names: &[String]) -> Result<PlannedHostUpgrade> {
     Ok(planned)
 }
 
+/// Signs in to the host, and returns whether its service runs another binary than this process.
+/// Fails if the host is newer, or if this binary cannot be installed there.
 async fn is_outdated(app: &App, host: &Host) -> Result<bool> {
     if app.agent.joined_host(&host.id).and_then(|known| known.last_seen.protocol())
         > Some(mainstay_rpc::PROTOCOL_VERSION)

@@ -17,6 +17,7 @@ use mainstay_store::{
 };
 use serde_json::json;
 
+/// The action under which the audit log records a crash of an engine.
 pub(crate) const CRASHED: &str = "engineCrashed";
 /// The pages of operations that are read for a graph: enough for a month of hourly backups.
 const GRAPH_PAGES: usize = 20;
@@ -24,7 +25,8 @@ const MAX_EVENTS: usize = 10;
 /// More than are returned, as child operations are left out.
 const OPERATIONS_READ: usize = 50;
 
-/// Records a crash or a kill in the audit log, unless it is there.
+/// Records a crash or a kill in the audit log, unless it is there. `action` is `CRASHED`, `KILLED`
+/// or `OUT_OF_MEMORY`.
 pub(crate) async fn record_crash(
     app: &App,
     cluster: &Cluster,
@@ -78,11 +80,11 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
         let mut conn = app.store.read().await?;
         let filter = AlertFilter { cluster: Some(cluster.id.clone()), ..AlertFilter::default() };
         let newest = Paging { limit: MAX_EVENTS as u32, cursor: None };
-        let mut ends = vec![];
+        let mut crashes = vec![];
         for action in [CRASHED, KILLED, OUT_OF_MEMORY] {
-            ends.extend(newest_audit_entries(&mut conn, cluster, action).await?);
+            crashes.extend(newest_audit_entries(&mut conn, cluster, action).await?);
         }
-        (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
+        (store::alerts::list(&mut conn, &filter, &newest).await?.items, crashes)
     };
     Ok(activity::latest(&operations, &alerts, &crashes, MAX_EVENTS))
 }
@@ -93,6 +95,7 @@ pub async fn graph_markers(
     cluster: &Cluster,
     period: std::ops::RangeInclusive<Time>,
 ) -> Result<Vec<(Time, &'static str)>> {
+    // The kinds of operations that are marked, each with the name of its marker.
     const MARKED: [(&str, &str); 11] = [
         ("back_up", "backup"),
         ("back_up_with_stop", "backup"),
@@ -107,7 +110,7 @@ pub async fn graph_markers(
         ("resize", "resize"),
     ];
     let crashes = newest_audit_entries(&mut *app.store.read().await?, cluster, CRASHED).await?;
-    let mut all: Vec<_> = crashes
+    let mut markers: Vec<_> = crashes
         .iter()
         .map(|crash| (crash.at, "crash"))
         .chain(cluster.failover.as_ref().map(|last| (last.at, "promotion")))
@@ -120,7 +123,7 @@ pub async fn graph_markers(
     let mut cursor: Option<String> = None;
     for _ in 0..GRAPH_PAGES {
         let page = app.runner.list(filter.clone(), cursor.as_deref(), 100).await?;
-        all.extend(page.items.iter().filter_map(|o| {
+        markers.extend(page.items.iter().filter_map(|o| {
             Some((o.created_at, MARKED.iter().find(|(kind, _)| *kind == o.kind)?.1))
         }));
         cursor = page.next.filter(|_| {
@@ -130,7 +133,7 @@ pub async fn graph_markers(
             break;
         }
     }
-    all.retain(|(at, _)| period.contains(at));
-    all.sort();
-    Ok(all)
+    markers.retain(|(at, _)| period.contains(at));
+    markers.sort();
+    Ok(markers)
 }

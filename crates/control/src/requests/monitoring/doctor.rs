@@ -51,6 +51,8 @@ pub async fn examine(
     Ok(findings)
 }
 
+/// Gathers the facts that the caller may see, of the project `only` or of all, and passes them to
+/// `judge`. They borrow from local data, so they cannot be returned.
 async fn with_facts<T>(
     app: &App,
     by: &Actor,
@@ -83,6 +85,7 @@ async fn accepted_keys(app: &App) -> Result<HashSet<String>> {
         .collect())
 }
 
+/// Adds to each accepted finding who accepted it, when and why.
 async fn add_acceptances(app: &App, findings: &mut [DoctorFinding]) -> Result<()> {
     let mut conn = app.store.read().await?;
     for finding in findings.iter_mut().filter(|finding| finding.state == State::Accepted) {
@@ -98,7 +101,8 @@ fn stored_key(object: &str, check: &Check) -> String {
     format!("{ACCEPTANCE_KEY_PREFIX}{}", acceptance_key(object, check.code))
 }
 
-/// `name` is that of a cluster or a host. The object need not have the finding now.
+/// Finds the check with this code, and the object that it is about. `name` is that of a cluster or
+/// a host. The object need not have the finding now.
 pub async fn resolve(
     app: &App,
     by: &Actor,
@@ -160,7 +164,8 @@ fn doctor_hint(what: &str) -> Message {
     Message::new(format!("{doctor} shows {what}"), [doctor])
 }
 
-/// Also deletes the acceptances of clusters and hosts that no longer exist.
+/// Records that the finding is accepted on purpose. Fails unless the object has it now. It also
+/// deletes the acceptances of clusters and hosts that no longer exist.
 pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>) -> Result<()> {
     let reason = reason.map(str::trim).filter(|reason| !reason.is_empty());
     if reason.is_some_and(|reason| {
@@ -191,7 +196,8 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
     store::commit(tx).await
 }
 
-/// The keys are read first, so that none of an object that is created meanwhile is among them.
+/// Returns the keys of the acceptances whose cluster or host no longer exists. The keys are read
+/// first, so that none of an object that is created meanwhile is among them.
 async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
     let mut keys = accepted_keys(app).await?;
     let cache = cached_clusters(app).await?;

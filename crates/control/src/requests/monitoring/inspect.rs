@@ -28,8 +28,8 @@ use mainstay_rpc::{
 const MAX_LOG_ENTRIES: u64 = 5_000;
 const TOP_QUERIES: usize = 50;
 
-/// The replies of the nodes that answer, primary first, and a sentence for each of the others.
-/// Fails if none answers.
+/// Sends the verb to every node that is in service. Returns the replies of those that answer,
+/// primary first, and a sentence for each of the others. Fails if none answers.
 pub(super) async fn call_all_nodes<V: Verb>(
     app: &App,
     cluster: &Cluster,
@@ -106,6 +106,7 @@ pub async fn prepared_transactions(
     Ok((all, warnings))
 }
 
+/// Cancels the query of a session on this node, or with `terminates` ends the session.
 pub async fn end_session(
     app: &App,
     cluster: &Cluster,
@@ -158,6 +159,7 @@ pub async fn top_queries(
     validate_period(since, until)?;
     let (replies, warnings) =
         call_all_nodes(app, cluster, |plan| ListTopQueries { plan, since, until }).await?;
+    // The period from the earliest to the latest moment that any node has figures for.
     let covers =
         replies.iter().filter_map(|reply| reply.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
     let needs_setting = replies.iter().find_map(|reply| reply.needs_setting.clone());
@@ -175,7 +177,8 @@ pub async fn top_queries(
     Ok((FoundQueries { queries, covers, needs_setting }, warnings))
 }
 
-/// The name of a key can be a secret, such as a session token.
+/// Lists the largest tables or keys of the primary. `hides_keys` removes the names of all items but
+/// tables, as the name of a key can be a secret, such as a session token.
 pub async fn list_largest_items(
     app: &App,
     cluster: &Cluster,
@@ -211,8 +214,8 @@ pub async fn browse_rows(app: &App, cluster: &Cluster, request: PageRequest) -> 
     Ok(page)
 }
 
-/// Queries and values can be hidden only in a log whose format Mainstay knows. It is decided here,
-/// as an older agent returns any other log unchanged.
+/// Fails if queries and values are to be hidden in a log whose format Mainstay does not know. It is
+/// decided here, as an older agent returns such a log unchanged.
 async fn require_filterable_log(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
     if !filter.hides_queries
         || (!cluster.setup.attached && app.engine_supports(&cluster.engine, "log_filters").await?)
@@ -243,6 +246,8 @@ pub async fn logs(
     require_filterable_log(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?;
+    // An old host and an attached cluster are asked only for the last lines, if the request has no
+    // filter and no cursor.
     let is_plain = cursor.is_none()
         && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
     let is_old_host =

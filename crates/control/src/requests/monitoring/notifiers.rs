@@ -53,8 +53,8 @@ pub struct NotifierView {
     pub undelivered: Vec<Delivery>,
 }
 
-/// Returns where the channel sends to. A server that does not respond is accepted, but not an
-/// address that is not allowed.
+/// Checks the channel, and returns where it sends to. A server that does not respond is accepted,
+/// but not an address that is not allowed.
 async fn validate_target(app: &App, spec: &NotifierSpec) -> Result<String> {
     let notifier = app.notifiers.open(spec, own_addresses(app).await?)?;
     match notifier.check().await {
@@ -110,6 +110,7 @@ fn spec_as_secret(spec: &NotifierSpec) -> Result<Secret> {
     serde_json::to_string(spec).map(Secret::new).map_err(Error::internal)
 }
 
+/// Reads the notifier's address and secret, which are stored encrypted.
 pub(crate) async fn decrypt_spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
     let text =
         store::notifiers::get_destination(&mut *app.store.read().await?, app.store.sealer(), id)
@@ -135,6 +136,7 @@ async fn manual_path(app: &App, notice: &Notification) -> Result<Option<String>>
 }
 
 /// Sends the notification, with links to the page that shows what it is about, and to the manual.
+/// Returns the server's answer, followed by the recipients that it refused.
 pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notification) -> Result<String> {
     let project = store::projects::get(&mut *app.store.read().await?, &notice.project).await?.name;
     let page = match (&notice.cluster, notice.object_kind.as_str()) {
@@ -198,7 +200,7 @@ async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Res
     store::commit(tx).await
 }
 
-/// All addresses of Mainstay and of the databases that it runs.
+/// All addresses of Mainstay and of the databases that it runs. A notifier must not send to them.
 async fn own_addresses(app: &App) -> Result<Vec<SocketAddr>> {
     let mut own = app.options.own_addresses.clone();
     let mut conn = app.store.read().await?;
@@ -285,7 +287,8 @@ async fn changed_spec(
     Ok(Some(changed))
 }
 
-/// Notifications that are still queued go to the new URL.
+/// Changes the notifier. Notifications that are still queued go to the new URL. A change of the URL
+/// or the secret fails if another request has changed one of them since `row` was read.
 pub async fn set(app: &App, row: &NotifierRow, changes: NotifierChange) -> Result<NotifierRow> {
     changes.events.iter().try_for_each(|events| validate_events(&row.kind, events))?;
     let spec = changed_spec(app, row, &changes).await?;

@@ -1,4 +1,5 @@
-//! From a top query to its cause: its trend, its plan, and advice on indexes.
+//! Analyzes a cluster's top queries, those that took the most time: the trend and the plan of one
+//! query, and advice on indexes.
 
 use super::inspect::{call_all_nodes, top_queries, validate_period};
 use crate::{App, plan::monitoring::index_advice::combine, services::clusters};
@@ -42,7 +43,9 @@ pub async fn trend(
     Ok((QueryStats { query: sum.query.filter(|_| !hides_queries), ..sum }, nodes, warnings))
 }
 
-/// Plans a top query on the primary, or `statement` in its place and in its database.
+/// Plans the top query `id` on the primary, or `statement` in its place and in its database.
+/// `values` are for its parameters. `may_see_data` says whether the caller may see values of rows,
+/// which some engines put into their plans.
 pub async fn explain(
     app: &App,
     cluster: &Cluster,
@@ -97,6 +100,8 @@ async fn require_support(app: &App, cluster: &Cluster) -> Result<()> {
     Err(Error::conflict(ErrorCode::NotSupported, sentence))
 }
 
+/// Asks all nodes for advice on indexes for the top queries of the last day, and combines it. The
+/// advice names the nodes that it lacks.
 pub async fn index_advice(app: &App, cluster: &Cluster) -> Result<IndexAdvice> {
     require_support(app, cluster).await?;
     let now = app.now();

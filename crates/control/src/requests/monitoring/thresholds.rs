@@ -24,6 +24,8 @@ impl AllThresholds {
         })
     }
 
+    /// The thresholds that are set on the project or cluster with this ID itself, without inherited
+    /// ones.
     fn set_by(&self, id: &str) -> Thresholds {
         self.0.get(id).cloned().unwrap_or_default()
     }
@@ -46,6 +48,8 @@ pub struct ThresholdView {
     pub from: &'static str,
 }
 
+/// Returns every threshold with the value that applies: the cluster's, else the project's, else the
+/// default.
 pub async fn view(
     app: &App,
     project: &ProjectId,

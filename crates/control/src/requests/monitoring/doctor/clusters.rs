@@ -31,7 +31,8 @@ use mainstay_rpc::verbs::{AgentDescription, EngineProperties};
 use mainstay_store as store;
 use std::collections::HashMap;
 
-/// Clusters that are being created or deleted are left out.
+/// Returns the facts of the clusters of these projects. Clusters that are being created or deleted
+/// are left out.
 pub(super) async fn gather<'a>(
     app: &App,
     cache: &'a ClusterCache,
@@ -56,7 +57,7 @@ pub(super) async fn gather<'a>(
     let visible: Vec<_> = visible.collect();
     let mut offsite = offsite::assess(app, &visible).await?;
     let sharing = upgrade::sharing_pooled_ports(cache);
-    let mut all = Vec::new();
+    let mut facts = Vec::new();
     for topology in topologies {
         let cluster = &topology.cluster;
         let Some(project) = projects.get(&cluster.project) else { continue };
@@ -65,12 +66,13 @@ pub(super) async fn gather<'a>(
         }
         let engine = description.engine_properties.get(&cluster.engine);
         let host_loss = assess_host_loss(app, &stored, topology, engine).await?;
+        // `None`: the limits were not checked yet. `Some(None)`: they are in force.
         let limits = app.limit_problems.get(&cluster.id);
         let has_plan =
             topology.nodes.iter().any(|node| cluster.setup.plan_for_node(&node.id).is_some());
         let upgrade = upgrade::gather(app, cache, topology, sharing.contains(&cluster.id)).await;
         let lost_endpoint = lost_endpoint::find(app, cluster, &project.name).await;
-        all.push(ClusterFacts {
+        facts.push(ClusterFacts {
             cluster,
             project: &project.name,
             now: app.now(),
@@ -89,7 +91,7 @@ pub(super) async fn gather<'a>(
             upgrade,
         });
     }
-    Ok(all)
+    Ok(facts)
 }
 
 /// The schedules that back up each cluster of these projects.
@@ -127,6 +129,7 @@ fn schedule_facts(schedule: &Schedule) -> ScheduleFacts {
     }
 }
 
+/// Predicts whether the cluster keeps serving if a host is lost.
 async fn assess_host_loss(
     app: &App,
     stored: &StoredFailover,
@@ -160,6 +163,8 @@ async fn assess_host_loss(
     })
 }
 
+/// Returns the name and the certificate's state of each full member. The list is empty if Mainstay
+/// gives the cluster's nodes no certificates.
 fn node_certificate_states<'a>(
     app: &App,
     topology: &'a Topology,
@@ -181,6 +186,7 @@ fn node_certificate_states<'a>(
     all
 }
 
+/// Returns the users whose old password is still accepted, and until when.
 fn password_overlaps(topology: &Topology) -> Vec<(&str, Time)> {
     topology
         .accounts

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// All hosts are asked at once.
+/// Returns the facts of all hosts, which are asked at once. `first` describes the first host.
 pub(super) async fn gather_hosts(app: &App, first: &AgentDescription) -> Result<Vec<HostFacts>> {
     let hosts = services::hosts::all(app).await?;
     let mut queries = Vec::new();
@@ -57,7 +57,8 @@ async fn host_facts(app: &App, host: &Host, first: &AgentDescription) -> HostFac
     }
 }
 
-/// The protocol counts first, because several releases call themselves 0.1.0.
+/// Returns the host's version and how it compares with the first host's, or `None` if the host does
+/// not answer. The protocol counts first, because several releases call themselves 0.1.0.
 async fn compare_version(
     app: &App,
     host: &Host,
@@ -92,6 +93,8 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     })
 }
 
+/// Returns the name of a storage in which Mainstay's own last backup is missing, or was made by an
+/// earlier version, without the control-plane key.
 async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::accepts_new_backups);
@@ -104,6 +107,7 @@ async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     Ok(None)
 }
 
+/// Returns the facts of the control-plane kit, or `None` if Mainstay makes no backups of itself.
 async fn control_plane_kit_facts(app: &App) -> Result<Option<KitFacts>> {
     if app.options.self_backup_dir.is_none() {
         return Ok(None);
@@ -113,7 +117,8 @@ async fn control_plane_kit_facts(app: &App) -> Result<Option<KitFacts>> {
     projects::kit_facts(&mut *app.store.read().await?, saved_at, &storages).await.map(Some)
 }
 
-/// A public URL counts too: behind a proxy, Mainstay itself listens on loopback.
+/// Whether other machines can reach Mainstay. A public URL counts too: behind a proxy, Mainstay
+/// itself listens on loopback.
 fn is_on_network(app: &App) -> bool {
     let listens = app.options.own_addresses.iter().any(|address| !address.ip().is_loopback());
     let public = app.options.dashboard_url.as_deref().and_then(|url| {

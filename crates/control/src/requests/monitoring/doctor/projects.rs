@@ -23,8 +23,8 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::{HashMap, HashSet};
 
-/// A project without clusters has nothing to lose, and is left out. The default project is not: it
-/// holds Mainstay's own backups.
+/// Returns the facts of these projects. A project without clusters has nothing to lose, and is left
+/// out. The default project is not: it holds Mainstay's own backups.
 pub(super) async fn gather(
     app: &App,
     cache: &ClusterCache,
@@ -34,7 +34,7 @@ pub(super) async fn gather(
         cache.not_deleting().map(|topology| &topology.cluster.project).collect();
     let mut conn = app.store.read().await?;
     let mut all = HashMap::new();
-    let mut enabled = Vec::new();
+    let mut enabled_notifiers = Vec::new();
     for project in projects {
         if !in_use.contains(&project.id) && project.name.as_str() != project::DEFAULT_NAME {
             continue;
@@ -55,13 +55,14 @@ pub(super) async fn gather(
             kit: kit_facts(&mut conn, saved_at, &storages).await?,
         };
         all.insert(project.id, facts);
-        enabled.extend(notifiers.into_iter().filter(|notifier| notifier.enabled));
+        enabled_notifiers.extend(notifiers.into_iter().filter(|notifier| notifier.enabled));
     }
     // Reading a channel's address takes a connection of its own.
     drop(conn);
-    for notifier in enabled {
+    for notifier in enabled_notifiers {
         // A channel that was removed meanwhile has no address any more.
         let Ok(spec) = decrypt_spec(app, &notifier.id).await else { continue };
+        // Opening a webhook validates its settings, and sends nothing.
         if matches!(spec.channel, NotificationChannel::Webhook(_))
             && let Err(e) = app.notifiers.open(&spec, vec![])
             && let Some(facts) = all.get_mut(&notifier.project)
@@ -76,6 +77,8 @@ pub(super) async fn gather(
     Ok(all)
 }
 
+/// Returns when a kit was saved, and when each storage that takes backups last changed in a way
+/// that a kit must know.
 pub(super) async fn kit_facts(
     conn: &mut Tx,
     saved_at: Option<Time>,

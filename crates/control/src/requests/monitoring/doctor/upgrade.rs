@@ -19,6 +19,8 @@ use tokio::time::timeout;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Returns the cluster's leftovers. `shares_pooled_port` says whether [`sharing_pooled_ports`] has
+/// found it.
 pub(super) async fn gather(
     app: &App,
     cache: &ClusterCache,
@@ -55,8 +57,9 @@ pub(super) fn sharing_pooled_ports(cache: &ClusterCache) -> HashSet<ClusterId> {
     sharing
 }
 
-/// Only the engine knows whether a replication user can read files, so it is asked whether the user
-/// could be enabled today.
+/// Returns the first enabled replication user of a running masked copy, unless the engine would
+/// allow that user today. Only the engine knows whether the user can read files, so it is asked
+/// whether the user could be enabled. `is_refused` is false if it gave no clear answer.
 async fn find_unsafe_replication_user(app: &App, topology: &Topology) -> Option<ReplicationUser> {
     let cluster = &topology.cluster;
     if !cluster.is_masked() || cluster.desired_state != DesiredState::Running {
