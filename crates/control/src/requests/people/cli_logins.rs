@@ -16,15 +16,18 @@ use mainstay_model::{
 use mainstay_store as store;
 use std::net::IpAddr;
 
-/// Of the sessions that are sent as `Authorization: Bearer`.
+/// The prefix of the secrets of command-line sessions, which are sent as `Authorization: Bearer`.
 pub const SESSION_PREFIX: &str = "msc_";
+/// The prefix of the secret with which the command line polls for the decision.
 const POLL_PREFIX: &str = "msd_";
 /// Consonants, which spell no words and look like no digits (RFC 8628).
 const ALPHABET: &[u8] = b"BCDFGHJKLMNPQRSTVWXZ";
 const CODE_LENGTH: usize = 8;
+/// The most characters that are kept of the name that the command line gives itself.
 const CLIENT_MAX: usize = 100;
 
-/// Returns the secret for [`poll`] too.
+/// Starts a login, and returns it with the secret for [`poll`]. `network` is the address by which
+/// the pending logins of one network are limited.
 pub fn start(
     app: &App,
     client: &str,
@@ -64,6 +67,7 @@ pub fn find(app: &App, typed: &str) -> Result<PendingLogin> {
     app.cli_logins.find_pending(&normalized(typed), app.now()).ok_or_else(unknown_code)
 }
 
+/// Approves or denies the pending login with the code that the user has typed.
 pub fn decide(
     app: &App,
     person: &SignedInUser,
@@ -78,7 +82,8 @@ pub fn decide(
     app.cli_logins.decide(&normalized(typed), decision, app.now()).ok_or_else(unknown_code)
 }
 
-/// `None` while nobody has decided.
+/// Returns the user, the new session and its secret once the login is approved, and `None` while
+/// nobody has decided. Fails if it was denied or has expired.
 pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, UserSession, Secret)>> {
     let login = app.cli_logins.poll(&tokens::hash(secret), app.now()).ok_or_else(expired)?;
     match &login.decision {
@@ -89,8 +94,8 @@ pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, UserSession, 
     }
 }
 
-/// The new session expires with the one that approved it. Otherwise one sign-in could be prolonged
-/// for ever.
+/// Starts the session of the command line. It expires with the one that approved it, as one sign-in
+/// could otherwise be prolonged for ever.
 async fn begin_session(
     app: &App,
     login: &PendingLogin,

@@ -15,7 +15,8 @@ use mainstay_store as store;
 use std::net::IpAddr;
 
 const PREFIX: &str = "msl_";
-/// Short, as the user who starts Mainstay uses it right away.
+/// How long the link for the first administrator is valid. It is short, as the user who starts
+/// Mainstay uses it right away.
 pub const FIRST_LINK_SECONDS: i64 = 3600;
 const PASSWORD_LINK_SECONDS: i64 = 24 * 3600;
 const INVITATION_DAYS: i64 = 7;
@@ -38,6 +39,7 @@ pub struct LinkForm<'a> {
     pub email: Option<&'a str>,
     pub password: &'a str,
     pub from: IpAddr,
+    /// The browser's `User-Agent`.
     pub agent: &'a str,
 }
 
@@ -47,14 +49,15 @@ fn link_used_error() -> Error {
     Error::new(ErrorKind::NotFound, ErrorCode::LinkUsed, why)
 }
 
-/// The sign-in that would ask for the second factor is refused too, so the link would only lock its
-/// user out.
+/// The error for a user who needs a second factor while single sign-on is required. The sign-in
+/// that would ask for that factor is refused, so using the link would only lock the user out.
 fn cannot_sign_in_error() -> Error {
     let why = "this link cannot sign you in, because you need a second factor and single sign-on is required. The link stays valid; ask \
                an administrator to accept passwords with `mainstay sso require off`";
     Error::forbidden(why).with_code(ErrorCode::SsoRequired)
 }
 
+/// Stores the link with the hash of a new secret, and returns that secret.
 async fn store_link(tx: &mut Tx, link: &OneTimeLink) -> Result<Secret> {
     let secret = tokens::generate_secret(PREFIX);
     store::links::insert(tx, link, &tokens::hash(secret.reveal())).await?;
@@ -94,6 +97,7 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     Ok(Some(secret))
 }
 
+/// Creates an invitation to the project that is valid for `days`, and returns it with its secret.
 pub async fn invite(
     app: &App,
     actor: &Actor,
@@ -186,7 +190,8 @@ pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
     Ok(LinkInfo { kind: link.kind, project, role: link.role, email: link.email, known })
 }
 
-/// Does what the link is for, and signs the user in unless that needs a second factor.
+/// Uses the link up: it creates the user, sets the new password, or adds an existing user to a
+/// project. Returns the user and a new session, or no session if the user needs a second factor.
 pub async fn accept_link(
     app: &App,
     token: &str,
@@ -206,6 +211,7 @@ pub async fn accept_link(
         }
         _ => None,
     };
+    // An invited user who exists enters the current password. Everybody else chooses a new one.
     if let Some((user, hash)) = &existing_user {
         if !passwords::verify(form.password, Some(hash)).await? || user.disabled_at.is_some() {
             return Err(invalid_credentials_error());
@@ -243,6 +249,8 @@ pub async fn accept_link(
     Ok((user, session))
 }
 
+/// Checks the new password against the name and the e-mail address of its user, who may not exist
+/// yet.
 async fn validate_new_password(app: &App, link: &OneTimeLink, form: &LinkForm<'_>) -> Result<()> {
     let Some(id) = &link.user else {
         let email = link.email.as_deref().or(form.email);
@@ -288,6 +296,7 @@ async fn create_user(
     Ok(user)
 }
 
+/// Sets the new password of the link's user, and ends all sessions of that user.
 async fn reset_password(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<User> {
     let id = link.user.as_ref().ok_or_else(link_used_error)?;
     let user = store::users::get(tx, id).await?;
@@ -299,7 +308,8 @@ async fn reset_password(tx: &mut Tx, link: &OneTimeLink, hash: &str) -> Result<U
     Ok(user)
 }
 
-/// The first administrator owns the first project. An invitation never takes rights away.
+/// Gives the user the role that the link promises. The first administrator owns the first project.
+/// An invitation never takes rights away.
 pub(super) async fn grant_role(
     app: &App,
     tx: &mut Tx,

@@ -31,7 +31,9 @@ pub async fn add_member(app: &App, project: &Project, user: &User, role: Role) -
     find_member(app, &project.id, user.id.as_str()).await
 }
 
-/// Finds a member of the project by ID, name or e-mail address. Other users stay hidden.
+/// Finds a member of the project by ID, name or e-mail address. Other users stay hidden. Fails for
+/// a user whose role comes only from a group of the identity provider, as it cannot be changed
+/// here.
 async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
     let all = list_members(app, project).await?;
     if let Some(member) = all.into_iter().find(|m| matches_user(&m.user, named)) {
@@ -50,9 +52,10 @@ async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Memb
     Err(Error::conflict(ErrorCode::NotAllowed, why))
 }
 
+/// Fails if `leaving` is an owner, and the project has no other owner who is enabled.
 async fn require_other_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Result<()> {
-    let owners = store::members::of_project(tx, &project.id).await?;
-    let has_other_owner = owners.iter().any(|m| {
+    let members = store::members::of_project(tx, &project.id).await?;
+    let has_other_owner = members.iter().any(|m| {
         m.role == Role::Owner && m.user.id != leaving.user.id && m.user.disabled_at.is_none()
     });
     if leaving.role != Role::Owner || has_other_owner {
@@ -63,6 +66,8 @@ async fn require_other_owner(tx: &mut Tx, project: &Project, leaving: &Member) -
     Err(Error::new(ErrorKind::Conflict, ErrorCode::LastOwner, why))
 }
 
+/// Changes the member's role, and revokes the member's tokens for the project that have a higher
+/// one.
 pub async fn set_member_role(
     app: &App,
     project: &Project,
@@ -81,7 +86,8 @@ pub async fn set_member_role(
     Ok(Member { role, ..member })
 }
 
-/// Also deletes the user's tokens for the project. A user without any project is signed out.
+/// Removes the member, and revokes the user's tokens for the project. A user who is left without
+/// any project is signed out, unless that user is an administrator.
 pub async fn remove_member(app: &App, project: &Project, named: &str) -> Result<Member> {
     let member = find_member(app, &project.id, named).await?;
     let mut tx = app.store.begin_write().await?;

@@ -22,7 +22,7 @@ static DUMMY_HASH: OnceCell<String> = OnceCell::const_new();
 pub async fn validate_new(password: &str, name: &str, email: &str) -> Result<()> {
     user::check_password(password)?;
     let password = password.to_string();
-    // These are not validated yet when a user is created.
+    // Name and address are cut, as they are not validated yet when a user is created.
     let about_user = [name, email].map(|text| text.chars().take(256).collect::<String>());
     run_with_permit(move || validate_strength(&password, &about_user)).await?
 }
@@ -46,8 +46,9 @@ pub async fn hash(password: &str) -> Result<String> {
     .await?
 }
 
-/// `None` if the user does not exist: always `false`, after the same time. Texts that are too long
-/// are not hashed.
+/// Returns whether the password matches `hash`. If the user does not exist (`None`) or has no
+/// password, a dummy hash is checked, so that the answer `false` takes the same time. A password
+/// that is too long is an error, and is not hashed.
 pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     if password.chars().nth(MAX_PASSWORD_CHARS).is_some() {
         return Err(Error::invalid(
@@ -72,6 +73,7 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     Ok(is_right.await?? && has_hash)
 }
 
+/// Runs `work` on a blocking thread when one of the permits is free. Fails if none is free in time.
 async fn run_with_permit<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
@@ -81,12 +83,12 @@ async fn run_with_permit<T: Send + 'static>(
             "too many sign-ins at the same time; try again in a moment",
         )
     };
-    let turn = tokio::time::timeout(QUEUE_TIMEOUT, HASHING_PERMITS.acquire())
+    let permit = tokio::time::timeout(QUEUE_TIMEOUT, HASHING_PERMITS.acquire())
         .await
         .map_err(|_| busy())?
         .map_err(Error::internal)?;
     let done = tokio::task::spawn_blocking(work).await.map_err(Error::internal);
-    drop(turn);
+    drop(permit);
     done
 }
 

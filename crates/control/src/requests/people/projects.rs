@@ -1,4 +1,4 @@
-//! Projects.
+//! Creates and lists projects, and reads their recovery key.
 
 use crate::{
     Actor, App,
@@ -8,6 +8,7 @@ use crate::{
 use mainstay_model::{Error, Name, ProjectId, Result, Role, Secret, project::Project};
 use mainstay_store as store;
 
+/// Creates the project `default` and its recovery key, unless they exist.
 pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let project = store::projects::ensure_default(&mut tx, app.now()).await?;
@@ -15,7 +16,8 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// The user who creates the project owns it.
+/// Creates a project with its recovery key and its storage `local`. If a signed-in user creates it,
+/// that user owns it.
 pub async fn create(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     let project = Project { id: ProjectId::new(), name: Name::parse(name)?, created_at: app.now() };
     let mut tx = app.store.begin_write().await?;
@@ -29,8 +31,8 @@ pub async fn create(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     Ok(project)
 }
 
-/// Created with the project, so that every repository can be opened with it from the first backup
-/// on.
+/// Generates the project's recovery key unless it has one. The key is created with the project, so
+/// that it opens every repository from the first backup on.
 async fn ensure_recovery_key(
     app: &App,
     tx: &mut mainstay_operations::Tx,

@@ -65,8 +65,9 @@ pub(super) async fn is_needed(app: &App, tx: &mut Tx, user: &UserId) -> Result<b
     Ok(is_required(tx).await? || load(app, tx, user).await?.is_enabled())
 }
 
-/// The second step of a sign-in with the right password. The inner error is the refusal: commit
-/// before you return it, or wrong codes are not counted.
+/// The second step of a sign-in with the right password. Returns the kind of the accepted code, or
+/// `None` if none was needed. The inner error is the refusal: commit before you return it, or wrong
+/// codes are not counted.
 pub(super) async fn verify_at_sign_in(
     app: &App,
     tx: &mut Tx,
@@ -86,8 +87,8 @@ pub(super) async fn verify_at_sign_in(
     Ok(verdict.map(Some))
 }
 
-/// For a user who gets no session without a second factor. The next sign-in with a code confirms
-/// it.
+/// Begins to set up a second factor for a user who gets no session without one. The next sign-in
+/// with a code confirms it.
 pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
     sso::require_passwords_allowed(app).await?;
     let user_row = store::users::named(&mut *app.store.read().await?, name).await?;
@@ -110,7 +111,8 @@ pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<
     enrolment(app, &user, setup).await
 }
 
-/// Replacing a second factor needs one of its codes. It stays in force until [`confirm`].
+/// Begins to set up a second factor. Replacing one needs one of its codes, and the old one stays in
+/// force until [`confirm`].
 pub async fn set_up(
     app: &App,
     user: &User,
@@ -120,14 +122,15 @@ pub async fn set_up(
     users::require_password(app, &user.id, password).await?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
+    // A refusal is returned only after the commit, so that a wrong code is counted.
     let setup = verify_if_enabled(app, &mut factor, code).map(|()| factor.set_up(app.now()));
     save(app, &mut tx, &user.id, &factor).await?;
     store::commit(tx).await?;
     enrolment(app, user, setup?).await
 }
 
-/// Ends the user's other sessions, which began without this second factor. Returns how many there
-/// were.
+/// Puts the new second factor in force if the code is right. It ends the user's other sessions,
+/// which began without this second factor, and returns how many there were.
 pub async fn confirm(app: &App, person: &SignedInUser, code: &str) -> Result<u64> {
     let user = person.user_id();
     let mut tx = app.store.begin_write().await?;
@@ -171,8 +174,8 @@ pub(super) async fn require_code(app: &App, user: &UserId, code: Option<&str>) -
     verdict
 }
 
-/// For a user who has lost the device and the recovery codes. The sessions end too, as one may be
-/// on that device.
+/// Deletes the second factor of a user who has lost the device and the recovery codes. The sessions
+/// end too, as one may be on that device. Returns how many have ended.
 pub async fn reset(app: &App, user: &UserId) -> Result<u64> {
     let mut tx = app.store.begin_write().await?;
     delete(&mut tx, user).await?;
@@ -188,7 +191,8 @@ pub async fn policy(app: &App) -> Result<Policy> {
     Ok(Policy { required, without })
 }
 
-/// When the requirement begins, all who could have signed in with a password alone are signed out.
+/// Sets whether every password needs a second factor. When the requirement begins, all who could
+/// have signed in with a password alone are signed out.
 pub async fn set_required(app: &App, required: bool) -> Result<Policy> {
     let mut tx = app.store.begin_write().await?;
     let without = users_without(app, &mut tx).await?;

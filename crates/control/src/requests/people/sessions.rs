@@ -25,8 +25,9 @@ const MAX_SESSION_DAYS: i64 = 7;
 /// How much of the browser's name is stored.
 const MAX_USER_AGENT_CHARS: usize = 200;
 
-/// Returns the session and its secret, which is not stored, and the second factor if one was
-/// needed.
+/// Signs a user in with a password. Returns the user, the session and its secret, which is not
+/// stored, and the kind of code if a second factor was needed. `agent` is the browser's
+/// `User-Agent`.
 pub async fn sign_in(
     app: &App,
     name: &str,
@@ -45,6 +46,7 @@ pub async fn sign_in(
     let mut tx = app.store.begin_write().await?;
     let proof = match second_factors::verify_at_sign_in(app, &mut tx, &user.id, code).await? {
         Ok(proof) => proof,
+        // The commit counts the wrong code.
         Err(refusal) => return store::commit(tx).await.and(Err(refusal)),
     };
     let (session, secret) = begin(app, &mut tx, &user.id, from, agent).await?;
@@ -82,7 +84,8 @@ pub(super) fn is_active(session: &UserSession, now: Time) -> bool {
     now < session.expires_at && now < session.last_seen_at.plus_seconds(SESSION_IDLE_SECONDS)
 }
 
-/// The user of the session with this secret. For the role in a project, see [`Actor::role_in`].
+/// Returns the actor for the session with this secret. Its field `role` is only the lowest one: for
+/// the role in a project, see [`Actor::role_in`].
 pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) -> Result<Actor> {
     let ended = || {
         Error::new(
@@ -112,8 +115,9 @@ pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) ->
     })
 }
 
-/// Whether an open stream or terminal of this user may continue: the session has not ended, and the
-/// user still has the role that is needed.
+/// Whether an open stream or terminal of this actor may continue. A token must still be valid, and
+/// its creator enabled. A session must not have ended, and its user must still have the role
+/// `needed`.
 pub async fn is_still_authorized(
     app: &App,
     actor: &Actor,
@@ -179,6 +183,7 @@ pub async fn end_session(app: &App, user: &UserId, id: &SessionId) -> Result<()>
     store::commit(tx).await
 }
 
+/// Ends all sessions of the user except `kept`, and returns how many they were.
 pub async fn end_other_sessions(app: &App, user: &UserId, kept: Option<&SessionId>) -> Result<u64> {
     let mut tx = app.store.begin_write().await?;
     let ended = store::sessions::end_of_user(&mut tx, user, kept).await?;
@@ -186,7 +191,7 @@ pub async fn end_other_sessions(app: &App, user: &UserId, kept: Option<&SessionI
     Ok(ended)
 }
 
-/// Deletes sessions that have ended.
+/// Deletes sessions that have ended, and one-time links that have expired.
 pub async fn prune_sessions(app: &App) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;

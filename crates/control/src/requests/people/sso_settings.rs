@@ -32,8 +32,8 @@ pub async fn get(app: &App) -> Result<Option<SsoSettings>> {
     store::sso::settings(&mut *app.store.read().await?).await
 }
 
-/// Saves the provider after its configuration was read. Another issuer or client suspends all
-/// linked accounts.
+/// Saves the provider if its configuration can be read from the issuer. Another issuer or client
+/// suspends all linked accounts.
 pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     let before = get(app).await?;
     let mut after = apply_change(before.as_ref(), &change)?;
@@ -58,6 +58,7 @@ pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
         }
     };
     let provider = sso::discover(app, &after, &secret).await.map_err(as_invalid_issuer)?;
+    // The default scopes apply if the list is empty, or if a new client comes without a list.
     if change.scopes.map_or(is_new_client, |scopes| scopes.is_empty()) {
         after.scopes = provider.default_scopes();
     }
@@ -76,6 +77,7 @@ pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     store::commit(tx).await
 }
 
+/// Reports a provider that cannot be reached as a mistake in the field `issuer`.
 fn as_invalid_issuer(e: Error) -> Error {
     if e.is_transient() { Error::invalid("issuer", &e).with_code(e.code) } else { e }
 }
@@ -136,6 +138,7 @@ fn parse_line(field: &str, text: &str) -> Result<String> {
     Ok(text.into())
 }
 
+/// Suspends every linked account that is not suspended yet.
 async fn suspend_all(app: &App, tx: &mut Tx, why: &str) -> Result<()> {
     let accounts = store::sso::accounts(tx).await?;
     for account in accounts {
@@ -146,7 +149,9 @@ async fn suspend_all(app: &App, tx: &mut Tx, why: &str) -> Result<()> {
     Ok(())
 }
 
-/// The accounts stay linked, so that they work again if the same issuer is set up again.
+/// Removes single sign-on, and suspends all linked accounts. `typed` is the provider's name, as the
+/// confirmation. The accounts stay linked, so that they work again if the same issuer is set up
+/// again.
 pub async fn remove(app: &App, typed: Option<&str>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let settings = sso::settings(&mut tx).await?;
@@ -156,8 +161,9 @@ pub async fn remove(app: &App, typed: Option<&str>) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Requiring it signs out everybody who signed in with a password. Neither direction asks the
-/// provider, which may be down.
+/// Sets whether single sign-on is required. Requiring it signs out every user without a linked
+/// account, and fails unless an administrator has one. Neither direction asks the provider, which
+/// may be down.
 pub async fn set_required(app: &App, required: bool) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let settings = sso::settings(&mut tx).await?;
@@ -184,7 +190,8 @@ pub async fn set_required(app: &App, required: bool) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Replaces the role that the group had in the same project.
+/// Maps a group of the provider to a role. It replaces the role that the group had in the same
+/// project.
 pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
     let mapping =
         GroupMapping { group: parse_line("group", &mapping.group)?, grant: mapping.grant };
@@ -204,7 +211,7 @@ pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Without a project, it removes the mapping to administrator.
+/// Removes the group's mapping in this project or, without a project, its mapping to administrator.
 pub async fn unmap_group(app: &App, group: &str, project: Option<&ProjectId>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let mut settings = sso::settings(&mut tx).await?;

@@ -68,14 +68,17 @@ pub struct SignedIn {
     pub next: String,
 }
 
+/// Returns the purpose of a sign-in that accepts the invitation with this token. Fails unless the
+/// invitation is valid.
 pub async fn join_purpose(app: &App, token: &Secret) -> Result<Purpose> {
     let hash = tokens::hash(token.reveal());
     find_invitation(app, &mut *app.store.read().await?, &hash).await?;
     Ok(Purpose::Join(hash))
 }
 
-/// Password and second factor are needed, as the link removes both: an unattended browser must not
-/// be enough to take over the account.
+/// Returns the purpose of a sign-in that links the signed-in user to the provider. Password and
+/// second factor are needed, as the link removes both: an unattended browser must not be enough to
+/// take over the account.
 pub async fn link_purpose(
     app: &App,
     person: &SignedInUser,
@@ -109,6 +112,8 @@ pub async fn start(
     Ok((url, Secret::new(app.store.sealer().seal(SEAL_OWNER, SEAL_KIND, &plain)?)))
 }
 
+/// Ends the sign-in when the browser comes back: exchanges the code for the person's identity,
+/// finds or creates the user, and starts a session. Fails if the user has no role.
 pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
     let pending = open_pending(app, &callback)?;
     let code = callback
@@ -147,6 +152,8 @@ pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
     Ok(SignedIn { user, session, secret, next: pending.next })
 }
 
+/// Decrypts the sign-in that the browser has kept. Fails unless it belongs to this callback and has
+/// not expired.
 fn open_pending(app: &App, callback: &Callback<'_>) -> Result<PendingSignIn> {
     let plain = callback
         .pending
@@ -164,8 +171,8 @@ fn open_pending(app: &App, callback: &Callback<'_>) -> Result<PendingSignIn> {
     })
 }
 
-/// Only the provider's IDs find an account. Without one, the signed-in user is linked, or a new
-/// user is created.
+/// Finds the person's linked account, only by the provider's IDs. If there is none, it links the
+/// signed-in user or creates a new user; the caller stores that new account.
 async fn find_account(
     app: &App,
     tx: &mut Tx,
@@ -230,8 +237,8 @@ fn require_usable_account(
     Ok(())
 }
 
-/// From now on the provider alone decides who gets in as the session's user, so password, second
-/// factor and sessions end.
+/// Deletes the password and the second factor of the session's user, ends all sessions, and returns
+/// the user. From then on the provider alone decides who gets in as that user.
 async fn drop_password(app: &App, tx: &mut Tx, session: &SessionId) -> Result<User> {
     let session =
         store::sessions::get(tx, session).await?.filter(|session| app.now() < session.expires_at);
@@ -255,7 +262,8 @@ async fn require_not_linked(conn: &mut Tx, user: &User) -> Result<()> {
     }
 }
 
-/// An equal address links nothing: Mainstay never verified the address of the existing user, who
+/// Creates a user without a password for this person. It fails if a user has the same e-mail
+/// address, and does not link them: Mainstay never verified the address of the existing user, who
 /// may have claimed somebody else's.
 async fn create_user(app: &App, tx: &mut Tx, identity: &Identity) -> Result<User> {
     let id = UserId::new();

@@ -48,7 +48,7 @@ pub struct Report {
     pub problems: Vec<String>,
 }
 
-/// Replaces the last test.
+/// Starts a test, which replaces the last one.
 pub async fn start(app: &App, redirect_uri: &str) -> Result<Trial> {
     let (settings, provider) = sso::provider(app).await?;
     let (url, authorization) = provider.authorize(redirect_uri, STATE_PREFIX)?;
@@ -66,7 +66,7 @@ pub async fn start(app: &App, redirect_uri: &str) -> Result<Trial> {
     Ok(trial)
 }
 
-/// A test that nobody has finished in time has failed.
+/// Returns the test with this ID. One that nobody has finished in time is returned as failed.
 pub async fn get(app: &App, id: &str) -> Result<Trial> {
     let last = load(app, &mut *app.store.read().await?).await?;
     let mut trial = last.filter(|trial| trial.id == id).ok_or_else(|| {
@@ -82,7 +82,8 @@ pub async fn get(app: &App, id: &str) -> Result<Trial> {
     Ok(trial)
 }
 
-/// Stores the outcome, also if the sign-in fails. The browser learns nothing about the person.
+/// Ends the test when the browser comes back, and stores the outcome, also if the sign-in fails.
+/// The browser learns nothing about the person.
 pub async fn finish(
     app: &App,
     state: &str,
@@ -103,6 +104,7 @@ pub async fn finish(
     failure.map_or(Ok(()), Err)
 }
 
+/// Exchanges the code for the person's identity, tries the refresh token, and reports on both.
 async fn sign_in(app: &App, trial: &Trial, code: &Secret) -> Result<Report> {
     let (settings, provider) = sso::provider(app).await?;
     // The code of one provider is never sent to another one.
@@ -175,7 +177,8 @@ async fn new_report(tx: &mut Tx, settings: &SsoSettings, identity: &Identity) ->
     })
 }
 
-/// `refreshed` is `None` if the provider issued no refresh token.
+/// Adds the result of the refresh to the report. `refreshed` is `None` if the provider issued no
+/// refresh token.
 fn note_refresh(report: &mut Report, settings: &SsoSettings, refreshed: Option<Result<Identity>>) {
     match refreshed {
         None => report.problems.push(format!(
@@ -209,7 +212,7 @@ fn not_open() -> Error {
     Error::new(ErrorKind::Unauthenticated, ErrorCode::SsoStateInvalid, why)
 }
 
-/// A test of another release that is not readable counts as none.
+/// Returns the last test. One that another release stored in an unreadable form counts as none.
 async fn load(app: &App, conn: &mut Tx) -> Result<Option<Trial>> {
     let stored = store::sso::last_test(conn, app.store.sealer()).await?;
     Ok(stored.and_then(|stored| serde_json::from_str(stored.reveal()).ok()))

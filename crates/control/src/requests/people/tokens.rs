@@ -12,6 +12,7 @@ use std::net::IpAddr;
 
 /// Lets users and scanners for leaked secrets recognize a token.
 const PREFIX: &str = "mst_";
+/// The prefix of a limited token, which may only work with copies of clusters.
 const LIMITED_PREFIX: &str = "mst_copies_";
 /// The name of the token in the data directory's file.
 pub(crate) const ADMINISTRATOR_TOKEN_NAME: &str = "administrator";
@@ -20,8 +21,8 @@ pub fn hash(token: &str) -> String {
     hex::encode(Sha256::digest(token.as_bytes()))
 }
 
-/// An older control plane that has the store open already does not find a limited token, whose
-/// limits it would ignore.
+/// Returns the hash under which a token is stored. That of a limited token has a prefix, so that an
+/// older control plane on the same store does not find the token, whose limits it would ignore.
 fn stored_hash(token: &str) -> String {
     if token.starts_with(LIMITED_PREFIX) { format!("copies:{}", hash(token)) } else { hash(token) }
 }
@@ -40,6 +41,7 @@ pub async fn create(app: &App, new: NewToken) -> Result<(TokenRow, Secret)> {
     create_with_scope(app, new, None).await
 }
 
+/// Creates a token, and returns its row and its secret. With `copies`, it is a limited token.
 pub async fn create_with_scope(
     app: &App,
     new: NewToken,
@@ -79,9 +81,8 @@ async fn insert(app: &App, row: &TokenRow) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Creates the administrator's token if necessary. `existing` is the content of its file. It is
-/// replaced if the store does not know it, because the file was lost or belongs to another
-/// installation.
+/// Creates the administrator's token and returns it, or returns `None` if `existing`, the content
+/// of its file, is a valid one. The file may have been lost, or belong to another installation.
 pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<Option<Secret>> {
     if let Some(token) = existing
         && authenticate(app, token, None).await.is_ok_and(|a| a.administrator)
@@ -107,7 +108,8 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
     Ok(Some(secret))
 }
 
-/// Looked up by its hash, so that the time does not depend on how much of a token is right.
+/// Returns the actor for a valid token. The token is looked up by its hash, so that the time does
+/// not depend on how much of it is right.
 pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> Result<Actor> {
     let refused = || {
         Error::new(
@@ -132,6 +134,7 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
         token: Some(row.id),
         administrator: row.is_administrator,
         project: row.project,
+        // A limited token has no rights from its row's role, which its creator has to keep.
         role: if row.copies.is_some() { Role::Viewer } else { row.role },
         client_ip,
         signed_in: None,

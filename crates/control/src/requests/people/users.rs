@@ -42,11 +42,12 @@ pub async fn find_user(app: &App, named: &str) -> Result<User> {
         .ok_or_else(|| Error::not_found("user", named))
 }
 
+/// Fails if `leaving` is the last enabled administrator.
 async fn require_other_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
-    let others = store::users::list(tx).await?;
-    let others =
-        others.iter().any(|u| u.administrator && u.disabled_at.is_none() && u.id != leaving.id);
-    if !leaving.administrator || leaving.disabled_at.is_some() || others {
+    let users = store::users::list(tx).await?;
+    let has_other_administrator =
+        users.iter().any(|u| u.administrator && u.disabled_at.is_none() && u.id != leaving.id);
+    if !leaving.administrator || leaving.disabled_at.is_some() || has_other_administrator {
         return Ok(());
     }
     Err(Error::new(
@@ -59,6 +60,7 @@ async fn require_other_administrator(tx: &mut Tx, leaving: &User) -> Result<()> 
     ))
 }
 
+/// Changes the user. Disabling ends the user's sessions, and fails for the only owner of a project.
 pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<User> {
     let mut tx = app.store.begin_write().await?;
     let before = store::users::get(&mut tx, id).await?;
@@ -72,11 +74,11 @@ pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<U
         disabled_at,
         ..before.clone()
     };
-    let is_off = after.disabled_at.is_some();
-    if is_off || !after.administrator {
+    let is_disabled = after.disabled_at.is_some();
+    if is_disabled || !after.administrator {
         require_other_administrator(&mut tx, &before).await?;
     }
-    if is_off {
+    if is_disabled {
         members::require_not_sole_owner(&mut tx, id).await?;
         store::sessions::end_of_user(&mut tx, id, None).await?;
     }
@@ -85,7 +87,8 @@ pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<U
     Ok(after)
 }
 
-/// Deletes the user's memberships, sessions and tokens too. The audit log keeps the name.
+/// Deletes the user with the memberships, sessions and secrets, and revokes the tokens that the
+/// user made. The audit log keeps the name.
 pub async fn delete_user(app: &App, id: &UserId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let user = store::users::get(&mut tx, id).await?;
@@ -141,8 +144,8 @@ pub(super) async fn require_password(app: &App, id: &UserId, password: &str) -> 
     }
 }
 
-/// Ends all other sessions, as someone with the old password may be using one. Returns how many
-/// were ended.
+/// Changes the user's password. It ends all sessions but `session`, as someone with the old
+/// password may be using one, and returns how many were ended.
 pub async fn set_password(
     app: &App,
     id: &UserId,
