@@ -66,6 +66,8 @@ pub async fn run(
     start(app, by, project, planned).await
 }
 
+/// Starts a planned restore without asking for a confirmation. It waits a little for automatic work
+/// that locks the cluster.
 pub(crate) async fn start(
     app: &App,
     by: &Actor,
@@ -105,7 +107,8 @@ enum Target {
 }
 
 impl PreparedRestore {
-    /// The restore first waits for this operation, which makes its backup.
+    /// Wraps the restore in an operation that first waits for `backup_operation`, which makes the
+    /// backup to restore.
     pub fn after_backup(mut self, backup_operation: OperationId) -> Result<Self> {
         self.submit.kind = match self.target {
             Target::Existing(_) => fresh_backup::RefreshLatest::KIND,
@@ -138,7 +141,8 @@ impl PreparedRestore {
     }
 }
 
-/// `group` is set for a member of a group: its restores wait for each other.
+/// Builds the rows and the operation of a planned restore, and stores nothing. `group` is set for a
+/// member of a group, whose restores wait for each other.
 pub(crate) async fn prepare(
     app: &App,
     by: &Actor,
@@ -255,6 +259,8 @@ pub(crate) fn prepare_in_place(
     Ok(PreparedRestore { row, submit, target: Target::Existing(Box::new(target)) })
 }
 
+/// Prepares a restore into a new cluster, which gets one node, or one for each shard. It inherits
+/// the settings of the cluster that was backed up.
 async fn prepare_new(
     app: &App,
     by: &Actor,
@@ -362,8 +368,8 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
     .await
 }
 
-/// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no
-/// backup is kept for an undo.
+/// Plans the undo of a delta restore, which is a delta restore of its safety backup. The result is
+/// `None` if no backup is kept for an undo.
 pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<PlannedRestore>> {
     let is_done = restore.status != RestoreStatus::Running;
     let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
@@ -386,6 +392,7 @@ pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<
 /// A sentence about tables that are empty after an undo, as far as the backup of that data names
 /// them.
 pub async fn emptied_tables_warning(app: &App, restore: &Restore) -> Result<Option<String>> {
+    // A second undo returns to the restored data, and the first one to that of the safety backup.
     let id = if restore.status == RestoreStatus::Undone {
         Some(&restore.backup)
     } else {
@@ -429,6 +436,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
     if restore.previous_until.is_some_and(|until| until <= app.now()) {
         return Err(cannot_undo(&format!("the replaced data is no longer kept{backup_hint}")));
     }
+    // The replaced data is still kept. It must also fit the cluster as that is now.
     let cluster = app.cluster(&restore.target).await?;
     services::clusters::require_running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
@@ -445,6 +453,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
             "another node was promoted after the restore; promote the restored node first",
         ));
     }
+    // With shards or a quorum, the replaced data is on all nodes, so they must be the same ones.
     let voters = restore.previous_voters.clone();
     if cluster.is_sharded() || services::nodes::multi_primary::needs_quorum(app, &cluster).await? {
         let nodes = app.cluster_nodes(&cluster.id).await?;
@@ -464,6 +473,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
             "the replaced data is not on the node's disk{backup_hint}"
         )));
     }
+    // The data is kept for a fixed number of days from when it was replaced.
     let replaced_at = restore
         .previous_until
         .map_or(restore.started_at, |until| until.plus_days(-app.options.replaced_data_days));

@@ -15,8 +15,10 @@ use mainstay_model::{
 use mainstay_operations::{LockMode, Operation};
 use mainstay_rpc::verbs::CheckDelta;
 
-/// Returns the verification that an unmasked copy of the present data would need. With `None`, the
-/// copy is made from a new backup, which waits for the source or says what is wrong with it.
+/// Decides whether an unmasked copy can start from reflinks of a node's files, and returns the
+/// verification that the copy then needs. That takes a current and verified node, which made the
+/// source's last good backup. With `None`, the copy is made from a new backup, which waits for the
+/// source or says what is wrong with it.
 pub(crate) async fn plan(
     app: &App,
     source: &Cluster,
@@ -59,8 +61,8 @@ pub(crate) async fn plan(
 }
 
 impl PreparedRestore {
-    /// Lets the new copy start from reflinks. Returns `false` and changes nothing if the copy has
-    /// found no room on the host of the source.
+    /// Changes the prepared restore so that the new copy starts from reflinks. Returns `false` and
+    /// changes nothing unless it is a new copy whose nodes are all on the host of the source node.
     pub async fn start_from_clones(
         &mut self,
         app: &App,

@@ -20,7 +20,8 @@ use mainstay_model::{
 use mainstay_rpc::verbs::RemoveRepository;
 use mainstay_store as store;
 
-/// With the project whose storages have the backups.
+/// Returns the kit, and the project whose storages have the backups. It generates the key if there
+/// is none yet.
 pub async fn make(app: &App) -> Result<(Project, Kit)> {
     let project = projects::resolve(app, projects::DEFAULT).await?;
     let key = control_plane_key::load_or_generate(app).await?.key;
@@ -29,7 +30,8 @@ pub async fn make(app: &App) -> Result<(Project, Kit)> {
     Ok((project, Kit { made_at: app.now(), key, storages, borg: vec![], by_hand: vec![] }))
 }
 
-/// An export alone does not count, because the file may never have been written.
+/// Records that an administrator has saved this key, and clears the alert. An export alone does not
+/// count, because the file may never have been written.
 pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     if control_plane_key::load_or_generate_in(app, &mut tx).await?.key != *key {
@@ -52,8 +54,8 @@ pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
     Ok(())
 }
 
-/// The operation that applies the recovery keys of the project `default` also gives the
-/// repositories this key.
+/// Replaces the control-plane key. It starts the operation that applies the recovery keys of the
+/// project `default`, which also gives the repositories this key.
 pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
     let project = projects::resolve(app, projects::DEFAULT).await?;
     let mut tx = app.store.begin_write().await?;
@@ -72,6 +74,7 @@ pub async fn delete_earlier_backups(app: &App) -> Result<()> {
     for row in
         self_backup::all_storages(app).await?.iter().filter(|row| location::as_of(row).is_none())
     {
+        // Without the earlier repository, there is nothing to delete in any storage.
         let Some(repository) = self_backup::legacy_repository(app, row).await? else {
             return Ok(());
         };

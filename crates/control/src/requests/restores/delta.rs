@@ -14,9 +14,11 @@ use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckDelta;
 
+/// The options of a delta restore, which overwrites the files instead of restoring next to them.
 #[derive(Debug, Clone)]
 pub(super) struct Overwrite {
     pub skip_safety_backup: bool,
+    /// The delta restore that this one undoes.
     pub undoes: Option<RestoreId>,
 }
 
@@ -75,6 +77,8 @@ impl Overwrite {
                 );
             }
         }
+        // The restore is possible. The rest replaces the steps and the estimates, and adds
+        // warnings.
         let steps = DeltaRestore::STEPS
             .iter()
             .filter(|step| step.name != SAFETY_BACKUP || !self.skip_safety_backup);

@@ -31,7 +31,9 @@ pub struct ExtractRequest {
     pub database: Option<String>,
     /// The table, or a pattern of keys; `None` is the whole database.
     pub name: Option<String>,
+    /// The name that the restored data gets in the target.
     pub rename: Option<String>,
+    /// Whether existing data of that name is replaced.
     pub replace: bool,
 }
 
@@ -41,7 +43,7 @@ pub struct Extraction {
     pub state: extract::State,
     /// The time of the copied data.
     pub recovery_point: Time,
-    /// As far as the backup's facts tell.
+    /// The number of rows to copy, if the backup's metadata tells it.
     pub rows: Option<u64>,
     /// How long the last restore test took.
     pub seconds: Option<f64>,
@@ -66,6 +68,9 @@ pub(super) async fn supports_partial_restore(app: &App, engine: &str) -> Result<
     Ok(engines::get(app, engine).await?.capabilities.iter().any(|c| c == "partial_restore"))
 }
 
+/// Checks that the part can be restored into the target, and returns the operation's state with the
+/// estimates. The backup is restored into a temporary instance on the host of the target's primary,
+/// and the part is copied from there.
 pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> Result<Extraction> {
     let to = request
         .source

@@ -8,7 +8,8 @@ use crate::{
 };
 use mainstay_model::{Result, cluster::DesiredState};
 
-/// Adds what remains of the current data after a restore next to it.
+/// Adds to the plan what remains of the current data after an ordinary restore in place: whether it
+/// is kept for an undo, and whether a safety backup is made.
 pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestorePlan) -> Result<()> {
     let target = &topology.cluster;
     let primary = topology.primary()?;
@@ -43,8 +44,9 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
     Ok(())
 }
 
-/// A warning for each replica that may have more than the primary. Nodes that vote or form shards
-/// keep their data like the primary.
+/// Returns a warning for each replica that may have more than the primary. `is_given_up` says that
+/// the old data is overwritten instead of kept. Nodes that vote or form shards need no warning, as
+/// they keep their data like the primary.
 pub(super) async fn replica_warnings(
     app: &App,
     topology: &Topology,

@@ -32,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request waits for an instance that is starting. Proxies often give up after a minute.
 const START_TIMEOUT: Duration = Duration::from_secs(50);
 
+/// Starts the operation that restores the backup, or only `subset` of it, into a temporary
+/// instance, and keeps that open for `seconds`. Returns the cluster that was backed up, and the
+/// operation.
 pub async fn open(
     app: &App,
     by: &Actor,
@@ -89,6 +92,8 @@ pub struct OpenedDatabase {
     label: String,
 }
 
+/// Finds the backup that the operation `id` has opened. Without `database`, the cluster's own is
+/// used.
 pub async fn find_opened(
     app: &App,
     project: &ProjectId,
@@ -114,7 +119,8 @@ pub async fn find_opened(
 }
 
 impl OpenedDatabase {
-    /// Waits for the instance, which only begins to start with the step `open`.
+    /// Lists what the database contains. While the operation is at its step `open`, the instance
+    /// may still be starting, so the call is repeated for a while.
     pub async fn contents(self, app: &App) -> Result<BackupContents> {
         let list = ListContents { plan: self.plan, label: self.label };
         let until = Instant::now() + START_TIMEOUT;
@@ -139,7 +145,8 @@ impl OpenedDatabase {
         app.agent.call(&QueryStagedData { plan: self.plan, label: self.label, query }).await
     }
 
-    /// Returns when the first part is there, so that a wrong name is an error and no file.
+    /// Exports the table `name` as a stream. It returns only when the first chunk is there, so that
+    /// a wrong name is an error and not an empty file.
     pub async fn export(
         self,
         app: &App,

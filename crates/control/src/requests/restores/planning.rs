@@ -52,8 +52,10 @@ pub struct PlannedRestore {
     pub plan: RestorePlan,
     pub hash: String,
     pub(crate) backup: Backup,
+    /// The kind of the storage that the backup is read from.
     copy_kind: String,
     pub(super) until: Option<Time>,
+    /// The existing cluster whose data is replaced. `None` for a restore into a new cluster.
     pub(crate) target: Option<Cluster>,
     /// The cluster that was backed up, if this installation has it. A new cluster gets its
     /// settings.
@@ -71,6 +73,9 @@ pub struct PlannedRestore {
     pub(crate) copy: Option<CopyConfig>,
 }
 
+/// Validates the request, chooses the backup and its copy, and plans a restore into an existing
+/// cluster (`to`) or a new one (`new`). The warnings that apply to both are added here, after the
+/// hash was computed.
 pub async fn plan(
     app: &App,
     project: &ProjectId,
@@ -139,6 +144,7 @@ pub async fn plan(
     Ok(planned)
 }
 
+/// Builds the part of a plan that follows from the backup and its WAL alone.
 fn base_plan(
     source: &Source,
     copy: &StoredCopy,
@@ -192,6 +198,7 @@ fn base_plan(
     }
 }
 
+/// Plans a restore that replaces the data of the existing cluster `to`.
 async fn plan_in_place(
     app: &App,
     project: &ProjectId,
@@ -215,6 +222,7 @@ async fn plan_in_place(
         require_readable_backup(app, backup, &target).await?;
     }
     require_extensions(app, backup, &target, upgrade.as_ref()).await?;
+    // The target can take the backup. The rest describes what is lost and what is kept.
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
     let mut plan = base_plan(
         &source,
@@ -274,6 +282,7 @@ async fn plan_in_place(
         )
         .await?,
     );
+    // The hash also covers the target's state, so a change of it needs a new confirmation.
     let basis = format!(
         "{:?}/{is_stopped}/{:?}",
         target.primary,
@@ -342,7 +351,8 @@ async fn require_readable_backup(app: &App, backup: &Backup, target: &Cluster) -
     }
 }
 
-/// The restore would succeed, and the tables that use the extension could not be read.
+/// Fails if the target's build lacks extensions that the backup's build had. The restore would
+/// succeed, but the tables that use them could not be read.
 async fn require_extensions(
     app: &App,
     backup: &Backup,
@@ -421,6 +431,7 @@ async fn newer_release(
     Ok(Some(VersionConfig { version: upgrade_plan.version, settings: upgrade_plan.settings }))
 }
 
+/// Plans a restore into a new cluster with the name `new`.
 async fn plan_new(
     app: &App,
     project: &ProjectId,
@@ -510,6 +521,7 @@ async fn plan_new(
     if let Some(node) = &shares_with {
         plan.notes.push(format!("the copy runs on the host of {} if that has room, and shares unchanged disk blocks with it", node.name));
     }
+    // The hash also covers what the new cluster inherits, and its number of shards.
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
     let hash = plan
         .hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default()));
@@ -541,6 +553,7 @@ async fn engine_warnings(
     shards: u32,
 ) -> Result<Vec<String>> {
     let Some(mut facts) = backup.metadata.clone() else { return Ok(vec![]) };
+    // Each shard has to hold only its part of the data.
     facts.memory_bytes = facts.memory_bytes.map(|bytes| bytes / u64::from(shards));
     app.agent.call(&CheckRestoreTarget { names, settings: settings.clone(), facts }).await
 }

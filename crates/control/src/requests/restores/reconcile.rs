@@ -133,7 +133,8 @@ pub async fn search_again(
     search(database, storages, &rows, local, check_snapshot, now, &mut report).await
 }
 
-/// Corrects the records by these storages, and saves what is left open.
+/// Corrects the records of backups and WAL by what these storages have, and saves the gaps that
+/// remain.
 async fn search(
     database: &Store,
     storages: &dyn Storages,
@@ -151,8 +152,10 @@ async fn search(
     report.gaps.save(database).await
 }
 
-/// The storage `local` is in the data directory. The old one becomes a storage for the folder that
-/// the backup came from, or for its previous folder, and a new, empty `local` replaces it.
+/// Updates the storages for the new machine. The one that the database's backup came from gets the
+/// location and the login that worked. An old storage `local` outside the new data directory is
+/// renamed, so that a new, empty `local` can replace it. Returns a note for each schedule that
+/// still writes to a renamed storage.
 async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
     let mut old_folder_notes = vec![];
     let origin_row = store::storages::all(tx)
@@ -209,8 +212,8 @@ async fn move_storages(database: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Re
     Ok(old_folder_notes)
 }
 
-/// The administrator's token was in a file on the lost machine, where it may be found. A new one is
-/// created.
+/// Revokes the administrator's token, which was in a file on the lost machine, where it may be
+/// found. The next start creates a new one.
 async fn revoke_administrator_token(tx: &mut Tx, now: Time) -> Result<()> {
     for token in store::tokens::list(tx).await? {
         if token.is_administrator
@@ -223,6 +226,7 @@ async fn revoke_administrator_token(tx: &mut Tx, now: Time) -> Result<()> {
     Ok(())
 }
 
+/// Returns the first free name of `local-before`, `local-before-2` and so on.
 async fn unused_name(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
     let taken: HashSet<String> =
         store::storages::list(tx, &row.project).await?.iter().map(|r| r.name.to_string()).collect();
@@ -232,6 +236,8 @@ async fn unused_name(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
     Name::parse(&free.ok_or_else(|| Error::internal("no free name was found"))?)
 }
 
+/// Marks all running backups as failed. Each round reads the first page again, as the updated
+/// backups no longer match the filter.
 async fn fail_running_backups(tx: &mut Tx, now: Time) -> Result<()> {
     let filter = BackupFilter { status: Some(BackupStatus::Running), ..BackupFilter::default() };
     loop {
@@ -291,7 +297,8 @@ async fn clear_phases(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-/// Lists the repositories in each storage, and marks the copies that have none as lost.
+/// Lists the repositories in each storage, and marks the copies that have none as lost. Returns the
+/// repositories of the storages that could be listed.
 async fn mark_lost_copies(
     database: &Store,
     storages: &dyn Storages,
@@ -300,6 +307,7 @@ async fn mark_lost_copies(
     report: &mut ReconcileReport,
 ) -> Result<RepositoriesByStorage> {
     let mut contents = RepositoriesByStorage::new();
+    // The storages in the new data directory that have no repository.
     let mut emptied = HashSet::new();
     let projects = store::projects::list(&mut *database.read().await?).await?;
     for row in rows {
@@ -355,8 +363,9 @@ async fn list_repositories(
     }
 }
 
-/// Marks missing copies as failed. Those in `emptied` storages are gone for good: new backups may
-/// go there at once.
+/// Marks the backup's good copies whose repository is missing as failed, and returns how many they
+/// are. Those in `emptied` storages are gone for good, and also lose their snapshot: new backups
+/// may go there at once. It also resumes interrupted deletions of copies.
 async fn mark_lost(
     tx: &mut Tx,
     mut backup: Backup,

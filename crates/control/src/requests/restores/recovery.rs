@@ -122,7 +122,7 @@ pub async fn list_incidents(app: &App, from: &RecoverySource) -> Result<Vec<Inci
     ))
 }
 
-/// The project's storage at this place, or a new one.
+/// Returns the project's storage with this location and edition, and adds one if there is none.
 async fn find_or_add_storage(
     app: &App,
     project: &ProjectId,
@@ -168,6 +168,8 @@ fn has_location(row: &StorageRow, place: &StorageLocation) -> Result<bool> {
         == *place)
 }
 
+/// Starts the restore of a cluster from the storage into a new cluster. If the same recovery is
+/// running or has succeeded, it returns that one.
 pub async fn recover(
     app: &App,
     by: &Actor,
@@ -221,11 +223,14 @@ pub async fn recover(
 struct Source<'a> {
     repository: &'a DiscoveredRepository,
     backup: &'a BackupId,
+    /// Whether the user named the backup, so that no other one may be restored.
     exactly: bool,
     replays_wal: bool,
     storage: &'a StorageId,
 }
 
+/// Stores the new cluster, its restore and the recovery key that the restore needs, and submits the
+/// operation, all in one transaction.
 async fn submit(
     app: &App,
     by: &Actor,
@@ -280,7 +285,9 @@ async fn submit(
     Ok((row, operation))
 }
 
-/// The repository of the requested cluster, and the backup to restore.
+/// Returns the repository of the cluster with this name or ID, and the backup to restore: the named
+/// one, or else the default. Fails if several clusters have the name, or if a repository or backup
+/// that matters could not be read.
 pub fn choose<'a>(
     discovered: &'a [DiscoveredRepository],
     cluster: &str,
@@ -291,7 +298,7 @@ pub fn choose<'a>(
             && (r.name == cluster || r.cluster.as_str() == cluster)
     };
     // A cluster with such an ID would share its place in every storage with Mainstay's own backups.
-    let all: Vec<&DiscoveredRepository> = discovered
+    let matching: Vec<&DiscoveredRepository> = discovered
         .iter()
         .filter(named)
         .filter(|r| !control_plane_key::is_repository(&r.cluster))
@@ -304,8 +311,8 @@ pub fn choose<'a>(
     let newest = |r: &DiscoveredRepository| {
         r.backups.iter().rev().find(|b| b.may_be_usable()).map(|b| b.created_at)
     };
-    let is_one_cluster = all.windows(2).all(|pair| pair[0].cluster == pair[1].cluster);
-    let repository = match all.as_slice() {
+    let is_one_cluster = matching.windows(2).all(|pair| pair[0].cluster == pair[1].cluster);
+    let repository = match matching.as_slice() {
         [only] => *only,
         [] => {
             discovered.iter().try_for_each(DiscoveredRepository::refuse_unlisted)?;
@@ -383,7 +390,9 @@ async fn require_same_project(
     }
 }
 
-/// Returns the running recovery if the request is repeated.
+/// Handles a request whose name `existing` has taken. If that cluster comes from a recovery of the
+/// same repository, which is running or has succeeded, it returns that recovery. Otherwise it
+/// fails.
 async fn repeated_recovery(
     app: &App,
     existing: &Cluster,

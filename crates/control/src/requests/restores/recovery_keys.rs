@@ -35,6 +35,8 @@ pub struct KeyCheckResult {
 /// A project's keys without their secrets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct KeysView {
+    /// The name of each key, and when it was added. The first key has no time, as it comes with the
+    /// project.
     pub names: Vec<(String, Option<Time>)>,
     /// Whether all repositories have exactly these keys.
     pub in_place: bool,
@@ -87,7 +89,8 @@ pub async fn record_check(app: &App, project: &ProjectId, checked: &KeyCheckResu
     store::commit(tx).await
 }
 
-/// New repositories get the current keys when they are created. Only a change must be applied to
+/// Whether all repositories have the current keys. That is so if no fingerprint is stored: new
+/// repositories get the current keys when they are created, and only a change must be applied to
 /// existing ones.
 pub(crate) async fn are_keys_applied(app: &App, project: &ProjectId) -> Result<bool> {
     let applied = app.stored_value(&recovery_keys::applied_fingerprint_entry(project)).await?;
@@ -99,7 +102,8 @@ pub(crate) async fn are_keys_applied(app: &App, project: &ProjectId) -> Result<b
     }
 }
 
-/// Records that the keys have changed and still have to be applied.
+/// Records that the keys have changed and still have to be applied, by storing a value that matches
+/// no fingerprint.
 async fn mark_pending(tx: &mut Tx, project: &ProjectId) -> Result<()> {
     store::kv::put(tx, &recovery_keys::applied_fingerprint_entry(project), "pending").await
 }
@@ -127,6 +131,7 @@ pub async fn add(
     if named.iter().any(|n| n.name == name) {
         return Err(taken());
     }
+    // The first key is not in the list.
     if named.len() + 1 >= MAX_KEYS {
         return Err(Error::conflict(
             ErrorCode::TooManyKeys,
@@ -180,6 +185,8 @@ pub(crate) fn new_key() -> Secret {
     Secret::generate(48, rand::random::<u8>)
 }
 
+/// Commits the caller's change of the keys, together with the operation that applies them to the
+/// repositories.
 pub(super) async fn submit(
     app: &App,
     by: &Actor,

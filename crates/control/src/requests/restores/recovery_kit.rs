@@ -17,11 +17,14 @@ use mainstay_model::{
 use mainstay_rpc::verbs::ExportKey;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 
+/// The content of a recovery kit.
 pub struct Kit {
     pub made_at: Time,
+    /// The key that opens the repositories.
     pub key: Secret,
     pub storages: Vec<(StorageRow, StorageSpec)>,
     pub borg: Vec<BorgKey>,
+    /// How to restore each cluster without Mainstay.
     pub by_hand: Vec<KitRestoreGuide>,
 }
 
@@ -45,7 +48,8 @@ pub struct KitRestoreGuide {
     pub copies: Vec<backups::ManualRestore>,
 }
 
-/// Includes storages that do not respond, as their address and credentials are known.
+/// Gathers the project's kit. It includes storages that do not respond, as their address and
+/// credentials are known.
 pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     let key = projects::recovery_key(app, &project.id).await?;
     let specs = current_storage_specs(app, &storages::list(app, &project.id).await?).await?;
@@ -62,6 +66,7 @@ pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     })
 }
 
+/// Returns the storages that a kit lists, each with its location and credentials.
 pub(super) async fn current_storage_specs(
     app: &App,
     rows: &[StorageRow],
@@ -80,8 +85,8 @@ pub(super) async fn current_storage_specs(
     Ok(specs)
 }
 
-/// The keys of the repository with the backups, and of the one with the WAL archive if there is
-/// one.
+/// Exports the keys of the Borg repository with the backups, and of the one with the WAL archive if
+/// there is one. Other kinds of storage have none.
 async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
     let StorageLocation::Borg(borg) = &repository.storage.place else { return vec![] };
     let at = format!("{}/{}", borg.repository.trim_end_matches('/'), repository.relative_path());
@@ -122,12 +127,12 @@ async fn restore_guides(app: &App, project: &Project) -> Result<Vec<KitRestoreGu
 /// contains the data that a restore replaced.
 async fn newest_backups(app: &App, project: &Project) -> Result<Vec<Backup>> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
-    let mut all: Vec<Backup> = Vec::new();
+    let mut newest: Vec<Backup> = Vec::new();
     let mut paging = Paging::default();
     loop {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
         for backup in page.items.into_iter().filter(|b| b.is_restorable()) {
-            match all.iter_mut().find(|b| b.cluster == backup.cluster) {
+            match newest.iter_mut().find(|b| b.cluster == backup.cluster) {
                 Some(known)
                     if known.kind == BackupKind::PreRestore
                         && backup.kind != BackupKind::PreRestore =>
@@ -135,10 +140,10 @@ async fn newest_backups(app: &App, project: &Project) -> Result<Vec<Backup>> {
                     *known = backup
                 }
                 Some(_) => {}
-                None => all.push(backup),
+                None => newest.push(backup),
             }
         }
-        let Some(next) = page.next else { return Ok(all) };
+        let Some(next) = page.next else { return Ok(newest) };
         paging.cursor = Some(next);
     }
 }

@@ -58,8 +58,9 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     }
 }
 
-/// The backup to restore from: the latest of the final backup and the good ones. Safety backups do
-/// not count, as they contain data that a restore replaced.
+/// Chooses the backup to restore from: the latest of the final backup and the good ones, from the
+/// live history if that has any. A safety backup is taken only if there is no other, as it contains
+/// data that a restore replaced. The last resort is a backup that is restorable but not good.
 pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let all = &inventory.backups;
@@ -93,7 +94,7 @@ pub async fn keeps_address(app: &App, cluster: &Cluster) -> Result<bool> {
     addresses::is_free(app, cluster).await
 }
 
-/// The name of the restored cluster.
+/// Returns the name of the restored cluster: `wanted`, or else its old one. Fails if it is taken.
 pub async fn choose_name(
     app: &App,
     cluster: &Cluster,
@@ -115,6 +116,8 @@ fn name_taken(name: &ClusterName) -> Error {
     Error::conflict(ErrorCode::NameTaken, why).with_field("as")
 }
 
+/// Starts the restore of a deleted cluster. It keeps its ID, and gets as many new nodes as it had.
+/// `wanted` is another name for it.
 pub async fn undelete(
     app: &App,
     by: &Actor,
@@ -132,7 +135,8 @@ pub async fn undelete(
         engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false)
             .await?;
     let shards = deleted.bin.as_ref().and_then(|b| b.shards);
-    let count = deleted.bin.as_ref().map_or(1, |b| (b.nodes / shards.unwrap_or(1)).max(1));
+    let nodes_per_shard =
+        deleted.bin.as_ref().map_or(1, |b| (b.nodes / shards.unwrap_or(1)).max(1));
     let mut cluster = Cluster {
         name,
         version,
@@ -144,16 +148,16 @@ pub async fn undelete(
     cluster.phase = Some(ClusterStatus::Restoring);
     cluster.phase_reason = Some("being restored from the recycle bin".into());
     cluster.read_write.port = entry.default_port;
-    // The cluster is no copy any more: its backups are of data that was changed already.
     cluster.read_only = None;
+    // The cluster is no copy any more: its backups are of data that was changed already.
     cluster.setup = deleted.setup.clone().for_new_nodes();
-    let nodes = clusters::new_node_records(app, &mut cluster, shards, count, &[]).await?;
+    let nodes = clusters::new_node_records(app, &mut cluster, shards, nodes_per_shard, &[]).await?;
     let restore = restores::new_running_row(app, &backup.id, &cluster);
     let create = create_cluster::State {
         cluster: cluster.id.clone(),
         default_port: entry.default_port,
         placing: Default::default(),
-        with_read_only: count > 1,
+        with_read_only: nodes_per_shard > 1,
     };
     let data = restore_new::State {
         accepted: None,

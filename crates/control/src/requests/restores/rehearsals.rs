@@ -29,6 +29,8 @@ async fn read(conn: &mut Tx) -> Result<Rehearsals> {
     })
 }
 
+/// Changes the stored rehearsals in one transaction, and returns them. Nothing is saved if `change`
+/// fails.
 async fn change(
     app: &App,
     change: impl FnOnce(&mut Rehearsals) -> Result<()>,
@@ -49,7 +51,7 @@ pub async fn list(app: &App) -> Result<Rehearsals> {
     read(&mut *app.store.read().await?).await
 }
 
-/// `id` may be `latest`.
+/// Returns the report with this ID, or the newest one for `latest`.
 pub async fn get(app: &App, id: &str) -> Result<Rehearsal> {
     let is_meant =
         |report: &Rehearsal| mainstay_model::restore::is_latest(id) || report.id.as_str() == id;
@@ -73,7 +75,7 @@ async fn require_offsite_storage(app: &App) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoBackups, why).with_action(add))
 }
 
-/// The rehearsal begins within seconds.
+/// Requests a rehearsal, which begins within seconds. Fails if one is requested or running already.
 pub async fn request(app: &App) -> Result<Rehearsals> {
     require_offsite_storage(app).await?;
     change(app, |rehearsals| match rehearsals.requested_at.replace(app.now()) {
@@ -87,7 +89,8 @@ pub async fn request(app: &App) -> Result<Rehearsals> {
     .await
 }
 
-/// `None` ends the schedule. Without `first_at`, the first rehearsal begins at once.
+/// Schedules a rehearsal every `every_days` days; `None` ends the schedule. Without `first_at`, the
+/// first rehearsal begins at once.
 pub async fn schedule(
     app: &App,
     every_days: Option<u32>,
@@ -113,7 +116,8 @@ pub async fn schedule(
     .await
 }
 
-/// Whether a rehearsal is to begin now. It is recorded as running then.
+/// Returns whether a rehearsal is requested or due. If so, it records that rehearsal as running,
+/// and moves the schedule on.
 pub async fn begin_if_due(app: &App) -> Result<bool> {
     let current = list(app).await?;
     let now = app.now();
@@ -133,15 +137,17 @@ pub async fn begin_if_due(app: &App) -> Result<bool> {
     .map(|_| true)
 }
 
-/// Rehearsals keep their time of day, and missed ones are not made up for.
+/// Returns the first time of the schedule after `now`. Rehearsals keep their time of day, and
+/// missed ones are not made up for.
 fn next_after(planned: Time, days: u32, now: Time) -> Time {
     let mut times =
         std::iter::successors(Some(planned), |at| Some(at.plus_days(days.max(1).into())));
     times.find(|at| *at > now).unwrap_or(planned)
 }
 
-/// The rehearsal saw only Mainstay's own backup, with a kit that was made for it. This Mainstay
-/// knows what both lack.
+/// Fails the report if no saved kit is current, and adds a failure for each cluster that Mainstay's
+/// own backup lacks. The rehearsal cannot know either: it saw only that backup, with a kit that was
+/// made for it.
 async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
     if !offsite::is_kit_current(app).await? {
         let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
@@ -175,7 +181,8 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
     Ok(())
 }
 
-/// The off-site restore points must not promise what the rehearsal could not find.
+/// Compares the off-site storages with the records, so that the off-site restore points do not
+/// promise what the rehearsal could not find.
 async fn compare_offsite_storages(app: &App) -> Result<()> {
     let mut rows = app.all_storages().await?;
     rows.retain(|row| location::is_offsite(row) && contents::is_comparable(row));

@@ -32,7 +32,9 @@ pub struct RestoreRequest {
     pub from_cluster: Option<String>,
     pub to: Option<String>,
     pub new: Option<String>,
+    /// The storage to read from. Default: the first one that can read its copy.
     pub storage: Option<String>,
+    /// The name of the cluster `to`, as the user typed it.
     pub confirm: Option<String>,
     /// Whether the data is used although counts differ from those of the backup.
     pub accept_differences: bool,
@@ -75,11 +77,15 @@ pub(super) struct Replay {
     pub view: pitr::View,
 }
 
+/// Finds the backup that the request means and, for a point in time, the WAL to replay. A backup
+/// that is not restorable is accepted only if it may be intact, and the user accepts differences or
+/// names a storage.
 pub(super) async fn find(
     app: &App,
     project: &ProjectId,
     request: &RestoreRequest,
 ) -> Result<Source> {
+    // With a point in time, `latest` names no backup: the time decides below.
     let named = match &request.backup {
         Some(id) if !is_latest(id) => Some(requests::backups::resolve(app, project, id).await?),
         Some(_) if request.until.is_none() => Some(latest_backup(app, project, request).await?),
@@ -143,8 +149,8 @@ async fn storage_id(
     Ok(Some(storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?.id))
 }
 
-/// The cluster whose data is restored: that of the backup, else the one named by `from_cluster` or
-/// `to`.
+/// Returns the cluster whose data is restored, and the configuration of its WAL archive. It is the
+/// cluster of the backup `named`, else the one named by `from_cluster` or `to`.
 async fn resolve_source_cluster(
     app: &App,
     project: &ProjectId,
@@ -203,6 +209,7 @@ pub(super) async fn choose_copy(
     if let Some(copy) = slow {
         return Ok(copy);
     }
+    // No copy can be used. The rest finds the most helpful error.
     let damaged =
         backup.copies.iter().find(|c| wanted.as_ref() == Some(&c.storage) && c.is_damaged());
     if let Some(copy) = damaged {

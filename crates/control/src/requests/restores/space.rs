@@ -9,8 +9,9 @@ use mainstay_drivers::disk_limits::DiskSpace;
 use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, HostId, Result, cluster::Cluster};
 use mainstay_rpc::verbs::DescribeAgent;
 
-/// A restore in place may use the margin that the databases need, as it may be their only way back.
-/// A copy for tests may not. For a new cluster the agent decides, which knows what runs on its host.
+/// Fails if the restored data does not fit, and adds a warning if it leaves the disk almost full. A
+/// restore in place may use the margin that the databases need, as it may be their only way back. A
+/// copy for tests may not. For a new cluster the agent decides, which knows what runs on its host.
 pub(super) async fn check_and_warn(
     app: &App,
     target: Option<&Cluster>,
@@ -77,8 +78,8 @@ async fn space_left_in_place(
     }
 }
 
-/// Returns the space that is left afterwards. The agent wants a tenth more free than the data
-/// takes.
+/// Fails unless the host has room for `bytes` and a tenth more, as its agent demands. Returns the
+/// space that is left afterwards.
 pub(super) async fn require_space(
     app: &App,
     host: Option<&HostId>,

@@ -10,7 +10,8 @@ use mainstay_model::{Result, Time, audit::AuditEntry};
 use mainstay_rpc::verbs::GetAgentRecords;
 use mainstay_store as store;
 
-/// Must run before the runner starts, as that assigns new numbers.
+/// Logs a warning and writes an audit entry if the database is older than the agent's state. It
+/// must run before the runner starts, as that assigns new generations.
 pub async fn check(app: &App) -> Result<()> {
     let records = app.agent.call(&GetAgentRecords {}).await?;
     let database_generation = app.runner.last_generation().await?;
@@ -28,6 +29,7 @@ pub async fn check(app: &App) -> Result<()> {
             unknown.push(format!("{name} (nodes/{id})"));
         }
     }
+    // A generation is read as a time, in microseconds.
     let sentence =
         describe_lost_changes(Time(database_generation), Time(records.generation), &unknown);
     tracing::warn!("{sentence}");

@@ -11,6 +11,7 @@ use crate::{
 use mainstay_model::{Error, Result, Time, error::sanitize};
 use mainstay_store::{self as store, Store};
 
+/// What a recovery leaves out, or may leave out.
 #[derive(Default)]
 pub struct Coverage {
     /// Clusters that Mainstay's own backup lacks. Each fails the recovery.
@@ -61,7 +62,8 @@ fn given_up_note(cluster: &MissingCluster) -> String {
     format!("cluster {} is left out by your choice; {}", cluster.label(), cluster.advice())
 }
 
-/// Later runs and recoveries do not fail for the clusters that the user has given up.
+/// Stores the missing clusters that the user has given up as mere notes, so that later runs and
+/// recoveries do not fail for them.
 pub(super) async fn remember_choices(database: &Store, options: &Options) -> Result<()> {
     let mut gaps = Gaps::load(&mut *database.read().await?).await?;
     let chosen = gaps.missing.extract_if(.., |cluster| is_given_up(cluster, options));

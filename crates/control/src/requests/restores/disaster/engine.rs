@@ -14,8 +14,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::CheckEngine;
 
-/// The version to restore with: the cluster's own if it reads the backup and can be had, else the
-/// one that made the backup.
+/// Returns the version to restore with, and installs it if needed: the cluster's own if it reads
+/// the backup and can be had, else the one that made the backup.
 pub(super) async fn ensure_version(
     app: &App,
     cluster: &Cluster,
@@ -23,12 +23,12 @@ pub(super) async fn ensure_version(
     options: &Options,
     watcher: &dyn Watcher,
 ) -> Result<String> {
-    let is_pinned = engines::properties(app, &cluster.engine)
+    let needs_exact_version = engines::properties(app, &cluster.engine)
         .await?
         .is_some_and(|facts| facts.needs_exact_version);
     let cluster_version = plain_version(&cluster.version);
     let backup_version = plain_version(&backup.engine_version);
-    let can_read_backup = if is_pinned {
+    let can_read_backup = if needs_exact_version {
         cluster_version == backup_version
     } else {
         cluster_version.split('.').next() == backup_version.split('.').next()
@@ -48,7 +48,8 @@ pub(super) async fn ensure_version(
     install(app, cluster, &backup.engine_version, options, watcher).await
 }
 
-/// Returns the version that is installed then. It is another one only if this one is not.
+/// Installs the builds of `version` if they are missing and the options allow it. Returns `version`
+/// if it is installed then, and otherwise the installed version that was chosen for its data.
 async fn install(
     app: &App,
     cluster: &Cluster,

@@ -16,7 +16,8 @@ use mainstay_model::{
     cluster::Cluster,
 };
 
-/// Says why the point is, or may be, older than the data that was off-site.
+/// Says why the point `best` is, or may be, older than the data that was off-site, a sentence for
+/// each reason. There are none if it is exactly at the requested time `until`.
 pub(super) fn describe_shortfalls(
     cluster: &Cluster,
     inventory: &Inventory,
@@ -27,7 +28,8 @@ pub(super) fn describe_shortfalls(
     if until == Some(best.at) {
         return vec![];
     }
-    // Missing WAL also matters for the times before its end.
+    // Without a WAL archive, data after `until` does not matter. With one it does, as missing WAL
+    // also affects the times before its end.
     let limit = until.filter(|_| cluster.pitr.is_none());
     let matters = |at: Option<Time>| {
         at.is_none_or(|at| at > best.at && limit.is_none_or(|limit| at <= limit))
@@ -76,7 +78,8 @@ pub(super) fn describe_competing_histories(
     sentences
 }
 
-/// Says why only replaced data is left. `with_replaced` has that data.
+/// Says that only replaced data is left. `with_replaced` is the inventory that has that data. The
+/// result is `None` if it ends with the same history as `live`.
 pub(super) fn describe_replaced_data(
     live: &Inventory,
     with_replaced: &Inventory,

@@ -94,12 +94,15 @@ impl ClusterPlan {
         })
     }
 
+    /// Whether the cluster has lost its data and should get it back, even if that is not possible
+    /// now.
     pub fn is_lost(&self) -> bool {
         matches!(self.action, Action::Restore(_) | Action::NoBackup(_) | Action::Wait(_))
     }
 }
 
-/// The smallest clusters come first, so that a large one delays no other.
+/// Returns a plan for each cluster. `is_lost` says whether a node has lost its data. The smallest
+/// clusters come first, so that a large one delays no other.
 pub async fn plan(
     database: &Store,
     options: &Options,
@@ -116,6 +119,8 @@ pub async fn plan(
         storages: store::storages::all(conn).await?,
         options,
     };
+    // Clusters wait for an unread storage, unless the user has left it out. Either way, no restore
+    // point is taken from a storage that could not be read at all.
     let is_needed = |id: &StorageId| {
         context
             .storages
@@ -136,6 +141,7 @@ pub async fn plan(
             .chain(&context.gaps.unread)
             .any(|unread| unread.storage == *id && unread.cluster.is_none())
     });
+    // Decide for each cluster by itself, before consent and groups are considered.
     let mut plans = vec![];
     for cluster in store::clusters::all_alive(conn).await? {
         let nodes = store::nodes::of_cluster(conn, &cluster.id).await?;
@@ -213,7 +219,7 @@ impl RecoveryContext<'_> {
     }
 
     /// Holds the cluster back if it would get other data than the newest of its live history,
-    /// unless the user has allowed that.
+    /// unless the user has allowed that. `is_member` says whether it is in a group.
     fn wait_for_consent_if_needed(&self, plan: &mut ClusterPlan, is_member: bool) {
         let until = self.options.until;
         let name = &plan.cluster.name;
@@ -258,6 +264,7 @@ impl RecoveryContext<'_> {
         ));
     }
 
+    /// Adds the notes and the damage that the user should know about a lost cluster.
     fn add_notes(&self, plan: &mut ClusterPlan) {
         let since = plan.best().map(|(_, backup)| backup.created_at);
         let damage = self.gaps.damage.iter().filter(|damage| {
@@ -287,6 +294,8 @@ impl RecoveryContext<'_> {
     }
 }
 
+/// Decides on a cluster that has data. `restored_to` is the time to which an earlier run of this
+/// recovery restored it.
 fn action_for_surviving(restored_to: Option<Time>, until: Option<Time>) -> Action {
     match restored_to {
         Some(at) if until.is_some_and(|until| at > until) => Action::Refuse(format!(
@@ -298,6 +307,8 @@ fn action_for_surviving(restored_to: Option<Time>, until: Option<Time>) -> Actio
     }
 }
 
+/// Decides on a cluster without data. `unread` is the name of one of its storages that could not be
+/// read, and the reason.
 fn action_for_lost(
     cluster: &Cluster,
     inventory: &Inventory,
@@ -362,7 +373,9 @@ async fn restored_to(conn: &mut Tx, cluster: &ClusterId) -> Result<Option<Time>>
     Ok(restore.until.or(backup.map(|backup| backup.data_as_of())))
 }
 
-/// Gives the lost members of the group the restore point that all members have in common.
+/// Gives the lost members of the group the restore point that all members have in common. They wait
+/// instead if another member waits, or if that point leaves out notable data and the user has to
+/// choose. Without a common point, each keeps its own and gets a note.
 async fn align_group(
     conn: &mut Tx,
     group: &Group,
@@ -381,11 +394,11 @@ async fn align_group(
     }
     let inventories: BTreeMap<_, _> =
         members.iter().map(|plan| (plan.cluster.id.clone(), plan.inventory.clone())).collect();
-    let waiting = members
+    let waiting_member = members
         .iter()
         .find(|plan| matches!(plan.action, Action::Wait(_)))
         .map(|plan| plan.cluster.name.clone());
-    let running = members
+    let surviving_member = members
         .iter()
         .find(|plan| plan.action == Action::Leave)
         .map(|plan| plan.cluster.name.clone());
@@ -394,8 +407,9 @@ async fn align_group(
         .filter_map(|plan| if let Action::Done(at) = plan.action { Some(at) } else { None })
         .max();
     let backups = offsite::group_backups(conn, group).await?;
+    // A member that has kept its data cannot go back, so there is no common point then.
     let common = restore_points::consistent_group_points(&inventories, &backups, until)
-        .filter(|_| running.is_none());
+        .filter(|_| surviving_member.is_none());
     // A member that an earlier run restored to another time, or whose choice is damaged, breaks the
     // group.
     let is_consistent = |plan: &&mut ClusterPlan| match (
@@ -434,7 +448,7 @@ async fn align_group(
             continue;
         }
         let group_points = common.as_ref().and_then(|points| points.get(&plan.cluster.id));
-        match (&waiting, group_points.filter(|_| is_group_consistent)) {
+        match (&waiting_member, group_points.filter(|_| is_group_consistent)) {
             (Some(member), _) => {
                 let why =
                     format!("it comes back together with {member}, as both are in group {name}");
@@ -451,7 +465,7 @@ async fn align_group(
                 }));
                 plan.action = Action::Restore(points.clone());
             }
-            (None, None) => plan.notes.push(match (&running, restored) {
+            (None, None) => plan.notes.push(match (&surviving_member, restored) {
                 (Some(member), _) => {
                     format!("it will not match {member} of group {name}, which still has its data")
                 }

@@ -20,7 +20,8 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path};
 /// The directory of the storages in the lost machine's data directory, until they are retired.
 const LOST_ROOT_KEY: &str = "lost_storage_root";
 
-/// Call it before the database is reconciled, which renames the storage `local`.
+/// Remembers the directory in which the lost machine had its storage `local`, for
+/// [`retire_lost_storages`]. Call it before the database is reconciled, which renames that storage.
 pub async fn record_lost_storage_root(database: &Store) -> Result<()> {
     let mut tx = database.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
@@ -35,9 +36,9 @@ pub async fn record_lost_storage_root(database: &Store) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Nothing is written to the storages of the lost data directory any more, and those that are gone
-/// are forgotten. `local` is the directory of the new storage of that name. Returns what was done
-/// and what is left to do, a sentence each.
+/// Redirects new backups from the storages of the lost data directory to `local`, and forgets those
+/// storages that are gone. `local` is the directory of the new storage of that name. Returns what
+/// was done and what is left to do, a sentence each.
 pub async fn retire_lost_storages(
     database: &Store,
     local: &Path,
@@ -82,7 +83,8 @@ pub async fn retire_lost_storages(
     store::commit(tx).await.map(|()| sentences.into_iter().collect())
 }
 
-/// The storage `local` of the same project. Mainstay corrects its directory when it starts.
+/// Returns the storage `local` of the project of `beside`, and creates it in `dir` if it is
+/// missing. Mainstay corrects its directory when it starts.
 async fn ensure_local(
     tx: &mut Tx,
     beside: &StorageRow,
@@ -104,7 +106,8 @@ async fn ensure_local(
     store::storages::insert(tx, &row).await.map(|()| row.id)
 }
 
-/// For a storage that was opened with another login than the kit has.
+/// Records that the storage's login has changed. Call it for a storage that was opened with another
+/// login than the kit has.
 pub async fn record_new_login(database: &Store, storage: &StorageId, now: Time) -> Result<()> {
     let mut tx = database.begin_write().await?;
     kits::note_login_changed(&mut tx, storage, now).await?;
@@ -119,7 +122,8 @@ pub struct Addresses {
     pub endpoints: BTreeSet<IpAddr>,
 }
 
-/// Each cluster gets a loopback address of its own, from 127.64.0.0 upwards.
+/// Whether this is one of the loopback addresses that clusters get for themselves, from 127.64.0.0
+/// upwards.
 fn is_cluster_loopback(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] >= 64)
 }
@@ -140,7 +144,7 @@ pub async fn addresses(database: &Store) -> Result<Addresses> {
     Ok(Addresses { host, endpoints })
 }
 
-/// The endpoints keep their ports.
+/// Moves all endpoints at the address `from` to `to`. They keep their ports.
 pub async fn move_endpoints(database: &Store, from: IpAddr, to: IpAddr) -> Result<()> {
     let mut tx = database.begin_write().await?;
     for mut cluster in store::clusters::all_alive(&mut tx).await? {
@@ -152,7 +156,8 @@ pub async fn move_endpoints(database: &Store, from: IpAddr, to: IpAddr) -> Resul
     store::commit(tx).await
 }
 
-/// The address of an attached cluster is not Mainstay's.
+/// Returns the host part of each of the cluster's endpoints. There are none for an attached
+/// cluster, whose address is not Mainstay's.
 fn endpoint_hosts(cluster: &mut Cluster) -> impl Iterator<Item = &mut String> {
     let is_own = !cluster.setup.attached;
     let pooled = cluster.setup.pooling.iter_mut().map(|pooling| &mut pooling.route.listen);
@@ -162,8 +167,8 @@ fn endpoint_hosts(cluster: &mut Cluster) -> impl Iterator<Item = &mut String> {
         .map(|address| &mut address.host)
 }
 
-/// For a rehearsal: only the off-site storages are left, and no other host. Call it before the
-/// database is reconciled.
+/// Prepares the database for a rehearsal: only the off-site storages are left, without read
+/// budgets, and all nodes are on this host. Call it before the database is reconciled.
 pub async fn isolate(database: &Store) -> Result<()> {
     let mut tx = database.begin_write().await?;
     for row in store::storages::all(&mut tx).await?.iter().filter(|row| !location::is_offsite(row))
@@ -196,7 +201,8 @@ pub async fn offsite_specs(database: &Store, project: &ProjectId) -> Result<Vec<
     Ok(specs)
 }
 
-/// Gives the database a storage, or its login, as a kit has it that is newer than the database.
+/// Adds a storage, or updates its login, from a kit that is newer than the database. A storage with
+/// the same name and another location is left alone.
 pub async fn import_storage_from_kit(
     database: &Store,
     project: &ProjectId,

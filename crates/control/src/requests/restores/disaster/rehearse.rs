@@ -22,8 +22,9 @@ use mainstay_operations::LockMode;
 use mainstay_store::{self as store, Paging};
 use std::time::Instant;
 
-/// The app must have a database that was [isolated](super::prepare::isolate), a runner, and no
-/// tasks.
+/// Runs a restore test of each cluster's best restore point, one after the other, and returns a
+/// result for every cluster. The app must have a database that was
+/// [isolated](super::prepare::isolate), a runner, and no tasks.
 pub async fn rehearse_all(
     app: &App,
     options: &Options,
@@ -57,6 +58,7 @@ pub async fn rehearse_all(
                 .map(|test| test.checks)
                 .unwrap_or_default();
             result.reason = tested.err().map(|e| e.to_string());
+            // Newer data that is damaged fails the rehearsal, even if the older data was restored.
             if result.reason.is_none() && !plan.damage.is_empty() {
                 result.reason = Some(format!(
                     "{}; the data of {} could be restored",
@@ -82,6 +84,8 @@ pub async fn rehearse_all(
     Ok(results)
 }
 
+/// Returns the result before any restore test. A cluster that can be restored counts as failed
+/// until its test passes.
 fn initial_result(plan: &ClusterPlan) -> RehearsedCluster {
     let no_backup = || {
         [&["no off-site storage has a good backup of it".to_string()], plan.damage.as_slice()]
@@ -131,8 +135,9 @@ fn blank_failure(project: String, cluster: String, engine: String) -> RehearsedC
     }
 }
 
-/// The newest part of a WAL archive is deleted when a longer one replaces it, and unlike restic,
-/// Borg cannot read a deleted archive. Returns the clusters concerned.
+/// Removes the records of the newest WAL part in each Borg storage, if that part may still grow,
+/// and returns the clusters concerned. Such a part is deleted when a longer one replaces it, and
+/// unlike restic, Borg cannot read a deleted archive.
 async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterId>> {
     let mut tx = app.store.begin_write().await?;
     let mut clusters = vec![];
@@ -159,6 +164,8 @@ async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterI
     store::commit(tx).await.map(|()| clusters)
 }
 
+/// Installs the engine if needed, and runs the restore test of this point. The backup's row gets
+/// the installed version first, so that the test uses it.
 async fn run_restore_test(
     app: &App,
     cluster: &Cluster,

@@ -96,7 +96,8 @@ struct Recovery<'a> {
     installing: Mutex<()>,
 }
 
-/// The hosts in `lost_hosts` are removed, unless they answer. `silent_hosts` are not waited for.
+/// Recovers all clusters, and returns a result for each. The hosts in `lost_hosts` are removed,
+/// unless they answer. `silent_hosts` are not waited for.
 pub async fn recover_all(
     app: &App,
     options: &Options,
@@ -119,6 +120,7 @@ pub async fn recover_all(
         unfinished::assign_addresses(app, cluster, watcher).await?;
         recovery.continue_restore(cluster).await?;
     }
+    // Give the other hosts time to answer, as only they know whether their nodes have data.
     let deadline = Instant::now() + HOSTS_TIMEOUT;
     let is_awaited = |node: &Node| {
         app.agent.is_unreachable(node.host.as_ref())
@@ -153,7 +155,7 @@ impl<'a> Recovery<'a> {
         Recovery { app, options, watcher, installing: Mutex::new(()) }
     }
 
-    /// The clusters begin in their order, each as soon as fewer than `at_once` are under way.
+    /// Recovers the clusters in their order, each as soon as fewer than `at_once` are under way.
     async fn recover_together(&self, plans: &[ClusterPlan], at_once: usize) -> Vec<ClusterResult> {
         let mut results = vec![];
         let mut running = FuturesUnordered::new();
@@ -187,7 +189,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// A cluster is lost only if the hosts of all its nodes say so.
+    /// Probes all clusters, and plans anew. A cluster is lost only if the hosts of all its nodes
+    /// say that they have no data.
     async fn plan(&self) -> Result<Vec<ClusterPlan>> {
         let clusters = self.app.live_clusters().await?;
         for cluster in clusters {
@@ -197,6 +200,7 @@ impl<'a> Recovery<'a> {
             .await
     }
 
+    /// Carries out the action of the plan. A failure is part of the result.
     async fn recover(&self, plan: &ClusterPlan) -> ClusterResult {
         let mut notes = [plan.damage.clone(), plan.notes.clone()].concat();
         let failed = |e: Error| (RecoveryOutcome::Failed, None, Some(e.to_string()));
@@ -228,8 +232,9 @@ impl<'a> Recovery<'a> {
         ClusterResult { project, cluster, engine, result, data_as_of, endpoint, reason, notes }
     }
 
-    /// Other ways to the same time are tried at once. Less data than the plan has shown needs a new
-    /// plan.
+    /// Restores the best point, and returns the time of its data. If that fails because data is
+    /// damaged or missing, it scrubs the storage, plans anew, and tries another point with data
+    /// that is at least as new. Older data needs a new run, in which the user sees the new plan.
     async fn restore(&self, plan: &ClusterPlan, notes: &mut Vec<String>) -> Result<Time> {
         let mut plan = plan.clone();
         let mut tried = vec![];
@@ -282,6 +287,7 @@ impl<'a> Recovery<'a> {
         Ok(point.at)
     }
 
+    /// Installs the engine if needed, and restores this point into the cluster.
     async fn restore_to(&self, plan: &ClusterPlan, point: &RestorePoint) -> Result<()> {
         let app = self.app;
         let cluster = &plan.cluster;
@@ -329,7 +335,9 @@ impl<'a> Recovery<'a> {
         scrub.record(self.app, &scrubbed).await
     }
 
-    /// `before` is the cluster as it was lost. The WAL archive asks for its base backup by itself.
+    /// Stops the restored cluster if it was stopped before the loss, and otherwise starts its first
+    /// backup if that is due. `before` is the cluster as it was lost. The WAL archive asks for its
+    /// base backup by itself.
     async fn after_restore(&self, before: &Cluster) -> Result<()> {
         let app = self.app;
         let by = Actor::mainstay();
@@ -353,8 +361,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// `next` is the best restore point that was not tried, and `chosen` the one that the next run
-/// would take.
+/// Says what the user can do after a failed restore. `next` is the best restore point that was not
+/// tried, and `chosen` the one that the next run would take.
 fn remaining_options_hint(
     plan: &ClusterPlan,
     next: Option<&RestorePoint>,

@@ -14,8 +14,9 @@ use std::collections::HashMap;
 /// A host reads two backups at a time, which bounds its memory. A third restore would only wait.
 const MAX_CONCURRENT_RESTORES: usize = 2;
 
-/// Each restore checks the free space for itself alone, so two of them could fill a disk on which
-/// one fits. They run side by side only if every host is known to have room for all clusters.
+/// Returns how many restores may run at a time. Each restore checks the free space for itself
+/// alone, so two of them could fill a disk on which one fits. They run side by side only if every
+/// host is known to have room for all clusters.
 pub(super) async fn restores_at_once(app: &App, plans: &[ClusterPlan]) -> usize {
     let sizes: Vec<Option<u64>> = plans
         .iter()
@@ -35,7 +36,8 @@ pub(super) async fn restores_at_once(app: &App, plans: &[ClusterPlan]) -> usize 
     MAX_CONCURRENT_RESTORES
 }
 
-/// The data of all nodes with the agent's margin of a tenth, and the WAL that may be replayed.
+/// Returns the space for the data of all nodes with the agent's margin of a tenth, and for the WAL
+/// that may be replayed. `None` if the size of the backup is unknown.
 fn needed_bytes(plan: &ClusterPlan) -> Option<u64> {
     let (point, backup) = plan.best()?;
     let copies = plan.nodes.len().div_ceil(plan.cluster.setup.shards.len().max(1)) as u64;

@@ -14,9 +14,10 @@ use mainstay_model::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a cluster may take to serve. A failover that has happened meanwhile is recorded within
-/// seconds.
+/// How long a cluster may take to serve.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait before promoting a replica: a failover that has happened meanwhile is recorded
+/// within seconds. It also limits how long a refused operation is tried again.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -95,8 +96,9 @@ fn lost_nodes<'a>(app: &'a App, view: &'a ClusterView) -> impl Iterator<Item = &
     view.nodes.iter().map(|node| &node.node).filter(|node| app.observed(&node.id).has_no_data())
 }
 
-/// The replica with the most data, if all nodes with data answer as replicas, and it has everything
-/// that the storages have.
+/// Returns the replica to promote: the one with the most data. There is none unless all nodes with
+/// data answer as replicas, and that one has everything that the storages have. There is also none
+/// if automatic failover is off, or the engine fails over by itself.
 fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> Option<&'a Node> {
     if !view.cluster.auto_failover || view.cluster.has_own_failover() {
         return None;
@@ -109,6 +111,7 @@ fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> O
         }
     }
     let (node, position) = positions.into_iter().max_by_key(|(_, position)| position.bytes)?;
+    // The newest position in the storages, from WAL or a backup, as (time, history, bytes).
     let archived = plan
         .inventory
         .parts
@@ -135,8 +138,8 @@ fn not_serving_error(view: &ClusterView) -> Error {
     Error::conflict(ErrorCode::NoPrimary, why)
 }
 
-/// Mainstay's tasks may begin another operation on the cluster at any time, so a refusal is tried
-/// again.
+/// Submits an operation, and waits until it succeeds. A conflict is tried again for a while, as
+/// Mainstay's tasks may begin another operation on the cluster at any time.
 async fn submit_and_wait<F: Future<Output = Result<OperationId>>>(
     app: &App,
     cluster: &Cluster,

@@ -29,8 +29,9 @@ use std::collections::HashSet;
 pub type SnapshotCheck =
     fn(&Snapshot, Result<SnapshotDescription>, &ClusterId, Time) -> DiscoveredBackup;
 
-/// Searches every storage with data of a cluster. Storages that do not respond are named in the
-/// result.
+/// Adds records for the backups that the storages have and the database lacks. A cluster's lineage
+/// is extended first, as only backups of that lineage are adopted. Storages that do not respond are
+/// named in the report.
 pub(crate) async fn adopt_from_storages(
     database: &Store,
     storages: &dyn Storages,
@@ -95,7 +96,7 @@ async fn unlisted_backups(
 ) -> Result<Vec<(BackupKind, DiscoveredBackup)>> {
     let mut tx = database.begin_write().await?;
     let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
-    let given_up: HashSet<BackupId> =
+    let deleted_ids: HashSet<BackupId> =
         undeletable::deleted_backup_ids(&mut tx, &cluster.id).await?.into_iter().collect();
     drop(tx);
     let is_recorded = |b: &Backup| {
@@ -117,12 +118,13 @@ async fn unlisted_backups(
     let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await?;
     clear_suspicion_if_tested(database, &known, &tests).await?;
     for snapshot in listed {
+        // A snapshot of another kind, such as a part of the WAL archive, is no backup.
         let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into())
         else {
             continue;
         };
         let id = &snapshot.label.backup;
-        if given_up.contains(id)
+        if deleted_ids.contains(id)
             || known.iter().any(|b| &b.id == id && (is_recorded(b) || is_deleted(b)))
         {
             continue;
@@ -148,7 +150,8 @@ async fn unlisted_backups(
     Ok(discovered)
 }
 
-/// A backup may have passed its restore test after Mainstay's own backup was made.
+/// Clears the failed size check of suspicious backups that have passed a restore test according to
+/// the storage. They may have passed it after Mainstay's own backup was made.
 async fn clear_suspicion_if_tested(
     database: &Store,
     known: &[Backup],
@@ -169,6 +172,7 @@ async fn clear_suspicion_if_tested(
     store::commit(tx).await
 }
 
+/// Records the discovered snapshots, and returns how many are new backups, not just further copies.
 async fn adopt_backups(
     database: &Store,
     cluster: &Cluster,

@@ -17,8 +17,10 @@ use std::{
     sync::Arc,
 };
 
+/// What the reconciliation has found and changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReconcileReport {
+    /// The names of the clusters in the restored database.
     pub clusters: Vec<String>,
     /// The names of the other hosts.
     pub hosts: Vec<String>,
@@ -81,10 +83,12 @@ pub struct MissingCluster {
 }
 
 impl MissingCluster {
+    /// The cluster's name, or its ID if the name is unknown.
     pub fn label(&self) -> String {
         self.name.as_ref().map_or(self.id.to_string(), ToString::to_string)
     }
 
+    /// Says how to get the cluster back by itself.
     pub fn advice(&self) -> String {
         let id = &self.id;
         match &self.project {
@@ -99,6 +103,7 @@ impl MissingCluster {
         }
     }
 
+    /// Says why the recovery fails for this cluster, and what the user can do.
     pub fn reason(&self) -> String {
         format!(
             "storage {} has a repository of it, but Mainstay's own backup does not know it. If \
@@ -120,6 +125,7 @@ impl Gaps {
         }
     }
 
+    /// Adds the shortfall to the stored gaps. It replaces one of the same cluster and time.
     pub(crate) async fn add_shortfall(database: &Store, shortfall: Shortfall) -> Result<()> {
         let mut tx = database.begin_write().await?;
         let mut gaps = Gaps::load(&mut tx).await?;
@@ -145,6 +151,7 @@ impl Gaps {
 }
 
 impl ReconcileReport {
+    /// Records that the storage could not be read, or only the repository of `cluster` in it.
     pub(crate) fn note_unread(&mut self, row: &StorageRow, cluster: Option<&Cluster>, e: Error) {
         let part = cluster
             .map(|cluster| format!("the data of cluster {}: ", cluster.name))
@@ -157,6 +164,7 @@ impl ReconcileReport {
         });
     }
 
+    /// Records that `what`, which was stored at the time `at`, is damaged in this storage.
     pub(crate) fn note_damage(
         &mut self,
         row: &StorageRow,
@@ -180,7 +188,8 @@ pub(crate) type RepositorySet = HashSet<(ProjectId, ClusterId)>;
 /// The repositories in each storage that could be listed.
 pub(crate) type RepositoriesByStorage = HashMap<StorageId, RepositorySet>;
 
-/// The project ID in the path of the cluster's repositories.
+/// The project ID in the path of the cluster's repositories: the one that is stored for the
+/// cluster, or else `project`.
 pub(crate) async fn path_project_id(
     conn: &mut AnyConnection,
     project: &ProjectId,
@@ -190,7 +199,8 @@ pub(crate) async fn path_project_id(
     Ok(stored.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
 
-/// `None` if there is no repository.
+/// Opens the cluster's repository in this storage. `None` if there is no repository, or the
+/// database has no key for it.
 pub(crate) async fn open_repository(
     database: &Store,
     storages: &dyn Storages,

@@ -20,8 +20,9 @@ use mainstay_drivers::storage::DiscoveredBackup;
 use mainstay_model::{ClusterId, Result, StorageId, Time, cluster::Cluster};
 use mainstay_store::{self as store, Store};
 
-/// Extends the cluster's lineage to the last history that the backups show. Histories of mere
-/// attempts and of overruled control planes do not count.
+/// Extends the cluster's lineage to the last history that the backups show. Histories of recoveries
+/// that were only attempted, and of control planes that a user has decided against, do not count.
+/// Backups of other histories are reported in `gaps`.
 pub(super) async fn extend(
     database: &Store,
     cluster: &Cluster,
@@ -40,6 +41,7 @@ pub(super) async fn extend(
             && !origin.is_attempt
             && !own.overrules(&origin.claim)
     });
+    // Of competing histories, that of the control plane with the highest claim is the live one.
     let mut tips = branch_tips(&later);
     tips.sort_by_key(|tip| provenance(&tip.facts).claim.number);
     let live = tips.pop().map_or(&known_lineage, lineage_of);

@@ -26,7 +26,8 @@ use mainstay_store::{self as store, Store, storages::StorageRow};
 /// A repository's project, cluster and edition.
 pub(super) type ListedRepository = (ProjectId, ClusterId, u32);
 
-/// Whether the database has the cluster and has not deleted it, or has recovered it under another ID.
+/// Whether the database has the cluster and has not deleted it, or has recovered it under another
+/// ID.
 pub(crate) async fn is_known(conn: &mut Tx, cluster: &ClusterId) -> Result<bool> {
     let row = store::clusters::get(conn, cluster).await.optional()?;
     Ok(row.is_some_and(|row| row.deleted_at.is_none())
@@ -49,6 +50,7 @@ pub(super) async fn report_unknown(
     let missing_before = Gaps::load(&mut conn).await?.missing;
     drop(conn);
     let project_named = |id: &ProjectId| projects.iter().find(|project| project.id == *id);
+    // Another installation uses the same location if its own backups are there.
     let is_shared = listed.iter().any(|(project, cluster, _)| {
         control_plane_key::is_repository(cluster) && project_named(project).is_none()
     });
@@ -56,6 +58,7 @@ pub(super) async fn report_unknown(
     let storage = &row.name;
     for repository @ (project, id, edition) in listed {
         let owner = project_named(project).map(|project| project.name.to_string());
+        // For a known cluster, only a later edition than the database's latest one is of interest.
         if is_known(&mut *database.read().await?, id).await? {
             let same_place = rows.iter().filter(|other| other.place == row.place);
             let is_latest = same_place.map(|other| other.edition).max() == Some(row.edition);
@@ -84,6 +87,8 @@ pub(super) async fn report_unknown(
         if control_plane_key::is_repository(id) {
             continue;
         }
+        // The cluster is unknown. It counts as missing if it was created or backed up after
+        // Mainstay's own backup, or was missing before. An older repository is only noted.
         let (name, has_new_backups) = match inspect(database, storages, row, repository).await {
             Ok(Content::NoBackups) if !is_after_own_backup(id.made_at()) => continue,
             Ok(Content::OfOtherHistory) => {
@@ -117,6 +122,7 @@ pub(super) async fn report_unknown(
     Ok(())
 }
 
+/// What a repository turns out to hold.
 enum Content {
     /// The database has no key of its project.
     Locked,
@@ -129,7 +135,7 @@ enum Content {
     },
 }
 
-/// Opens the repository with the recovery key of its project.
+/// Opens the repository with the recovery key of its project, and looks at its newest backup.
 async fn inspect(
     database: &Store,
     storages: &dyn Storages,

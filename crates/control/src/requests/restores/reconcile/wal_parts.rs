@@ -12,7 +12,9 @@ use mainstay_model::{
 use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::collections::BTreeSet;
 
-/// Archiving may also have been enabled since, so all clusters are searched.
+/// Updates the recorded WAL parts by what the listed storages have. Archiving may have been enabled
+/// after the database's backup, so all clusters are searched, and not only those with recorded
+/// parts.
 pub(super) async fn sync_from_storages(
     database: &Store,
     storages: &dyn Storages,
@@ -33,12 +35,12 @@ pub(super) async fn sync_from_storages(
         else {
             continue;
         };
-        let at = (
+        let repository = (
             findings::path_project_id(&mut *database.read().await?, &cluster.project, &id).await?,
             id.clone(),
         );
         for (storage, present) in contents {
-            if !present.contains(&at) {
+            if !present.contains(&repository) {
                 mark_lost(database, &id, storage).await?;
                 continue;
             }
@@ -51,6 +53,8 @@ pub(super) async fn sync_from_storages(
     Ok(())
 }
 
+/// Scans the cluster's repository in this storage, records the parts that it has, and reports
+/// damaged ones.
 async fn search(
     database: &Store,
     storages: &dyn Storages,
@@ -71,7 +75,9 @@ async fn search(
     store::commit(tx).await
 }
 
-/// The parts stay listed, as their disk may only not be mounted.
+/// Marks the cluster's parts in a storage without its repository as damaged. They stay listed, as
+/// the disk may only be unmounted. Those in `local`, which begins empty after a recovery, are
+/// removed.
 async fn mark_lost(database: &Store, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
     let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `storage repair`";
     let mut parts = store::wal::parts(&mut *database.read().await?, cluster).await?;
