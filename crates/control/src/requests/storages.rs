@@ -58,6 +58,7 @@ pub struct NewStorage {
     pub offsite: Option<bool>,
 }
 
+/// Gives every project its storage `local`, or corrects the directory of that storage.
 pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     for project in store::projects::list(&mut tx).await? {
@@ -87,8 +88,8 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Each project has its own directory, so that its owners do not see the clusters of other
-/// projects.
+/// Returns the directory of the project's storage `local`. Each project has its own, so that its
+/// owners do not see the clusters of other projects.
 fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
     let path = &app.options.default_storage;
     match project.name.as_str() {
@@ -120,6 +121,8 @@ pub async fn require_allowed_directory(
         return Ok(());
     };
     locations::validate_directory(locations::address_field(place), path)?;
+    // The directory must be within one of `roots`, and apart from the storages of other projects in
+    // `taken`. For an administrator, both lists stay empty.
     let mut roots = vec![];
     let mut taken = vec![];
     if !by.administrator {
@@ -171,6 +174,7 @@ pub async fn add(
     add_with_purpose(app, project, new, StoragePurpose::NewBackups).await
 }
 
+/// Validates the storage, has the agent check it, and saves it with its credentials.
 async fn add_with_purpose(
     app: &App,
     project: &ProjectId,
@@ -246,7 +250,8 @@ async fn require_unique(
     Ok(())
 }
 
-/// Snapshots share disk blocks with the data and need no bandwidth, so they have no such limits.
+/// Validates the limits. A snapshot storage shares disk blocks with the data and transfers nothing,
+/// so it can have no bandwidth limit.
 fn validate_limits(place: &StorageLocation, limits: &StorageLimits) -> Result<()> {
     limits.validate()?;
     match (place, limits.bandwidth) {
@@ -279,6 +284,8 @@ pub struct Login {
 }
 
 impl Login {
+    /// Returns the location with the new settings, and the new secret if there is one. Fails for a
+    /// setting that this kind of storage does not have.
     fn apply_to(self, place: StorageLocation) -> Result<(StorageLocation, Option<Secret>)> {
         let no_such_setting = |field: &str, kind: &str| {
             Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")))
@@ -373,6 +380,7 @@ pub(crate) fn is_broken(report: &StorageReport) -> bool {
 
 const SPACE_CHECK: &str = "space";
 
+/// Fails if one of the report's checks has failed. A lack of space counts only for new backups.
 fn require_healthy(
     place: &StorageLocation,
     report: &StorageReport,
@@ -453,7 +461,8 @@ pub(crate) async fn add_edition(
     }
 }
 
-/// Snapshots are next to the storage `local` by default: in the data directory, like the databases.
+/// Gives a snapshot storage without a path its default one: next to the storage `local`, in the
+/// data directory like the databases.
 fn with_default_path(app: &App, place: StorageLocation, name: &Name) -> StorageLocation {
     match place {
         StorageLocation::Reflink { path } if path.as_os_str().is_empty() => {
@@ -493,6 +502,7 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
             .concat(),
         ..report
     });
+    // A check that could not run is saved as a storage that was not reached.
     let report = match &checked {
         Ok(report) => report.clone(),
         Err(e) => StorageReport {
@@ -534,6 +544,7 @@ pub async fn check_with_contents(app: &App, row: &StorageRow) -> Result<StorageR
     Ok(report)
 }
 
+/// Returns the row of a report about objects that the storage refuses to delete, if there is one.
 async fn undeletable_check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     let left =
         store::undeletable_objects::of_storage(&mut *app.store.read().await?, &row.id).await?;

@@ -218,6 +218,7 @@ pub(crate) async fn comparison_baseline(
     let Some(restore) = suspicious::source_restore(restores) else { return Ok(None) };
     let mut restored = store::backups::get(tx, &restore.backup).await.optional()?;
     if let Some(metadata) = restored.as_mut().and_then(|b| b.metadata.as_mut()) {
+        // The empty version tells the comparison that this backup was restored.
         metadata.engine_version.clear();
     }
     Ok(restored)
@@ -313,7 +314,8 @@ pub(crate) fn not_restorable_error(backup: &Backup) -> Error {
 
 // ---- repositories ----
 
-/// The copy to restore from: that in the given storage, or the first good one.
+/// Returns the repository and the snapshot of the copy to restore from: that in the given storage,
+/// or the first good one.
 pub async fn good_copy(
     app: &App,
     backup: &Backup,

@@ -92,7 +92,8 @@ impl Findings {
     }
 }
 
-/// A storage that shows its bucket as it was says nothing about today.
+/// Whether the storage can be compared with the records: it was not unreachable at its last check,
+/// and it does not show its bucket as it was at an earlier time.
 pub(crate) fn is_comparable(row: &StorageRow) -> bool {
     location::location_of(row).is_ok_and(|place| place.as_of().is_none())
         && row.last_check.as_ref().is_none_or(|check| !health::is_unreachable(&check.rows))
@@ -117,7 +118,8 @@ async fn new_comparison<'a>(
     })
 }
 
-/// Corrects the records of all clusters, and of Mainstay's own backup, by what the storage has.
+/// Corrects the records of the project's clusters, and of Mainstay's own backup, by what the
+/// storage has. It also sets when the next comparison is due.
 pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
     let mut conn = app.store.read().await?;
     let mut clusters = store::clusters::all_alive(&mut conn).await?;
@@ -125,7 +127,8 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
     let others = store::storages::list(&mut conn, &row.project).await?;
     drop(conn);
     clusters.retain(|c| c.project == row.project && c.phase != Some(ClusterStatus::Deleting));
-    // Under a second name, one copy would look like two.
+    // Of several storages with the same location and edition, only the oldest adopts backups. Under
+    // a second name, one copy would look like two.
     let place = location::location_of(row)?;
     let adopts_unlisted = !others.iter().any(|other| {
         (other.created_at, &other.id) < (row.created_at, &row.id)
@@ -167,6 +170,8 @@ pub async fn compare(app: &App, row: &StorageRow) -> Result<Findings> {
     Ok(findings)
 }
 
+/// Compares one cluster's repository. Returns what is missing, and how many records were added or
+/// are good again.
 async fn compare_cluster(
     app: &App,
     row: &StorageRow,
@@ -195,6 +200,8 @@ pub(crate) async fn replace_missing(
     Ok(is_waiting)
 }
 
+/// Queues the copies that other storages can replace, and starts a new backup if one is needed and
+/// the cluster runs. Returns whether something is left for a later attempt.
 async fn replace_missing_of_cluster(
     app: &App,
     row: &StorageRow,

@@ -38,8 +38,9 @@ pub fn parse_past_time(text: &str, now: Time) -> Result<Time> {
     }
 }
 
-/// Returns the row of the storage's check about deletions, or `None` if the storage keeps no
-/// versions.
+/// Searches the bucket for deleted files of listed backups, and returns the row for the storage's
+/// health check, or `None` if the storage keeps no versions. If the search fails, deletions that
+/// the last check found still stand.
 pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
     if !matches!(location::location_of(row)?, StorageLocation::S3(place) if place.as_of.is_none()) {
         return Ok(None);
@@ -61,7 +62,8 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
                 }));
             }
         };
-        // A backup may have expired meanwhile.
+        // A backup that has expired during the search would look deleted, so the search is repeated
+        // if it found deletions and the records have changed meanwhile.
         if deleted.as_ref().is_none_or(Vec::is_empty)
             || attempts == MAX_SEARCHES
             || expected_repositories(app, row).await? == before
@@ -82,6 +84,8 @@ pub(super) fn last_failed_check(row: &StorageRow) -> Option<Check> {
         .cloned()
 }
 
+/// Returns what the bucket should have according to the records: for each repository its snapshots,
+/// and when its oldest damaged backup was finished.
 async fn expected_repositories(app: &App, row: &StorageRow) -> Result<Vec<ExpectedRepository>> {
     let mut copies: BTreeMap<ClusterId, (Vec<String>, Vec<Time>)> = BTreeMap::new();
     let filter = BackupFilter { project: Some(row.project.clone()), ..BackupFilter::default() };
@@ -129,6 +133,7 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
         Error::invalid("as_of", format!("a time is required; {check} suggests one"))
             .with_action(check)
     };
+    // This only refuses a kind of storage that cannot show an earlier time.
     place.clone().with_as_of(Some(app.now())).map_err(|e| e.with_field("storage"))?;
     let time = requested.or(place.as_of()).ok_or_else(missing)?;
     if place.as_of().is_none() {
@@ -156,6 +161,7 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     }
 }
 
+/// Starts the operation that brings back the bucket's files as they were at the time `as_of`.
 pub async fn undelete(
     app: &App,
     by: &Actor,

@@ -45,7 +45,8 @@ pub async fn one_with_uploads(app: &App, row: StorageRow) -> Result<StorageRow> 
     Ok(with_uploads(app, vec![row]).await?.remove(0))
 }
 
-/// Returns each cluster's newest finished backup if it has this status.
+/// Returns each cluster's newest finished backup if it has this status, which must be `Failed` or
+/// `Partial`.
 async fn newest_with(conn: &mut AnyConnection, status: BackupStatus) -> Result<Vec<Backup>> {
     let newest = store::backups::newest_bad_of_all(conn).await?;
     Ok(newest
@@ -76,6 +77,7 @@ pub(crate) async fn failed_backups(conn: &mut AnyConnection) -> Result<HashMap<S
     Ok(latest)
 }
 
+/// Returns the copies that each cluster's newest backup lacks, if another storage did get it.
 async fn backup_failures(conn: &mut AnyConnection) -> Result<Vec<(StorageId, FailedUpload)>> {
     let mut all = vec![];
     for backup in newest_with(conn, BackupStatus::Partial).await? {
@@ -91,6 +93,8 @@ async fn backup_failures(conn: &mut AnyConnection) -> Result<Vec<(StorageId, Fai
     Ok(all)
 }
 
+/// Returns the storages to which a cluster's WAL could not be uploaded for longer than the grace
+/// period.
 async fn wal_failures(
     conn: &mut AnyConnection,
     now: Time,

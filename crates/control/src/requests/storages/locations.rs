@@ -117,14 +117,15 @@ fn validate_s3(location: &S3Location, secret: Option<&Secret>) -> Result<()> {
     token.map_or(Ok(()), |token| validate_word("session_token", token.reveal(), 16_384))
 }
 
+/// Validates the prefix of the keys in a bucket. It may be empty.
 fn validate_prefix(text: &str) -> Result<()> {
-    let part = |p: &str| {
+    let is_valid_part = |p: &str| {
         !p.is_empty()
             && p != "."
             && p != ".."
             && p.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
     };
-    match text.is_empty() || text.len() <= 256 && text.split('/').all(part) {
+    match text.is_empty() || text.len() <= 256 && text.split('/').all(is_valid_part) {
         true => Ok(()),
         false => Err(Error::invalid(
             "prefix",
@@ -178,7 +179,7 @@ fn validate_remote_path(path: &str) -> Result<()> {
     }
 }
 
-/// Accepts `~/backups` and `./backups` for `backups`.
+/// Shortens `~/backups` and `./backups` to `backups`. The home directory itself becomes `.`.
 pub fn normalize_sftp_path(text: &str) -> String {
     let text = text.trim();
     let rest = text.strip_prefix("~/").or_else(|| text.strip_prefix("./")).unwrap_or(text);
@@ -199,12 +200,13 @@ pub fn normalize_host_key(text: &str) -> Result<String> {
         if let Some(fingerprint) = words.iter().find(|word| is_fingerprint(word)) {
             found.push((FINGERPRINT_RANK, fingerprint.trim_end_matches('=').to_owned()));
         }
+        // A full key is its kind, followed by base64 that begins with `AAAA`.
         found.extend(words.windows(2).find_map(|w| {
             Some((rank(w[0]).filter(|_| w[1].starts_with("AAAA"))?, format!("{} {}", w[0], w[1])))
         }));
     }
     let best = found.into_iter().min().map(|(_, key)| key);
-    // The check that follows reports what is wrong.
+    // Without a key, the validation of the whole text reports what is wrong.
     let key = best.unwrap_or_else(|| text.trim().to_owned());
     validate_host_key(&key).map(|()| key)
 }
@@ -216,6 +218,8 @@ fn is_fingerprint(word: &str) -> bool {
         .is_some_and(|hash| hash.len() == 43 && hash.bytes().all(base64))
 }
 
+/// Validates a Borg repository: a directory without credentials, or an `ssh://` address with a host
+/// key and a private key.
 fn validate_borg(location: &BorgLocation, secret: Option<&Secret>) -> Result<()> {
     let Some(address) = location.repository.strip_prefix("ssh://") else {
         validate_directory("repository", Path::new(&location.repository))?;

@@ -33,7 +33,8 @@ pub struct DeferredRead {
     pub until: Option<Time>,
 }
 
-/// `None` for a storage whose reads are not counted.
+/// Estimates how many bytes scrubs and restore tests read from the storage in a month, and lists
+/// last month's reads and the postponed ones. `None` for a storage whose reads are not counted.
 pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
     if !read_budget::is_counted(row) {
         return Ok(None);
@@ -56,10 +57,10 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
         let tested = store::backups::last_good(&mut conn, &cluster.id).await?;
         let tested = tested.filter(|_| cluster.deleted_at.is_none() && !cluster.setup.attached);
         let share = tested.map_or(0.0, |backup| share_of_tests(&backup, &row.id, &budgets));
-        let tests = share * runs_per_month(app.options.restore_test_interval_days);
+        let tests_per_month = share * runs_per_month(app.options.restore_test_interval_days);
         let (scrubs, allowed_tests) = allowed_per_month(
             runs_per_month(app.options.scrub_interval_days),
-            tests,
+            tests_per_month,
             row.limits.read_budget,
         );
         for (reader, times) in [(Reader::Scrub, scrubs), (Reader::RestoreTest, allowed_tests)] {
@@ -72,7 +73,7 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
         report
             .postponed
             .extend(find_deferred_read(app, &mut conn, row, cluster, Reader::Scrub).await?);
-        if tests > 0.0 {
+        if tests_per_month > 0.0 {
             report.postponed.extend(
                 find_deferred_read(app, &mut conn, row, cluster, Reader::RestoreTest).await?,
             );
@@ -81,7 +82,9 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
     Ok(Some(report))
 }
 
-/// The part of the automatic restore tests of such a backup that read this storage.
+/// Returns the fraction of the automatic restore tests of such a backup that read this storage.
+/// Storages without a budget share the tests equally. One with a budget is read only if all have
+/// one.
 fn share_of_tests(backup: &Backup, storage: &StorageId, budgets: &HashMap<StorageId, u32>) -> f64 {
     let mut sources: Vec<&StorageId> =
         backup.copies.iter().filter(|copy| copy.is_good()).map(|copy| &copy.storage).collect();
@@ -96,6 +99,8 @@ fn share_of_tests(backup: &Backup, storage: &StorageId, budgets: &HashMap<Storag
     }
 }
 
+/// Returns the cluster's scrub or restore test if it is due, but the storage's budget does not
+/// allow it yet.
 async fn find_deferred_read(
     app: &App,
     conn: &mut AnyConnection,

@@ -16,10 +16,12 @@ use mainstay_store::{self as store, storages::StorageRow};
 /// The sentences that describe the change.
 #[derive(Debug, Clone)]
 pub struct RekeyPlan {
+    /// What the operation will do.
     pub does: String,
     pub warnings: Vec<String>,
 }
 
+/// Describes the change of the key. Fails if it is not possible for this storage now.
 pub async fn plan(app: &App, row: &StorageRow) -> Result<RekeyPlan> {
     let mut conn = app.store.read().await?;
     rekey_storage::may(&mut conn, row).await?;
@@ -46,6 +48,7 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<RekeyPlan> {
     Ok(RekeyPlan { does, warnings })
 }
 
+/// Starts the operation that creates the next edition of the repositories.
 pub async fn rekey(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationId> {
     rekey_storage::may(&mut *app.store.read().await?, row).await?;
     let state = rekey_storage::State {

@@ -43,6 +43,8 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
     Ok(sentences)
 }
 
+/// Returns the backups with a copy in the storage. Fails for the storage `local`, and while one of
+/// these backups is being written or is kept for a restore.
 async fn require_retirable(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
     if row.name.as_str() == LOCAL_STORAGE_NAME {
         return Err(Error::conflict(

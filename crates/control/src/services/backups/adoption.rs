@@ -40,6 +40,7 @@ pub(crate) async fn adopt(
     }
     let from_storage =
         backups::adopted_backup_record(discovered.created_at, cluster, kind, discovered, storage);
+    // Start from the existing record, if there is one, and replace its copy in this storage.
     let (mut backup, is_recorded) =
         match store::backups::get(tx, &discovered.backup).await.optional()? {
             Some(recorded) => (recorded, true),
@@ -53,6 +54,7 @@ pub(crate) async fn adopt(
     let was_good = is_recorded && backup.is_good();
     backup.copies.retain(|c: &StoredCopy| c.storage != storage.id);
     backup.copies.extend(from_storage.copies);
+    // Without a good record, the snapshot supplies the details, and the backup is judged anew.
     if !was_good {
         backup.data_bytes = from_storage.data_bytes;
         backup.metadata = from_storage.metadata;

@@ -120,7 +120,8 @@ pub(crate) async fn resolve(
     Ok(ids)
 }
 
-/// Gives the cluster another list. The caller stores the cluster.
+/// Gives the cluster another list, and also its schedules and WAL archive if they had the old one.
+/// The schedules are saved here; the caller stores the cluster.
 pub(crate) async fn replace(
     tx: &mut Tx,
     cluster: &mut Cluster,
@@ -144,8 +145,8 @@ pub(crate) async fn replace(
     Ok(())
 }
 
-/// Sets the storages of a schedule and saves it. One of them must keep its copies as long as the
-/// backup.
+/// Sets the storages of a schedule and saves it. One storage must keep its copies as long as the
+/// backup, so the shorter retentions are dropped if every storage would have one.
 pub(crate) async fn set_schedule_storages(
     tx: &mut Tx,
     mut schedule: Schedule,

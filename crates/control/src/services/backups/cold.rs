@@ -82,6 +82,8 @@ pub(crate) async fn validate_and_measure(
             );
             return Err(Error::conflict(ErrorCode::NoData, sentence).with_action(repair));
         }
+        // A host needs space for the copies of all its nodes, so each check includes the earlier
+        // ones.
         let bytes = by_host.entry(node.host.clone()).or_default();
         let verb =
             CheckColdBackup { plan: topology.plan(node)?, copy_after: is_copied.then_some(*bytes) };
@@ -129,7 +131,7 @@ pub(crate) async fn data_loss_warning(app: &App, backup: &Backup) -> Result<Opti
     Ok(tables.or_else(|| inventory.missing_messages_warning(backup)))
 }
 
-/// The nodes for the agent to read.
+/// Returns the nodes for the agent to read, numbered from 1 with the primary first.
 pub(crate) fn build_sources(topology: &Topology, cold: ColdCapture) -> Result<ColdSources> {
     let source = |(node, number): (&Node, u32)| {
         Ok(ShardSource { number, plan: topology.plan(node)?, host: node.host.clone() })

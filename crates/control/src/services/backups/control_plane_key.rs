@@ -94,6 +94,7 @@ pub(crate) async fn replace(app: &App, tx: &mut Tx) -> Result<()> {
     store::kv::delete(tx, SAVED_AT_ENTRY).await
 }
 
+/// When an administrator saved the current control-plane key, or `None` if nobody has.
 pub async fn saved_at(app: &App) -> Result<Option<Time>> {
     let stored = app.stored_value(SAVED_AT_ENTRY).await?;
     Ok(stored.as_deref().and_then(Time::parse))
@@ -112,8 +113,10 @@ pub struct UsedKey<'a> {
     pub is_refused_elsewhere: bool,
 }
 
-/// Makes the key that opened the backup the current one, as the administrator has it, unless it was
-/// replaced since. Returns a warning if it was.
+/// Decides which control-plane key a recovered database goes on with. Usually it is the key that
+/// opened the backup, as the administrator has that one. If the database has a newer key, that
+/// stays; if another storage shows that the key was replaced, a new one is generated. Both cases
+/// return a warning. Any other kind of key than a control-plane key changes nothing.
 pub async fn reconcile_after_recovery(
     recovered: &Store,
     used: &UsedKey<'_>,

@@ -84,8 +84,8 @@ pub(crate) async fn scheduled_storages(tx: &mut Tx, owner: &str) -> Result<Vec<S
     Ok(rows)
 }
 
-/// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as
-/// they are slow and may be down.
+/// The storages of the cluster's schedules and of its list, without snapshot storages. If the
+/// cluster has a list, off-site storages come last, as they are slow and may be down.
 async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
     let mut rows = scheduled_storages(conn, cluster.id.as_str()).await?;
     if cluster.setup.storages.is_empty() {
@@ -135,8 +135,9 @@ pub(crate) fn max_retention_days(retention: &Retention) -> Option<i64> {
         .flatten()
 }
 
-/// Returns the retention of copies in days, by storage, where it is shorter than the backup's
-/// `retention`. Fails if it is longer.
+/// Validates the days in `named`, which are by name or ID of a storage, and returns by storage ID
+/// those that differ from the backup's `retention`. Fails if one is longer, or if no storage would
+/// keep its copy as long as the backup.
 pub(crate) fn shorter_retentions(
     storage_rows: &[&StorageRow],
     named: &BTreeMap<String, i64>,

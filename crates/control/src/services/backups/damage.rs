@@ -32,6 +32,7 @@ pub struct SnapshotHealth {
     pub backup: BackupId,
     pub storage: StorageId,
     pub snapshot: String,
+    /// When this state was read or found.
     pub(crate) at: Time,
     /// `None` if it is good.
     pub damage: Option<String>,
@@ -232,6 +233,7 @@ pub async fn clear_failed_test(
     tests.retain(|test| test.backup == backup.id && test.result == RestoreTestOutcome::Failed);
     let read_damaged_copy =
         |test: &RestoreTestRecord| test.storage.as_ref().is_some_and(|(id, _)| id == damaged);
+    // A test with a failed check has read the data, so its failure is not due to the damage.
     if !tests.is_empty()
         && tests
             .iter()

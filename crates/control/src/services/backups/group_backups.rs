@@ -78,7 +78,7 @@ pub(crate) async fn with_status(conn: &mut Tx, mut whole: GroupBackup) -> Result
     Ok(GroupBackupView { whole, parts })
 }
 
-/// `None` if the group backup no longer exists.
+/// Returns the group backup with its current status, or `None` if it no longer exists.
 pub(crate) async fn find_backup(
     conn: &mut Tx,
     id: &GroupBackupId,

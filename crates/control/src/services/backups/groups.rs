@@ -22,7 +22,7 @@ use mainstay_store as store;
 /// The longest time that writes are stopped for a group backup. Normally it takes milliseconds.
 pub(crate) const MAX_WRITE_PAUSE_MS: u64 = 10_000;
 
-/// The backup row of each member.
+/// Builds the row of each member's backup, and stores nothing. Fails unless all members run.
 pub(crate) async fn build_member_backups(
     app: &App,
     group: &Group,
@@ -33,7 +33,8 @@ pub(crate) async fn build_member_backups(
         retention_days: group_backup.retention_days,
         ..NewBackup::default()
     };
-    // For a schedule, this was checked when the schedule was saved.
+    // Building a row validates the retention of copies. That of a schedule was validated when the
+    // schedule was saved.
     if group_backup.schedule.is_none() {
         new.copy_retention.clone_from(&group_backup.copy_retention);
     }

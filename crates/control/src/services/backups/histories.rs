@@ -104,6 +104,8 @@ pub(crate) async fn begin(
     Ok(())
 }
 
+/// Returns the history and the time that a restore of this backup goes back to. `None` if the
+/// backup is gone, is of another cluster, or is of no history in the lineage.
 async fn restored_point(
     conn: &mut Tx,
     cluster: &ClusterId,
@@ -139,6 +141,8 @@ enum Event<'a> {
     Upgrade,
 }
 
+/// Derives a lineage from the cluster's recorded restores in place, their undos, and its last
+/// upgrade.
 async fn infer(conn: &mut Tx, cluster: &Cluster) -> Result<Lineage> {
     let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
     let restores = store::restores::list(conn, &filter, &Paging::default()).await?.items;
@@ -176,7 +180,8 @@ async fn infer(conn: &mut Tx, cluster: &Cluster) -> Result<Lineage> {
     Ok(lineage)
 }
 
-/// The data that a history has replaced. `name` ends with the ID of that history.
+/// Returns the last point of the data that a history has replaced. `name` ends with the ID of that
+/// history.
 fn point_before(lineage: &Lineage, name: &str) -> Option<HistoryPoint> {
     let history = lineage.histories().iter().find(|history| name.ends_with(&history.id))?;
     Some(HistoryPoint { history: history.number.saturating_sub(1), at: history.began_at })
@@ -195,6 +200,7 @@ impl FirstBackup {
         format!("{FIRST_BACKUP_PREFIX}{cluster}")
     }
 
+    /// Returns the clusters whose first backup is due.
     pub async fn clusters(conn: &mut Tx) -> Result<Vec<ClusterId>> {
         let keys = store::kv::keys(conn, FIRST_BACKUP_PREFIX).await?;
         let ids = keys.iter().map(|key| key.trim_start_matches(FIRST_BACKUP_PREFIX));
@@ -205,6 +211,7 @@ impl FirstBackup {
         store::kv::get_json(conn, &Self::key(cluster)).await
     }
 
+    /// Stores that the cluster's first backup is due, with the attempts so far.
     pub async fn save(&self, tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
         store::kv::put_json(tx, &Self::key(cluster), self).await
     }

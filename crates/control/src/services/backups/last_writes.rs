@@ -92,6 +92,8 @@ pub(crate) async fn find_unsaved_stop(
         return Ok(None);
     }
     let Some(last) = LastWrites::load(conn, &cluster.id).await? else { return Ok(None) };
+    // A cluster without off-site storages has nothing to save. Of those, `archives` keeps the ones
+    // that get its WAL.
     let mut archives = offsite_destinations(conn, cluster).await?;
     if archives.is_empty() {
         return Ok(None);

@@ -83,6 +83,7 @@ pub(crate) async fn build_row(app: &App, cluster: &Cluster, request: &NewBackup)
         request.retention_days,
         copies,
     );
+    // Without a retention of its own, the backup follows the cluster's policy.
     backup.retention = (!request.by_policy)
         .then(|| Retention { days: request.retention_days, ..Retention::default() });
     let shorter = copies::shorter_retentions(

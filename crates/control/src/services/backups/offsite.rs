@@ -61,6 +61,8 @@ enum Kit {
 }
 
 impl RecoveryScope {
+    /// Reads the scope of a project. A storage counts only if it has not changed since the kit, or
+    /// Mainstay's own backup, last recorded it.
     pub async fn load(app: &App, project: &ProjectId) -> Result<RecoveryScope> {
         let mut offsite = store::storages::list(&mut *app.store.read().await?, project).await?;
         offsite.retain(location::is_offsite);
@@ -96,8 +98,9 @@ impl RecoveryScope {
         })
     }
 
-    /// The cluster's off-site restore point. `last_good` saves a query if the caller has read the
-    /// cluster's last good backup.
+    /// Returns the cluster's off-site restore point, or the obstacle to having one. For a member of
+    /// a group that the recovery knows, it is the point that the members have in common, if there
+    /// is one. `last_good` saves a query if the caller has read the cluster's last good backup.
     pub async fn restore_point(
         &self,
         app: &App,
@@ -124,6 +127,7 @@ impl RecoveryScope {
             }
             return Ok(Ok(self.to_offsite_point(cluster_point, None)));
         }
+        // There is no restore point. The rest finds out why.
         let is_own_backup_unreachable =
             matches!(self.kit, Kit::ControlPlane { is_unreachable: true, .. });
         if is_own_backup_unreachable
@@ -209,6 +213,8 @@ async fn find_usable_kit(app: &App) -> Result<Kit> {
     let mut rows = self_backup::all_storages(app).await?;
     rows.retain(location::is_offsite);
     let valid_since = OwnHistory::load(&mut *app.store.read().await?).await?.valid_since;
+    // One entry for each storage that the saved kit can access: the time of the usable own backup
+    // there, if it has one.
     let mut backups = vec![];
     let mut is_any_reached = false;
     for row in &rows {
@@ -350,6 +356,7 @@ pub(crate) async fn assess(
     Ok(assessments)
 }
 
+/// Returns the timings of the schedules that back up each cluster, by itself or in a group.
 fn timings_by_cluster<'a>(
     schedules: &'a [Schedule],
     groups: &'a [Group],

@@ -45,6 +45,7 @@ impl OwnHistory {
         Some(self.lineage.live()?.origin?.at)
     }
 
+    /// Adds a range of overruled claims. Only the newest `MAX_HISTORIES` ranges are kept.
     fn overrule(&mut self, claims: RangeInclusive<i64>) {
         if !claims.is_empty() && !self.overruled.contains(&claims) {
             self.overruled.push(claims);
@@ -91,8 +92,8 @@ pub async fn used_backup(recovered: &Store) -> Result<Option<BackupId>> {
     Ok(OwnHistory::load(&mut *recovered.read().await?).await?.used_backup)
 }
 
-/// Call it when a user has started Mainstay. Until then, a recovery is only an attempt, which a
-/// later one ignores.
+/// Records that a user has started Mainstay with this database. Until then, a recovery is only an
+/// attempt, which a later one ignores.
 pub async fn note_started(app: &App) -> Result<()> {
     if !OwnHistory::load(&mut *app.store.read().await?).await?.is_attempt {
         return Ok(());
@@ -126,6 +127,7 @@ pub(crate) async fn note_storage_changed(app: &App, tx: &mut Tx, row: &StorageRo
     change(tx, |own| own.valid_since = Some(app.now())).await
 }
 
+/// Records a change after which Mainstay's own database must be backed up off-site at once.
 pub(crate) async fn note_urgent_change(tx: &mut Tx, now: Time) -> Result<()> {
     change(tx, |own| own.urgent_at = Some(now)).await
 }
