@@ -128,7 +128,8 @@ pub(super) fn is_server_statement(statement: &str) -> bool {
             name.starts_with("@@SESSION.GTID_") || name.starts_with("@@SESSION.SERVER_ID")
         }
         ["GRANT" | "REVOKE" | "FLUSH", ..] | ["SET", "PASSWORD" | "DEFAULT", ..] => true,
-        [_, "USER" | "ROLE", ..] | ["CREATE", "OR", "REPLACE", "USER" | "ROLE"] => true,
+        ["CREATE" | "ALTER" | "RENAME" | "DROP" | "SET", "USER" | "ROLE", ..]
+        | ["CREATE", "OR", "REPLACE", "USER" | "ROLE"] => true,
         ["ALTER", "DATABASE" | "SCHEMA", ..] => statement.contains("READ ONLY"),
         _ => false,
     }
@@ -140,6 +141,14 @@ mod tests {
 
     fn at(file: &str, offset: u64) -> BinlogPosition {
         BinlogPosition::new(file, offset).unwrap()
+    }
+
+    #[test]
+    fn a_table_named_user_is_no_account() {
+        assert!(!is_server_statement("TRUNCATE USER"));
+        assert!(!is_server_statement("TRUNCATE ROLE"));
+        assert!(is_server_statement("DROP USER A"));
+        assert!(is_server_statement("RENAME USER A TO B"));
     }
 
     #[test]
