@@ -1,7 +1,7 @@
 //! Reads the last transactions from the binary logs of a data directory.
 
 use super::{
-    events::query_text,
+    events::{self, query_text},
     walk::{FIRST_EVENT_OFFSET, walk},
 };
 use mainstay_drivers::{Result, files};
@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 const QUERY_EVENT: u8 = 2;
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const END_EVENTS: [u8; 3] = [16, 38, 40];
-/// The starts of the logged statements after which a transaction is still open.
-const INSIDE_A_TRANSACTION: [&[u8]; 4] = [b"BEGIN", b"XA START", b"XA END", b"SAVEPOINT"];
+/// The offset of the flags in MariaDB's GTID event.
+const GTID_FLAGS_AT: usize = 12;
+/// MariaDB's flag for a single statement that no commit follows.
+const STANDALONE_FLAG: u8 = 1;
 
 /// The event types that differ between MariaDB and MySQL.
 pub(crate) struct EventTypes {
@@ -41,6 +43,7 @@ pub(crate) fn read_newest_log(
     for (_, log) in logs.iter().rev() {
         let mut list = None;
         let mut open_transaction = None;
+        let mut end = TransactionEnd::default();
         walk(
             log,
             (FIRST_EVENT_OFFSET, files::metadata(log)?.len()),
@@ -50,8 +53,9 @@ pub(crate) fn read_newest_log(
                     list.get_or_insert_with(|| event.body.to_vec());
                 } else if event.kind == types.gtid {
                     open_transaction = Some((event.server, event.body.to_vec()));
-                } else if let Some((server, gtid)) =
-                    open_transaction.take_if(|_| ends_transaction(event.kind, event.body))
+                    end = TransactionEnd::after_gtid(event.kind, event.body);
+                } else if end.is_last(event.kind, event.body)
+                    && let Some((server, gtid)) = open_transaction.take()
                 {
                     visit(server, &gtid);
                 }
@@ -65,18 +69,56 @@ pub(crate) fn read_newest_log(
     Ok(None)
 }
 
-/// Whether this event is the last of its transaction: one of [`END_EVENTS`], or a statement that is
-/// not in [`INSIDE_A_TRANSACTION`], such as DDL.
-fn ends_transaction(kind: u8, body: &[u8]) -> bool {
-    let is_standalone =
-        |statement: &[u8]| !INSIDE_A_TRANSACTION.iter().any(|start| statement.starts_with(start));
-    END_EVENTS.contains(&kind) || kind == QUERY_EVENT && query_text(body).is_some_and(is_standalone)
+/// Follows the events of one transaction to find its last one. A single statement, such as DDL,
+/// ends by itself. Anything else needs a commit or a rollback.
+#[derive(Default)]
+pub(crate) struct TransactionEnd {
+    needs_commit: bool,
+}
+
+impl TransactionEnd {
+    /// Starts at the transaction's GTID event. MariaDB logs no `BEGIN`, and has a flag in its place.
+    pub fn after_gtid(kind: u8, body: &[u8]) -> Self {
+        let is_group = body.get(GTID_FLAGS_AT).is_some_and(|flags| flags & STANDALONE_FLAG == 0);
+        Self { needs_commit: kind == events::GTID && is_group }
+    }
+
+    /// Takes the next event, and returns whether the transaction ends with it.
+    pub fn is_last(&mut self, kind: u8, body: &[u8]) -> bool {
+        if kind != QUERY_EVENT {
+            return END_EVENTS.contains(&kind);
+        }
+        let Some(statement) = query_text(body) else { return false };
+        let starts_with = |words: &str| statement.starts_with(words.as_bytes());
+        self.needs_commit |= starts_with("BEGIN") || starts_with("XA START");
+        let is_end = ["COMMIT", "ROLLBACK", "XA COMMIT", "XA ROLLBACK"].into_iter().any(starts_with);
+        !self.needs_commit || is_end && !starts_with("ROLLBACK TO")
+    }
 }
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{super::walk::encode_event, *};
+
+    /// Returns whether each of these statements ends the transaction.
+    fn ends<const N: usize>(mut end: TransactionEnd, statements: [&str; N]) -> [bool; N] {
+        statements.map(|text| end.is_last(QUERY_EVENT, &[&[0; 14][..], text.as_bytes()].concat()))
+    }
+
+    #[test]
+    fn a_statement_inside_a_transaction_does_not_end_it() {
+        let mysql = TransactionEnd::default;
+        for inside in ["SAVEPOINT a", "ROLLBACK TO `a`", "CREATE TABLE t START TRANSACTION"] {
+            assert_eq!(ends(mysql(), ["BEGIN", inside, "COMMIT"]), [false, false, true]);
+        }
+        assert_eq!(ends(mysql(), ["BEGIN", "ROLLBACK"]), [false, true]);
+        assert_eq!(ends(mysql(), ["XA START 'a'", "XA END 'a'"]), [false, false]);
+        assert_eq!(ends(mysql(), ["XA COMMIT 'a'"]), [true]);
+        let mariadb = |flags| TransactionEnd::after_gtid(events::GTID, &[flags; 19]);
+        assert_eq!(ends(mariadb(0), ["CREATE TABLE t", "COMMIT"]), [false, true]);
+        assert_eq!(ends(mariadb(STANDALONE_FLAG), ["CREATE TABLE t"]), [true]);
+    }
 
     #[test]
     fn a_transaction_counts_only_with_its_last_event() {

@@ -9,7 +9,10 @@ use super::{
     events::{self, PREVIOUS_GTIDS, decode_gtid_set},
     gtid,
 };
-use crate::binlog::walk::{FIRST_EVENT_OFFSET, walk};
+use crate::binlog::{
+    end::TransactionEnd,
+    walk::{FIRST_EVENT_OFFSET, walk},
+};
 use mainstay_drivers::files;
 use std::{
     io,
@@ -24,8 +27,6 @@ const CHECKSUM_BYTES: usize = 4;
 const QUERY: u8 = 2;
 /// The event types that begin a transaction, without and with a tag.
 const GTID_EVENTS: [u8; 2] = [events::GTID, 42];
-/// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
-const END_EVENTS: [u8; 3] = [16, 38, 40];
 
 /// Counts all transactions of a stopped server.
 pub(super) fn count_transactions(data: &Path) -> io::Result<u64> {
@@ -68,27 +69,22 @@ enum CountScope {
 /// Counts complete transactions. A crash may leave a partial one, which the server rolls back.
 fn count_in_log(log: &Path, scope: CountScope) -> io::Result<u64> {
     let mut total = 0;
-    // A transaction is open from its GTID event up to its last event.
-    let mut is_open = false;
+    let mut open_transaction: Option<TransactionEnd> = None;
     walk(
         log,
         (FIRST_EVENT_OFFSET, files::metadata(log)?.len()),
         &[QUERY, PREVIOUS_GTIDS],
         |event| {
             let body = &event.body[..event.body.len().saturating_sub(CHECKSUM_BYTES)];
-            let has_ended = match event.kind {
-                QUERY => !body.ends_with(b"BEGIN"),
-                kind => END_EVENTS.contains(&kind),
-            };
             if event.kind == PREVIOUS_GTIDS {
                 total += gtid::count_transactions(&decode_gtid_set(body)?);
                 return Ok(scope == CountScope::All);
             }
-            if is_open && has_ended {
+            if GTID_EVENTS.contains(&event.kind) {
+                open_transaction = Some(TransactionEnd::after_gtid(event.kind, body));
+            } else if open_transaction.take_if(|end| end.is_last(event.kind, body)).is_some() {
                 total += 1;
-                is_open = false;
             }
-            is_open |= GTID_EVENTS.contains(&event.kind);
             Ok(true)
         },
     )?;
@@ -103,6 +99,10 @@ mod tests {
 
     fn event(kind: u8, body: &[u8]) -> Vec<u8> {
         encode_event(kind, 0, 0, &[body, &[0; CHECKSUM_BYTES]].concat())
+    }
+
+    fn query(statement: &str) -> Vec<u8> {
+        event(QUERY, &[&[0; 14][..], statement.as_bytes()].concat())
     }
 
     fn log(events: &[Vec<u8>]) -> Vec<u8> {
@@ -128,7 +128,7 @@ mod tests {
                 &[numbers(&[1]), vec![7; 16], numbers(&[1, 901, to + 1])].concat(),
             )
         };
-        let one_more = [event(33, b"gtid"), event(QUERY, b"DROP TABLE t")];
+        let one_more = [event(33, b"gtid"), query("DROP TABLE t")];
         write("binlog.000002", &log(&[&[earlier(903)][..], &one_more].concat()));
         write("binlog.000003", &log(&[&[earlier(904)][..], &one_more].concat()));
         write("binlog.index", b"./binlog.000002\n./binlog.000003\n");
@@ -147,10 +147,10 @@ mod tests {
         let earlier = [numbers(&[1]), vec![7; 16], numbers(&[2, 1, 8, 10, 11])].concat();
         let mut log = vec![event(15, b"format"), event(PREVIOUS_GTIDS, &earlier)];
         assert_eq!(counted(&log), 8);
-        log.extend([event(33, b"gtid"), event(QUERY, b"...BEGIN"), event(30, b"rows")]);
+        log.extend([event(33, b"gtid"), query("BEGIN"), event(30, b"rows"), query("SAVEPOINT a")]);
         assert_eq!(counted(&log), 8, "it was not committed");
         log.push(event(16, b"xid"));
-        log.extend([event(33, b"gtid"), event(QUERY, b"DROP TABLE t")]);
+        log.extend([event(33, b"gtid"), query("DROP TABLE t")]);
         assert_eq!(counted(&log), 10);
         log.push(event(33, b"gtid")[..20].to_vec());
         assert_eq!(counted(&log), 10, "a crash left a piece");
