@@ -69,6 +69,7 @@ pub(crate) async fn insert_rows(
     store::accounts::put(tx, app.store.sealer(), &cluster.id, accounts).await
 }
 
+/// Builds the record of a cluster that is being created, without nodes and without saving it.
 pub(crate) fn new_cluster_record(app: &App, project: &Project, deployment: &Deployment) -> Cluster {
     Cluster {
         id: ClusterId::new(),
@@ -102,6 +103,7 @@ pub(crate) fn new_cluster_record(app: &App, project: &Project, deployment: &Depl
     }
 }
 
+/// An empty host means that no address has been assigned yet.
 fn unassigned_address(port: u16) -> SocketAddress {
     SocketAddress { host: String::new(), port }
 }
@@ -149,6 +151,9 @@ pub(crate) async fn new_node_records(
     Ok(new_node_records_on(app, cluster, shards, count, hosts))
 }
 
+/// Like [`new_node_records`], with one node on each of `hosts`. With shards, every `count`
+/// consecutive nodes form one shard. The cluster's primary, shards and next node number are set
+/// too.
 pub(crate) fn new_node_records_on(
     app: &App,
     cluster: &mut Cluster,
@@ -184,6 +189,7 @@ pub(crate) fn new_node_records_on(
     nodes
 }
 
+/// Generates the accounts of a new cluster. The engine chooses the names of the user and database.
 pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Accounts> {
     let names = app
         .agent
@@ -199,7 +205,8 @@ pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Account
     })
 }
 
-/// An error if the cluster was changed since it was read.
+/// Fails if the cluster's desired state, primary, protection or expiry has changed since `cluster`
+/// was read. Other fields are not compared.
 pub(crate) async fn require_unchanged(
     tx: &mut mainstay_operations::Tx,
     cluster: &Cluster,
@@ -298,7 +305,8 @@ pub(crate) async fn require_accepts_backup_of(
     require_no_expiry(cluster)
 }
 
-/// Refuses data that the expiry of a copy would delete, although its source does not have it.
+/// Fails if the cluster is a copy with an expiry time. Call it before the cluster gets data that
+/// its source does not have, as the expiry would delete that data.
 pub(crate) fn require_no_expiry(cluster: &Cluster) -> Result<()> {
     let Some(at) = cluster.expires_at() else { return Ok(()) };
     let name = &cluster.name;
@@ -322,6 +330,8 @@ pub(crate) fn require_copy_config(cluster: &Cluster) -> Result<&CopyConfig> {
     cluster.setup.copy.as_ref().ok_or_else(not_a_copy)
 }
 
+/// Changes and saves the settings of a cluster that is a copy, and returns the stored cluster. Any
+/// other cluster stays as it is.
 pub(crate) async fn change_copy(
     app: &App,
     cluster: &Cluster,

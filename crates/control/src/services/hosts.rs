@@ -55,6 +55,7 @@ pub async fn first(app: &App) -> Result<Host> {
     all(app).await?.into_iter().next().ok_or_else(|| Error::internal("the first host has no row"))
 }
 
+/// Creates the row of the first host if there is no host yet. Its name stays empty; see [`all`].
 pub(crate) async fn ensure_first(app: &App) -> Result<()> {
     if !app.all_hosts().await?.is_empty() {
         return Ok(());
@@ -85,6 +86,7 @@ pub(crate) fn new_host_record_at(joined_at: mainstay_model::Time, name: String) 
     }
 }
 
+/// Changes and saves the host's row, and updates the copy in memory.
 pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host)) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let mut host = store::hosts::get(&mut tx, id).await?;
@@ -109,6 +111,7 @@ pub(crate) async fn join_request(app: &App, topology: &Topology, node: &Node) ->
     if !primary.is_verified() {
         unverified::mark(app, &node.id).await?;
     }
+    // `from` is `None` for the node's own host, so the first host has to be named by its ID here.
     let from = match &primary.host {
         host if *host == node.host => None,
         None => Some(first(app).await?.id),
@@ -125,7 +128,8 @@ pub(crate) fn group_by_host<'a>(
     all
 }
 
-/// Calls a host that joined, also one that did not answer before, and remembers the result.
+/// Calls a host that joined, also one that did not answer before, and remembers the result. If the
+/// host knows a newer control plane, this one steps down.
 pub(crate) async fn check_health(app: &App, entry: &HostEntry) {
     if app.leadership.replaced().is_some() {
         return;
@@ -133,6 +137,7 @@ pub(crate) async fn check_health(app: &App, entry: &HostEntry) {
     let measure_host = async {
         let HostMeasurement { host: resources, protocol, .. } =
             entry.agent.call(&MeasureNodes { nodes: vec![], with_traffic: false }).await?;
+        // The agent may have been upgraded if its protocol has changed or it was unreachable.
         let needs_description =
             entry.last_seen.protocol() != Some(protocol) || entry.last_seen.health_error.is_some();
         app.host_usage.record(entry.host.id_unless_first(), app.now(), resources.clone());

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const COPIES_KEPT: u64 = 14;
 /// The key under which earlier versions stored the ID of their repository.
 pub(crate) const LEGACY_REPOSITORY_KEY: &str = "control_plane_repository";
+/// How long [`wait_for_copy_naming_successors`] waits at most.
 const SUCCESSORS_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -87,9 +88,10 @@ pub(crate) async fn load_status(app: &App, row: &StorageRow) -> Result<SelfBacku
     Ok(stored.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
-/// Call it before a storage is forgotten. A kit that names only this storage finds the later ones
-/// through the last copy there, so that copy must know them. If the attempt fails, the storage is
-/// forgotten all the same.
+/// Waits until this off-site storage has a copy that is newer than all other off-site storages.
+/// Call it before the storage is forgotten: a recovery kit that names only this storage finds the
+/// later ones through the last copy there. If the copy fails or takes too long, this still returns
+/// `Ok`.
 pub(crate) async fn wait_for_copy_naming_successors(app: &App, row: &StorageRow) -> Result<()> {
     if app.options.self_backup_dir.is_none() || store::dry_run::is_active() {
         return Ok(());
@@ -98,11 +100,12 @@ pub(crate) async fn wait_for_copy_naming_successors(app: &App, row: &StorageRow)
     rows.retain(|other| location::is_offsite(other) && location::accepts_new_backups(other));
     let Some(position) = rows.iter().position(|other| other.id == row.id) else { return Ok(()) };
     rows.remove(position);
-    let added_at = rows.iter().map(|other| other.created_at).max();
+    let newest_added_at = rows.iter().map(|other| other.created_at).max();
     let asked_at = app.now();
+    // The wait is over after one new attempt, whatever its result.
     let is_outdated = |status: SelfBackupStatus| {
         status.tried_at < Some(asked_at)
-            && status.last.is_some_and(|last| Some(last.at) <= added_at)
+            && status.last.is_some_and(|last| Some(last.at) <= newest_added_at)
     };
     if is_outdated(load_status(app, row).await?) {
         app.signals.control_plane_changed.notify_one();
@@ -125,8 +128,8 @@ pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<Repository
     build_repository_ref(app, row, keys.repository.clone(), keys.of_repository()).await
 }
 
-/// Where earlier versions stored their copies. Nothing is written there, because owners of the
-/// project may know its master key.
+/// Returns the repository in which earlier versions stored their copies, or `None` if there were
+/// none. Nothing is written there, because owners of the project may know its master key.
 pub(crate) async fn legacy_repository(
     app: &App,
     row: &StorageRow,

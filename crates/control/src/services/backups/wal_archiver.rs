@@ -24,9 +24,9 @@ use mainstay_rpc::verbs::{
 };
 use mainstay_store as store;
 
-/// A part is stored again with newer WAL added, and each time all of it is read. These limits bound
-/// that work. The next part begins with the last piece of this one, so while there is only one
-/// piece, nothing is gained by ending it early.
+/// The newest part is stored again with newer WAL added, and each time all of it is read. These
+/// four limits bound that work; see [`is_final`]. The next part begins with the last segment of
+/// this one, so the `MULTI_SEGMENT` limits do not end a part that has only one segment.
 const MAX_SEGMENTS: u64 = 32;
 const MAX_AGE_SECONDS: i64 = 3600;
 const MULTI_SEGMENT_MAX_BYTES: u64 = 64 << 20;
@@ -36,7 +36,8 @@ pub(crate) const NO_SPOOL_LIMIT: u64 = u64::MAX;
 /// A host that has just failed must not delay the archive.
 const RETAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
-/// Starts or continues archiving the WAL of the cluster's primary.
+/// Starts or continues archiving the WAL of the cluster's primary, also after a change of the
+/// primary. Returns the current chain and the status of its spool.
 pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain, SpoolStatus)> {
     let _lock = app.archive_locks.acquire(&cluster.id).await;
     let topology = topology::load(app, &cluster.id).await?;
@@ -52,13 +53,14 @@ pub async fn ensure_archiving(app: &App, cluster: &Cluster) -> Result<(WalChain,
     if previous_primary.as_ref() == Some(primary) {
         return Ok((chain, spool));
     }
-    // The spool may have WAL of the old primary that the new one never got, and that was not
-    // archived either.
+    // The primary has changed. The spool may have WAL of the old primary that the new one never
+    // got, and that was not archived either. It is then refilled from the new primary.
     if let Some(why) = spool.broken.as_ref().filter(|_| previous_primary.is_some()) {
         update_state(app, &cluster.id, |archive| archive.resuming = Some(why.clone())).await?;
         resume_if_due(app, &topology).await?;
         return ensure_receiver(app, cluster, &topology).await;
     }
+    // The new primary is recorded only when the spool has caught up with it.
     if spool.at.is_some() {
         update_state(app, &cluster.id, |archive| archive.node = Some(primary.clone())).await?;
     }
@@ -111,6 +113,7 @@ async fn retain_wal_on_replicas(app: &App, topology: &Topology) {
             .filter(is_working)
             .map(|s| archived_up_to(s).unwrap_or(0))
             .min();
+        // If all storages fail, the replicas retain only the WAL that the spool lacks.
         let from =
             oldest_needed.or(archive.received.as_ref().map(|reached| reached.bytes)).unwrap_or(0);
         let mut calls = vec![];
@@ -198,6 +201,8 @@ async fn resume(app: &App, topology: &Topology, chain: &WalChain) -> Result<Opti
     }
 }
 
+/// Makes the primary's host collect WAL in the spool and delete what all storages have. Returns the
+/// current chain and the status of the spool.
 async fn ensure_receiver(
     app: &App,
     cluster: &Cluster,
@@ -210,7 +215,8 @@ async fn ensure_receiver(
     let mut trim_before = u64::MAX;
     let parts = app.wal_parts(&cluster.id).await?;
     for storage in cluster.pitr.iter().flat_map(|k| &k.storages) {
-        trim_before = trim_before.min(next_part(&parts, storage, &chain, app.now()).0);
+        let (needed_from, _) = next_part(&parts, storage, &chain, app.now());
+        trim_before = trim_before.min(needed_from);
     }
     let plan = topology.plan_of(&primary)?;
     let verb = SpoolWal {
@@ -353,6 +359,7 @@ pub(crate) fn is_final(part: &WalPart, now: Time) -> bool {
         || part.segments > 1 && is_costly
 }
 
+/// Builds the record of a part that the agent has just stored.
 pub(crate) fn new_part(
     app: &App,
     cluster: &Cluster,

@@ -32,6 +32,7 @@ const PAST_THE_END_SECONDS: i64 = 10;
 pub struct WalCatalogue {
     pub archive: Option<WalArchiveState>,
     pub parts: Vec<WalPart>,
+    /// All backups of the cluster, usable as a base or not. Empty if the cluster has no archive.
     pub bases: Vec<Backup>,
 }
 
@@ -47,6 +48,7 @@ impl WalCatalogue {
     }
 }
 
+/// Fails unless the engine supports point-in-time recovery.
 pub(crate) async fn require_pitr(app: &App, engine: &str) -> Result<()> {
     let entry = engines::get(app, engine).await?;
     match entry.capabilities.iter().any(|c| c == "point_in_time") {
@@ -80,6 +82,7 @@ pub(crate) async fn end_chain(
     store::wal::put_archive_state(tx, cluster, &archive).await
 }
 
+/// Like [`end_chain`], for a state that the caller saves. `why` is shown to users.
 pub(crate) fn close_chain(archive: &mut WalArchiveState, now: Time, why: &str) {
     archive.chain = None;
     archive.received = None;
@@ -109,7 +112,8 @@ pub(crate) async fn record_lock(app: &App, part: &WalPart, lock: ObjectLock) -> 
 
 // ---- restoring to a moment ----
 
-/// The base backup and the parts for a restore to `until`. The storage must still have them.
+/// Chooses the base backup and the parts for a restore to `until`, from the nearest storage that
+/// still has all the parts. `named` is the base that the caller asks for, if any.
 pub async fn choose_for_restore(
     app: &App,
     cluster: &ClusterId,
@@ -118,6 +122,7 @@ pub async fn choose_for_restore(
 ) -> Result<RecoverySource> {
     let mut conn = app.store.read().await?;
     let mut catalogue = WalCatalogue::load(&mut conn, cluster).await?;
+    // The caller's verification counts, as it may come from `accept_unverified`.
     if let Some(named) = named {
         catalogue
             .bases
@@ -132,6 +137,7 @@ pub async fn choose_for_restore(
         .is_some_and(|c| c.pitr.is_some() && c.deleted_at.is_none());
     drop(conn);
     let chain = catalogue.archive.as_ref().and_then(|a| a.chain.as_ref()).filter(|_| is_archiving);
+    // This first choice, from all storages together, only finds the right error for the user.
     let chosen =
         pitr::choose_source(&catalogue.bases, &catalogue.parts, named, chain, until, app.now());
     if catalogue.parts.is_empty() && chosen.is_err() {
@@ -229,6 +235,7 @@ pub(crate) fn accept_unverified(base: &mut Backup) {
     }
 }
 
+/// Builds the agent's instructions for replaying the chosen parts up to `until`.
 pub(crate) async fn build_replay(
     app: &App,
     chosen: &RecoverySource,
@@ -238,6 +245,7 @@ pub(crate) async fn build_replay(
     let repository = repositories::repository_of_backup(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
     let chain = app.wal_archive_state(&base.cluster).await?.and_then(|archive| archive.chain);
+    // Whether the restore goes to the very end of a chain that no longer grows.
     let is_end = chosen.parts.last().is_some_and(|last| {
         last.until == until && chain.is_none_or(|chain| chain.id != last.chain_id)
     });
@@ -276,6 +284,7 @@ pub(crate) async fn sync_parts(
         store::wal::put_part(tx, &part_from_listing(cluster, storage, discovered)).await?;
         added += 1;
     }
+    // A part with writes from after the end of a backup must not have an earlier time than that.
     let backups = store::backups::of_cluster(tx, cluster).await?;
     for part in store::wal::parts(tx, cluster).await? {
         if let Some(until) = pitr::end_past_backups(&part, &backups) {
@@ -285,6 +294,7 @@ pub(crate) async fn sync_parts(
     Ok(added)
 }
 
+/// Builds the record of a part that was found in a storage.
 pub(crate) fn part_from_listing(
     cluster: &ClusterId,
     storage: &StorageId,

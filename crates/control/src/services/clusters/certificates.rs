@@ -41,6 +41,8 @@ pub(crate) async fn install_on(app: &App, cluster: &Cluster, nodes: &[&Node], ho
     join_all(installs).await;
 }
 
+/// Installs a certificate for `names` on the node, and remembers the result for [`problem`]. Of
+/// several failures in a row, only the first is logged.
 async fn install_and_note(app: &App, node: &Node, names: &[String]) {
     let before = app.node_certificates.get(&node.id);
     let is_known_problem = matches!(before, Some(Err(_)));

@@ -16,7 +16,8 @@ async fn call_all_hosts<V: Verb>(app: &App, verb: &V) -> Result<Vec<(String, Res
     Ok(hosts.into_iter().map(|host| host.name).zip(replies).collect())
 }
 
-/// The reports of the hosts that answer, and a sentence for each of the others.
+/// Returns the cluster's client connections on each host that answers, and a warning for each other
+/// host.
 pub async fn connections(
     app: &App,
     cluster: &ClusterId,
@@ -35,8 +36,8 @@ pub async fn connections(
     Ok((reports, warnings))
 }
 
-/// An error if a host could not require TLS, or would then let nobody in. A host that does not
-/// answer is told when it is back.
+/// Checks that every host's gateway has a certificate, as requiring TLS would otherwise shut all
+/// clients out. Unreachable hosts are skipped: they get the requirement when they are back.
 pub async fn require_tls_support(app: &App, cluster: &ClusterId) -> Result<()> {
     for (host, reply) in call_all_hosts(app, &ListConnections { cluster: cluster.clone() }).await? {
         let problem = match reply {
@@ -53,8 +54,9 @@ pub async fn require_tls_support(app: &App, cluster: &ClusterId) -> Result<()> {
     Ok(())
 }
 
-/// A sentence for each host that does not confirm that it refuses plain text. A host without the
-/// cluster's endpoints lets nobody in.
+/// If the cluster requires TLS, returns a warning for each host that does not confirm that it
+/// refuses plain text. A host without the cluster's endpoints accepts no clients and gets no
+/// warning.
 pub async fn tls_warnings(app: &App, cluster: &Cluster) -> Result<Vec<Message>> {
     if !cluster.setup.require_tls || cluster.deleted_at.is_some() {
         return Ok(vec![]);
@@ -84,8 +86,8 @@ pub async fn tls_warnings(app: &App, cluster: &Cluster) -> Result<Vec<Message>> 
     Ok(gaps)
 }
 
-/// An error if a host that answers accepts plain text. An agent or a gateway of an older version
-/// takes the route and ignores that part.
+/// Fails if a reachable host still accepts plain text for the cluster. Call it after the route was
+/// set: an agent or a gateway of an older version accepts the route, but ignores `require_tls`.
 pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> {
     for (host, reply) in call_all_hosts(app, &ListRouteStatuses {}).await? {
         match reply {

@@ -29,6 +29,8 @@ pub(crate) async fn is_masked_alike(
         .is_some_and(|other| masks_at_least_as_much(&other, own)))
 }
 
+/// Whether `other` runs the same script on the same source as `own`, keeps no further database
+/// unmasked, and is no more tolerant of a script that changes nothing.
 fn masks_at_least_as_much(other: &CopyConfig, own: &CopyConfig) -> bool {
     other.source == own.source
         && other.script == own.script
@@ -36,8 +38,9 @@ fn masks_at_least_as_much(other: &CopyConfig, own: &CopyConfig) -> bool {
         && (own.allow_no_changes || !other.allow_no_changes)
 }
 
-/// Refuses data that no script masks: that of another cluster if the cluster is a masked copy, and
-/// also an import if a limited token can read it. `from` is the cluster that had the data.
+/// Checks that the cluster may get data on which no masking script will run. `from` is the cluster
+/// that had the data, or `None` for an import. A copy that a limited token can read takes only its
+/// own data. Any other masked copy also takes imports, and data that is masked alike.
 pub(crate) async fn require_unmasked_data_allowed(
     app: &App,
     cluster: &Cluster,

@@ -58,7 +58,8 @@ pub async fn offered(app: &App) -> Result<OfferedPlans> {
     })
 }
 
-/// The plan of that name. `None` where nodes share the whole machine.
+/// Returns the plan with this name. The result is `None` if no name is given, or if the plan lets
+/// the nodes share the whole machine.
 pub async fn choose(app: &App, name: Option<&str>) -> Result<Option<SizePlan>> {
     let Some(name) = name else { return Ok(None) };
     let OfferedPlans { plans, warning } = offered(app).await?;
@@ -70,6 +71,8 @@ pub async fn choose(app: &App, name: Option<&str>) -> Result<Option<SizePlan>> {
     Ok(Some(chosen).filter(|plan| !plan.shared))
 }
 
+/// Reads the operator's plans, or returns the defaults if there is no file. The error says why the
+/// file cannot be used.
 async fn read_plans_file(app: &App) -> Result<Vec<SizePlan>, String> {
     let Some(file) = &app.options.plans_file else { return Ok(sizes::defaults()) };
     match tokio::fs::read(file).await {

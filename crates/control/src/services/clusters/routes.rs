@@ -46,7 +46,9 @@ pub enum RoutingMode {
     Closed,
 }
 
-/// Builds the cluster's route for the gateways.
+/// Builds the cluster's route for the gateways. A gateway refuses a lower `generation` than it has,
+/// and `hold_ms` limits how long new clients wait. The fields that depend on the engine's protocol
+/// stay empty, as the agent fills them in.
 pub fn build_route(
     topology: &Topology,
     routing_mode: &RoutingMode,
@@ -143,6 +145,8 @@ pub(crate) async fn set_mode(
     if topology.cluster.setup.attached {
         return Ok(());
     }
+    // After an interrupted operation, no client is let in until a user has decided which data
+    // counts.
     let is_closed = topology.cluster.setup.interrupted_by.is_some()
         && matches!(routing_mode, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly);
     let routing_mode = if is_closed { &RoutingMode::Closed } else { routing_mode };
@@ -155,6 +159,7 @@ pub(crate) async fn set_mode(
     if excludes_serving_node {
         leaders::pause_failover_via_primary(&cx.app, topology).await?;
     }
+    // The replication mode must apply before clients are let in, and until they are shut out.
     if matches!(routing_mode, RoutingMode::ByRole { .. } | RoutingMode::PrimaryOnly) {
         replication::send_mode(&cx.app, topology, ClientAccess::Open)
             .await
@@ -242,6 +247,7 @@ pub(crate) async fn close(
             .map(drop)
             .or_else(ignore_unreachable)?;
     }
+    // The task `leaders` has to send the members and the route again if the cluster comes back.
     cx.app.failover.last_sent.lock().values_mut().for_each(|sent| _ = sent.members.remove(cluster));
     cx.app.failover.invalidate_route(cluster);
     call_agent(cx, RemoveRoute { cluster: cluster.clone() }).await.map(drop)

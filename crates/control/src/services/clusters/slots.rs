@@ -31,6 +31,7 @@ pub(crate) async fn can_have_slots(app: &App, topology: &Topology) -> Result<boo
         && app.engine_supports(&topology.cluster.engine, "slots").await?)
 }
 
+/// Returns the slots that the task `slots` has last stored for the cluster, if any.
 pub(crate) async fn last_seen(app: &App, cluster: &ClusterId) -> Result<Option<SeenSlots>> {
     let stored = app.stored_value(&format!("{SEEN_KEY_PREFIX}{cluster}")).await?;
     stored.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
@@ -90,8 +91,8 @@ async fn primary_slot_names(app: &App, topology: &Topology) -> Result<Vec<String
     Ok(last_seen(app, &topology.cluster.id).await?.map(|seen| seen.names).unwrap_or_default())
 }
 
-/// The slots of the primary. One follows a promotion only if each replica has a complete copy, as
-/// any of them can take over.
+/// Returns the slots of the primary. A slot's `failover` stays set only if each replica has a
+/// complete copy of it, as any replica can take over.
 pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<ReplicationSlot>> {
     let mut slots =
         app.agent.call(&ListReplicationSlots { plan: topology.primary_plan()? }).await?;
@@ -148,7 +149,8 @@ pub async fn forced_promotion_warning(
     Ok(loss_warning(&lost))
 }
 
-/// Returns a warning about the slots that no replica has.
+/// Returns a warning about the slots that the engine does not copy to replicas, or one that says
+/// that the slots could not be listed.
 pub async fn promotion_warning(app: &App, topology: &Topology) -> Option<String> {
     let listed = async {
         match can_have_slots(app, topology).await? {
@@ -178,7 +180,8 @@ pub async fn promotion_warning(app: &App, topology: &Topology) -> Option<String>
     (!names.is_empty()).then(message)
 }
 
-/// Returns when the replica has a copy of each slot that can be copied.
+/// Waits until the replica has a copy of each slot that can be copied. Fails after
+/// [`SYNC_TIMEOUT`].
 pub(crate) async fn wait_for_copies(
     app: &App,
     topology: &Topology,

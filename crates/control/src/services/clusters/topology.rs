@@ -6,8 +6,11 @@ use mainstay_model::{ClusterId, ErrorKind, Result, cluster::Cluster, fleet::Host
 use mainstay_store as store;
 use std::sync::Arc;
 
+/// How many entries of the store's change log are read with one query.
 const CHANGES_AT_ONCE: i64 = 1000;
 
+/// Reads the cluster with its nodes and accounts. `hosts` is filled in only if a node is on another
+/// host than the first, and the engine fails over by itself or nodes have endpoints of their own.
 pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;
@@ -32,7 +35,8 @@ pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
         .collect())
 }
 
-/// All clusters as they are now. Only those that have changed since the last call are read.
+/// Returns all clusters that are not deleted. Only those that have changed since the last call are
+/// read from the store, and each of them gets a new number in `app.last_changes`.
 pub async fn cached_clusters(app: &App) -> Result<Arc<ClusterCache>> {
     let mut cached = app.cluster_cache.lock().await;
     let (head, changed) = changed_since(app, cached.as_ref().map(|(seq, _)| *seq)).await?;
@@ -59,8 +63,8 @@ pub async fn cached_clusters(app: &App) -> Result<Arc<ClusterCache>> {
     Ok(cached.insert((head, cache)).1.clone())
 }
 
-/// Returns the number of the last change, and the clusters that changed after `seq`. The number is
-/// read first, so a later change is found by the next call.
+/// Returns the number of the last change, and the clusters that changed after `seq` (all clusters
+/// for `None`). The number is read first, so a later change is found by the next call.
 async fn changed_since(app: &App, seq: Option<i64>) -> Result<(i64, Vec<ClusterId>)> {
     let mut conn = app.store.read().await?;
     let head = store::changes::head(&mut conn).await?;

@@ -13,6 +13,9 @@ use mainstay_model::{
 use mainstay_rpc::verbs::ListBuilds;
 use mainstay_store as store;
 
+/// How many backups [`describe_dependents`] lists at most.
+const MAX_BACKUPS_NAMED: i64 = 100;
+
 /// Returns the builds that the first host knows.
 pub async fn list_known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.call(&ListBuilds {}).await
@@ -31,34 +34,31 @@ pub async fn newest_patch_version(app: &App, cluster: &Cluster) -> Result<Option
     ))
 }
 
-/// The clusters, upgrades and backups that need the build, as an error names them.
+/// Describes the clusters, upgrades and backups that need the build `id`, for an error message.
+/// Each cluster is listed once, with its first reason.
 pub async fn describe_dependents(app: &App, id: &str) -> Result<Vec<String>> {
     let mut conn = app.store.read().await?;
     let uses = |version: &String| build::build_ids(version).contains(&id);
-    let describe_use = |Cluster { name, version, setup, .. }: &Cluster| match () {
-        () if uses(version) => Some(format!("cluster {name}")),
-        () if setup.rolling_update.as_ref().is_some_and(|update| uses(&update.from.version)) => {
+    let describe_use = |Cluster { name, version, setup, .. }: &Cluster| {
+        let pending_upgrade = setup.pending_upgrade.as_ref();
+        if uses(version) {
+            Some(format!("cluster {name}"))
+        } else if setup.rolling_update.as_ref().is_some_and(|update| uses(&update.from.version)) {
             Some(format!("the running update of {name}"))
-        }
-        () if setup
-            .pending_upgrade
-            .as_ref()
-            .is_some_and(|upgrade| upgrade.needs_old() && uses(&upgrade.from)) =>
+        } else if pending_upgrade.is_some_and(|pending| pending.needs_old() && uses(&pending.from))
         {
             Some(format!("the pending upgrade of {name}"))
-        }
-        () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
+        } else if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) {
             Some(format!("the undo of the upgrade of {name}"))
+        } else if setup.planned_upgrade.as_ref().is_some_and(|planned| uses(&planned.version)) {
+            Some(format!("the planned upgrade of {name}"))
+        } else {
+            None
         }
-        () => setup
-            .planned_upgrade
-            .as_ref()
-            .filter(|planned| uses(&planned.version))
-            .map(|_| format!("the planned upgrade of {name}")),
     };
     let mut users: Vec<String> =
         store::clusters::all_alive(&mut conn).await?.iter().filter_map(describe_use).collect();
-    let backups = store::backups::made_with(&mut conn, id, 100).await?;
+    let backups = store::backups::made_with(&mut conn, id, MAX_BACKUPS_NAMED).await?;
     users.extend(
         backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)),
     );
@@ -91,6 +91,7 @@ pub async fn require_installed(
         .into_iter()
         .filter(|build| ids.contains(&build.id.as_str()))
         .collect();
+    // `needed` says what the first host has installed. The other hosts are asked one by one.
     let mut lacking = vec![];
     for host in hosts::all(app).await?.into_iter().filter(|host| {
         host.id_unless_first().is_some() && node_hosts.contains(&host.id_unless_first())

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 const CLAIM_KEY: &str = "claim";
 
+/// What the store holds about this control plane's claim.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
@@ -29,6 +30,7 @@ pub(crate) struct Record {
     pub recovered_at: Option<String>,
     /// The first host's address when the claim was made, if it has another one now.
     pub moved_from: Option<IpAddr>,
+    /// Why this control plane no longer leads, if it was replaced.
     pub replaced: Option<ReplacementCause>,
 }
 
@@ -59,7 +61,8 @@ pub(crate) fn enforce(app: &App, claim: &LeadershipClaim) {
         .inspect(|storages| storages.enforce(claim.clone(), key.into()));
 }
 
-/// A storage whose row cannot be read cannot be used either, so it is left out.
+/// Returns all storages with their credentials. One whose row cannot be read cannot be used either,
+/// so it is left out.
 async fn all_storages(app: &App) -> Result<Vec<StorageSpec>> {
     let rows = app.all_storages().await?;
     let mut specs = vec![];
@@ -93,6 +96,7 @@ pub(crate) async fn find_highest(
         calls.push(call.boxed());
     }
     let answers = join_all(calls.into_iter().map(|call| timeout(limit, call))).await;
+    // This leaves out the calls that timed out, and then those that returned no claim.
     Ok(answers.into_iter().flatten().flatten().max())
 }
 

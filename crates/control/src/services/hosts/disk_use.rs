@@ -44,6 +44,8 @@ pub(crate) async fn wal_consumers_on_host(
     Ok(consumers)
 }
 
+/// Collects how far the cluster's nodes and its WAL archive have read the log. A position that is
+/// unknown counts as 0, so that no log is deleted that may be needed.
 async fn readers_of_cluster(
     app: &App,
     topology: &Topology,

@@ -18,9 +18,11 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Whether a host has to stay because failover needs its member of etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Votes {
-    /// The user has not seen which hosts go, so failover of other clusters must not end.
+    /// The host stays while a cluster needs etcd. For removals in which the user has not seen which
+    /// hosts go, and which must not end the failover of other clusters.
     Kept,
-    /// The user has chosen the one host, as with `host remove`.
+    /// The member does not keep the host. For a host that the user has chosen, as with `host
+    /// remove`.
     MayGo,
 }
 
@@ -55,8 +57,9 @@ pub(crate) async fn remaining_duties(
     })
 }
 
-/// Looks for a storage of any project that is reached at one of these addresses. Storages in
-/// directories are on the first host.
+/// Looks for a remote storage of any project whose server has one of these addresses. Only
+/// `storage` and `unresolved_storage` (one whose host name did not resolve) are set in the result.
+/// Storages in directories are skipped, as they are on the first host.
 pub(crate) async fn storage_duties_at(app: &App, addresses: &[Option<IpAddr>]) -> Result<Duties> {
     let mut duties = Duties::default();
     let storages = app.all_storages().await?;

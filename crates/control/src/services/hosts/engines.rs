@@ -16,6 +16,8 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::EngineProperties;
 
+/// Returns the first host's engines, sorted by name. The cached description of that host is
+/// discarded first, so that an engine that was just installed is listed.
 pub async fn list(app: &App) -> Result<Vec<EngineEntry>> {
     app.invalidate_description();
     let mut engines = app.first_host_description().await?.engines;
@@ -67,8 +69,8 @@ pub async fn choose(
     Ok((entry, version))
 }
 
-/// Like [`choose`], for a new cluster that gets data of the version `data_version`. The cluster needs
-/// the same builds if they are available, unless the user asks to `use_installed` ones.
+/// Like [`choose`], for a new cluster that gets data of the version `data_version`. The builds that
+/// wrote the data must be installed if they are known, unless `use_installed` allows other ones.
 pub async fn choose_for_data(
     app: &App,
     name: &str,
@@ -88,9 +90,9 @@ pub async fn choose_for_data(
     if !use_installed {
         builds::require_installed(app, data_version, &[]).await?;
     }
-    let is_pinned =
+    let needs_exact_version =
         properties(app, name).await?.is_some_and(|properties| properties.needs_exact_version);
-    let required_version = if is_pinned {
+    let required_version = if needs_exact_version {
         Some(build::plain_version(data_version))
     } else {
         data_version.split('.').next()
@@ -98,7 +100,7 @@ pub async fn choose_for_data(
     let version = require_installed_version(
         &entry,
         required_version,
-        plan::hosts::builds::for_data(&entry, data_version, is_pinned),
+        plan::hosts::builds::for_data(&entry, data_version, needs_exact_version),
     )?;
     if let lost @ [_, ..] =
         plan::hosts::builds::lost_extensions(&entry, data_version, &version).as_slice()
@@ -188,6 +190,7 @@ pub async fn needs_quorum(app: &App, engine: &str) -> Result<bool> {
         .is_some_and(|properties| properties.needs_quorum))
 }
 
+/// Returns the engine's static properties, or `None` if the first host does not know the engine.
 pub async fn properties(app: &App, engine: &str) -> Result<Option<EngineProperties>> {
     Ok(app.first_host_description().await?.engine_properties.remove(engine))
 }
@@ -201,8 +204,8 @@ pub async fn client_routing(app: &App, engine: &str) -> Result<ClientRouting> {
     Ok(properties(app, engine).await?.map(|properties| properties.clients).unwrap_or_default())
 }
 
-/// Whether the cluster's nodes, if it has several, need more of each other than their port for
-/// clients.
+/// Whether the cluster's nodes, if it has several, talk to each other on further ports than the one
+/// for clients.
 pub fn has_peers(cluster: &Cluster, properties: &EngineProperties) -> bool {
     cluster.has_own_failover()
         || properties.needs_quorum
@@ -248,7 +251,8 @@ pub async fn backup_note(app: &App, engine: &str) -> Result<Option<String>> {
         .and_then(|entry| entry.backup_note))
 }
 
-/// The version for nodes on new machines, which have no packages: a build, installed or not.
+/// Chooses the version for nodes on new machines. Those have no distribution packages, so it is a
+/// build of Mainstay's, installed or not.
 pub(crate) async fn choose_build(
     app: &App,
     name: &str,
@@ -275,6 +279,7 @@ pub(crate) async fn choose_build(
         .ok_or_else(|| Error::invalid("version", why).with_hint(packages_hint()))
 }
 
+/// Tells users how to run distribution packages on a new machine.
 pub(crate) fn packages_hint() -> Message {
     let add = ActionKind::AddHost.action().with_args("--provider");
     let hint = format!("to use packages, run {add}, install them there, and name that host");

@@ -35,7 +35,8 @@ pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
     Ok(plan::hosts::machines::firewall_rules(&hosts, &machines, cache.clusters()))
 }
 
-/// Updates the firewall of one provider region, and returns its ID.
+/// Updates the firewall of one provider region, and returns its ID. If `send` lets it skip the
+/// call, it returns the result of the last call with the same rules, which may be an error.
 pub(crate) async fn update(
     app: &App,
     provider: &ProviderId,

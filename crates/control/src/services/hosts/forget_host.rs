@@ -7,7 +7,7 @@ use crate::{
 use mainstay_model::{Error, ErrorCode, Result, fleet::Host, node::Node};
 use mainstay_store as store;
 
-/// No certificate of a host lasts longer.
+/// No certificate of a host lasts longer, so a removed host's key is refused only for this long.
 const CERTIFICATE_DAYS: i64 = 91;
 
 /// Removes the host's row. Fails if the host has nodes, unless `may_have_nodes`. Those become nodes
@@ -18,8 +18,8 @@ pub(crate) async fn forget(
     may_have_nodes: bool,
     replacement: Option<&Host>,
 ) -> Result<()> {
-    // The host has the logins of notification channels, and would report the first host as
-    // unreachable.
+    // The host must stop watching the first host, or it would keep the logins of notification
+    // channels and report the first host as unreachable. It may be down, so a failure is ignored.
     let _ = app
         .agent
         .on(Some(&host.id))
@@ -47,13 +47,16 @@ pub(crate) async fn forget(
                 format!("{} was just placed on host {}", node.name, host.name),
             ));
         }
-        hostless.extend((replacement.is_none() && !is_deleted).then(|| node.id.clone()));
+        if replacement.is_none() && !is_deleted {
+            hostless.push(node.id.clone());
+        }
         store::nodes::update(
             &mut tx,
             &Node { host: replacement.and_then(Host::id_unless_first), ..node },
         )
         .await?;
     }
+    // The nodes get a host before they get data again, and etcd must refuse the host's certificate.
     let record_removal = |stored: &mut leaders::StoredFailover| {
         stored.hostless_nodes.extend(hostless);
         stored.removed.retain(|_, until| *until > app.now());

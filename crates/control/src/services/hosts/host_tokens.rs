@@ -14,10 +14,13 @@ use std::{collections::BTreeMap, net::IpAddr};
 const TOKENS_KEY: &str = "host_tokens";
 const TOKEN_LIFETIME_SECONDS: i64 = 15 * 60;
 
+/// A token as it is stored. The host that joins with it gets its `region` and `labels`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredHostToken {
+    /// The [`hash`] of the token's secret, which itself is not stored.
     pub hash: String,
     pub until: Time,
+    /// Who asked for the token.
     pub by: String,
     pub region: Option<String>,
     pub labels: BTreeMap<String, String>,
@@ -36,6 +39,8 @@ pub struct Invitation {
     pub until: Time,
 }
 
+/// Creates and stores a token with which one machine can join. `host` is the ID for a host that an
+/// operation sets up. Fails if the first host has no address, or its tunnels cannot be set.
 pub(crate) async fn issue(
     app: &App,
     by: &str,

@@ -1,7 +1,7 @@
 //! Finds out which hosts can take a cluster's new nodes, for [`crate::plan::hosts::placement`].
 //!
-//! A host of `None` is the first (control-plane) host. A candidate's `unfit` is the reason why it
-//! can take no node, and a *hostless* node is one whose host was removed.
+//! A host of `None` is the first (control-plane) host. A candidate's `obstacle` is the reason why
+//! it can take no node, and a *hostless* node is one whose host was removed.
 
 use crate::{
     App,
@@ -33,8 +33,8 @@ const PEER_PORTS_PROTOCOL: u32 = 2;
 /// users.
 pub(crate) const USER_OPTIONS_PROTOCOL: u32 = 4;
 
-/// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is
-/// not chosen.
+/// Chooses hosts for `count` more nodes of the cluster. `named` are the host names that the user
+/// gave, if any. `leaving` is a node that the new ones replace: its host is not chosen.
 pub(crate) async fn choose(
     app: &App,
     cluster: &Cluster,
@@ -56,7 +56,7 @@ pub(crate) async fn choose_for_shard(
     choose_ignoring_hostless(app, cluster, (1, shard), named, None, &BTreeSet::new()).await
 }
 
-/// Hosts for new shards with so many nodes each.
+/// Chooses hosts for `shards` new shards with `nodes` nodes each.
 pub(crate) async fn choose_shards(
     app: &App,
     cluster: &Cluster,
@@ -88,7 +88,8 @@ pub(crate) async fn name_if_free(
         .map(|candidate| candidate.name))
 }
 
-/// An error unless the host can take a node of the cluster.
+/// Fails unless the host can take a node of the cluster. The memory that its other nodes use is not
+/// counted.
 pub(crate) async fn require_suitable_host(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
     let refusal = |why| {
         Error::conflict(
@@ -112,7 +113,8 @@ pub(crate) async fn validate_plan_size(app: &App, size: &SizePlan) -> Result<()>
     }
 }
 
-/// Finds hosts for those of the nodes whose host was removed. Call it before they get data.
+/// Finds and stores hosts for the hostless nodes that `wanted` selects. Call it before they get
+/// data.
 pub(crate) async fn place_hostless(
     app: &App,
     topology: &Topology,
@@ -221,31 +223,20 @@ async fn load_candidates(
     }
     let mut candidates = join_all(assessments).await;
     nodes.retain(|node| node.cluster == cluster.id);
+    // Hosts that are too old for a feature that the cluster uses get an obstacle.
     if engines::properties(app, &cluster.engine).await?.is_some_and(|properties| {
         properties.has_peer_ports && engines::has_peers(cluster, &properties)
     }) {
         nodes.iter().try_for_each(|node| {
             app.agent.require_protocol(node.host.as_ref(), PEER_PORTS_PROTOCOL)
         })?;
-        for candidate in &mut candidates {
-            candidate.obstacle = candidate.obstacle.take().or(app
-                .agent
-                .require_protocol(candidate.key.as_ref(), PEER_PORTS_PROTOCOL)
-                .err()
-                .map(|e| e.message));
-        }
+        exclude_older_hosts(app, &mut candidates, PEER_PORTS_PROTOCOL);
     }
     if cache
         .get(&cluster.id)
         .is_some_and(|topology| topology.accounts.users.iter().any(|account| account.has_options()))
     {
-        for candidate in &mut candidates {
-            candidate.obstacle = candidate.obstacle.take().or(app
-                .agent
-                .require_protocol(candidate.key.as_ref(), USER_OPTIONS_PROTOCOL)
-                .err()
-                .map(|e| e.message));
-        }
+        exclude_older_hosts(app, &mut candidates, USER_OPTIONS_PROTOCOL);
     }
     // Only the first node of a masked copy runs the script.
     if cluster.is_masked() && nodes.is_empty() {
@@ -257,6 +248,16 @@ async fn load_candidates(
     Ok((candidates, nodes))
 }
 
+/// Gives an obstacle to each candidate whose agent is older than `protocol`, unless it has one.
+fn exclude_older_hosts(app: &App, candidates: &mut [PlacementHost], protocol: u32) {
+    for candidate in candidates {
+        let outdated = app.agent.require_protocol(candidate.key.as_ref(), protocol).err();
+        candidate.obstacle = candidate.obstacle.take().or(outdated.map(|e| e.message));
+    }
+}
+
+/// Describes the host as a candidate. It has `nodes` nodes of any cluster, of which `primaries` are
+/// primaries, and their size plans add up to `planned_bytes` of memory.
 async fn assess_host(
     app: &App,
     host: &Host,

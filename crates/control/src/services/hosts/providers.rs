@@ -36,6 +36,7 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<ProviderAccount> {
     matching.ok_or_else(|| Error::not_found("provider", id_or_name).with_hint(hint))
 }
 
+/// Returns the client for a stored provider account.
 pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {
     let mut conn = app.store.read().await?;
     let account = store::providers::get(&mut conn, id).await?;
@@ -44,6 +45,8 @@ pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {
     open_with(app, account, secret).await
 }
 
+/// Like [`open`], for an account or a secret that need not be stored yet. Before the first provider
+/// is stored, the client gets a temporary installation label.
 pub(crate) async fn open_with(
     app: &App,
     account: ProviderAccount,
@@ -60,6 +63,7 @@ pub(crate) async fn open_with(
     })
 }
 
+/// Generates a value for [`INSTALLATION_LABEL_KEY`].
 pub(crate) fn new_label() -> String {
     hex::encode(rand::random::<[u8; 6]>())
 }

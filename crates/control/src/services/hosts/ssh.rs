@@ -6,6 +6,7 @@ use mainstay_model::{Error, ErrorCode, Result, Secret, fleet::SshLogin};
 use mainstay_store as store;
 use std::time::Duration;
 
+/// The owner and the kind under which the private key is stored among the secrets.
 const OWNER: &str = "installation";
 const KIND: &str = "ssh_key";
 /// A request waits this long at most for the key to be removed.
@@ -18,6 +19,7 @@ async fn own_key(app: &App) -> Result<Secret> {
     if let Some(key) = stored {
         return Ok(key);
     }
+    // Another request may have stored a key meanwhile, so it is read again in the transaction.
     let mut tx = app.store.begin_write().await?;
     let key = store::secrets::get(&mut tx, app.store.sealer(), OWNER, KIND)
         .await?
@@ -52,7 +54,8 @@ pub(crate) async fn revoke(app: &App, from: &SshLogin) -> Result<Option<String>>
     )))
 }
 
-/// Only a refused sign-in shows that the key is gone, as sshd may read other files too.
+/// Removes the key, and then tries to sign in with it. Only a refused sign-in shows that the key is
+/// gone, as sshd may read other files too.
 async fn remove_key(app: &App, from: &SshLogin, key: &SshPublicKey) -> Result<()> {
     let Some(remote) = connect_if_accepted(app, from).await? else { return Ok(()) };
     remote.revoke(key).await?;
@@ -65,6 +68,7 @@ async fn remove_key(app: &App, from: &SshLogin, key: &SshPublicKey) -> Result<()
     }
 }
 
+/// Like [`connect`], but returns `None` if the machine refuses Mainstay's key.
 async fn connect_if_accepted(app: &App, to: &SshLogin) -> Result<Option<Box<dyn RemoteMachine>>> {
     match connect(app, to).await {
         Err(e) if e.code == ErrorCode::SshRefused => Ok(None),

@@ -28,7 +28,8 @@ pub(crate) struct TunnelFailure {
     pub clusters: Vec<ClusterId>,
 }
 
-/// Does nothing while nodes and hosts are as before, and every host that answers has its table.
+/// Calls [`update`], unless nodes and hosts are as before, and every reachable host has confirmed
+/// its table and has listed its nodes.
 pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
     let inputs = (cached_clusters(app).await?.nodes_version, hosts::all(app).await?);
     let have_all_confirmed = {
@@ -47,7 +48,7 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
 }
 
 /// Sends each host its table unless it has confirmed it. A host that does not answer gets it when
-/// it is back.
+/// it is back. Returns the hosts that failed.
 pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     let mut confirmed = app.agent.tunnels.lock().await;
     let all_hosts = hosts::all(app).await?;
@@ -56,6 +57,7 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
     nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_unreachable(host.as_ref()));
     let mut calls = vec![];
+    // The engine of each cluster whose further ports need tunnels too.
     let mut with_peers = BTreeMap::new();
     let mut with_extra_endpoint = BTreeSet::new();
     if all_hosts.len() > 1 {
@@ -71,6 +73,8 @@ pub(crate) async fn update(app: &App) -> Result<Vec<TunnelFailure>> {
             with_peers.insert(cluster.id.clone(), cluster.engine.clone());
             with_extra_endpoint.insert(cluster.id.clone());
         }
+        // Nodes without a row keep their tunnels. The condition must agree with
+        // `engines::has_peers`.
         for (row, node) in unknown_nodes::list(app, &nodes).await? {
             if node.has_own_failover
                 || properties.get(&node.engine).is_some_and(|properties| {
@@ -132,6 +136,7 @@ fn find_failure(
     reply: Result<TunnelProblems>,
     mut clusters: Vec<ClusterId>,
 ) -> Option<TunnelFailure> {
+    // The clusters whose outbound tunnels have one of the problems; all of them for `None`.
     let outbound_clusters = |problems: Option<&TunnelProblems>| {
         let affected = tunnels.outbound.iter().filter(|outbound| {
             problems.is_none_or(|problems| problems.contains_key(&outbound.address))
@@ -146,7 +151,9 @@ fn find_failure(
                 .iter()
                 .chain(tunnels.inbound.iter().map(|inbound| &inbound.address))
                 .any(|address| problems.contains_key(address));
-            clusters.retain(|_| affects_own_nodes);
+            if !affects_own_nodes {
+                clusters.clear();
+            }
             clusters.extend(outbound_clusters(Some(&problems)));
             Error::conflict(
                 ErrorCode::AddressInUse,
@@ -161,8 +168,8 @@ fn find_failure(
     Some(TunnelFailure { host: host.clone(), error, clusters })
 }
 
-/// Call this when a node has got its address. An error if the cluster's nodes cannot reach each
-/// other.
+/// Updates the tunnels after a node of the cluster has got its address. Fails if the cluster's
+/// nodes cannot reach each other.
 pub(crate) async fn connect(app: &App, cluster: &ClusterId) -> Result<()> {
     if app.agent.is_single_host() {
         return Ok(());

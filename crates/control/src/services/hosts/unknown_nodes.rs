@@ -38,6 +38,7 @@ pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedN
     let all = by_host.into_iter().flat_map(|(host, nodes)| {
         nodes.into_iter().map(move |node| (as_row(host.clone(), &node), node))
     });
+    // A known node that has the same address takes precedence.
     Ok(all.filter(|(row, _)| known.iter().all(|node| node.address != row.address)).collect())
 }
 
@@ -50,6 +51,7 @@ async fn list_hosted_nodes(app: &App, host: Option<&HostId>) -> Option<Vec<Hoste
     }
 }
 
+/// Builds a stand-in row. Only its IDs, host and address have real values.
 fn as_row(host: Option<HostId>, node: &HostedNode) -> Node {
     let address = SocketAddress { host: node.address.ip().to_string(), port: node.address.port() };
     Node {

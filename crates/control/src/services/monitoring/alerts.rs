@@ -111,6 +111,8 @@ pub async fn clear(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Res
     notify(tx, &alert, NotificationKind::AlertCleared, now).await
 }
 
+/// Queues the notification that the alert was raised or cleared. If the alert is about a
+/// notification channel, that channel does not get it.
 async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -> Result<()> {
     let condition = &alert.condition;
     let is_resolved = kind == NotificationKind::AlertCleared;
@@ -157,7 +159,7 @@ async fn resolution_text(tx: &mut Tx, alert: &Alert, alert_title: &str) -> Resul
 
 /// Whether the node or the host that the condition is about no longer exists.
 async fn is_removed(tx: &mut Tx, condition: &AlertCondition) -> Result<bool> {
-    // The ID of a host follows that of a project.
+    // The object of a host's alert has a project's ID and a colon before the host's ID.
     let id = condition.object.rsplit(':').next().unwrap_or_default();
     Ok(match (HostId::parse(id), NodeId::parse(id)) {
         (Some(host), _) => store::hosts::get(tx, &host).await.optional()?.is_none(),
@@ -203,6 +205,7 @@ pub async fn settle_where(
         clear(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;
     }
     store::commit(tx).await?;
+    // Subscribers learn that the status of these clusters may have changed.
     for condition in to_raise.into_iter().chain(to_clear.into_iter().map(|a| &a.condition)) {
         for cluster in &condition.clusters {
             // Fails if nobody is subscribed.

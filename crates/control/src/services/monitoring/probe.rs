@@ -17,7 +17,8 @@ use std::{collections::BTreeMap, time::Instant};
 /// Longer than an agent waits for a node.
 const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
 
-/// A cluster to probe. If it has its version from the cluster cache, hosts get its plans only once.
+/// A cluster to probe, and its version in the cluster cache if it was taken from there. With a
+/// version, hosts cache the plans of its nodes, so these are sent only once.
 pub(crate) type ProbeTarget<'a> = (&'a Topology, Option<u64>);
 
 /// Probes all nodes of a cluster now. The results have the order of the topology's nodes.
@@ -45,10 +46,13 @@ fn unreported(app: &App) -> NodeObservation {
     NodeObservation::unknown(app.now(), "the agent did not report this node")
 }
 
+/// Calls each host once, and returns the observations of each target in the order of its nodes. A
+/// node without an address is not probed, and its state is unknown.
 async fn probe_hosts(app: &App, targets: &[ProbeTarget<'_>]) -> Vec<Vec<NodeObservation>> {
     let mut by_host = BTreeMap::<_, Vec<_>>::new();
     for target in targets {
-        for node in target.0.nodes.iter().filter(|node| has_address(node)) {
+        let (topology, _) = target;
+        for node in topology.nodes.iter().filter(|node| has_address(node)) {
             by_host.entry(node.host.as_ref()).or_default().push((node, *target));
         }
     }
@@ -57,6 +61,7 @@ async fn probe_hosts(app: &App, targets: &[ProbeTarget<'_>]) -> Vec<Vec<NodeObse
         calls.push(probe_host(app, *host, nodes));
     }
     let replies = futures::future::join_all(calls).await;
+    // The nodes are visited below in the same order as above, so each takes its host's next reply.
     let mut replies: BTreeMap<_, _> =
         by_host.into_keys().zip(replies.into_iter().map(Vec::into_iter)).collect();
     let mut results = vec![];
@@ -70,6 +75,7 @@ async fn probe_hosts(app: &App, targets: &[ProbeTarget<'_>]) -> Vec<Vec<NodeObse
     results
 }
 
+/// Remembers the observations, and tells subscribers if the state of a node has changed.
 fn record_results(
     app: &App,
     topology: &Topology,
@@ -107,6 +113,8 @@ async fn probe_host(
     }
 }
 
+/// Probes the nodes by the versions of their plans if all have one and the host supports that.
+/// Otherwise it sends the whole plans.
 async fn call_probe(
     app: &App,
     agent: HostAgent<'_>,
@@ -118,6 +126,7 @@ async fn call_probe(
         let verb = PollNodes { versions, plans: vec![] };
         match agent.call(&verb).await {
             Ok(Some(reply)) => return Ok(reply),
+            // The host lacks a plan in its cache.
             Ok(None) => {
                 return Ok(agent
                     .call(&PollNodes { plans: plans(nodes)?, ..verb })

@@ -59,6 +59,9 @@ pub async fn coverage_from_last_probes(
             .iter()
             .find(|other| other.id != node.id && multi_primary::is_serving(app, other));
         let needs_quorum = multi_primary::needs_quorum(app, cluster).await?;
+        // `None` means that no other node serves, and `Some(Ok(None))` that no data is only on this
+        // node. A *voter* is a node of an engine that needs a quorum. The first arm that fits
+        // decides.
         let sole_copies = match staying {
             // A voter that serves hands its data over before it is stopped.
             Some(_) if seen.is_serving() && needs_quorum => Some(Ok(None)),
@@ -89,6 +92,8 @@ pub async fn coverage_from_last_probes(
     }))
 }
 
+/// Asks the node `plan` which data exists only on `absent`. Returns a description for users, or
+/// `None` if there is no such data.
 async fn find_sole_copies(
     app: &App,
     plan: NodePlan,
@@ -102,7 +107,8 @@ async fn find_sole_copies(
 
 // ---- data that clients wrote ----
 
-/// An error unless the node can be deleted. A node without a row is gone already.
+/// Fails if deleting the node could lose data, unless the request `accepts_loss`. A node without a
+/// row is gone already, and passes.
 pub async fn require_removable(
     app: &App,
     topology: &Topology,
@@ -242,12 +248,14 @@ pub(crate) async fn delete_expired_data(
 
 /// The reason why a delta restore may overwrite the files of a primary.
 pub(crate) enum OverwritePermit<'a> {
-    /// A safety backup began after the last write, and all of its chunks were read.
+    /// A safety backup began after the last write, and all of its chunks were read. `None` means
+    /// that no such backup was made, and permits nothing.
     SafetyBackup(Option<&'a BackupId>),
     LossAccepted,
 }
 
 impl OverwritePermit<'_> {
+    /// Fails if the permit relies on a safety backup that was not made.
     pub fn allow_overwrite(&self) -> Result<()> {
         match self {
             OverwritePermit::SafetyBackup(None) => Err(Error::conflict(
@@ -259,6 +267,7 @@ impl OverwritePermit<'_> {
     }
 }
 
+/// Overwrites the files of a primary with what differs in a backup.
 pub(crate) async fn overwrite(
     cx: &StepContext<App>,
     restore: StageRestore,
@@ -296,7 +305,8 @@ pub(crate) async fn overwrite_replica(
     .await
 }
 
-/// Rewinds the data in `aside`. The agent keeps there what only this node has.
+/// Turns a former primary's data in `aside` into that of a replica of `upstream`. `work` names a
+/// scratch directory. The agent keeps in `aside` what only this node has.
 pub(crate) async fn rewind(
     cx: &StepContext<App>,
     plan: NodePlan,

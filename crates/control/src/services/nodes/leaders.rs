@@ -41,7 +41,7 @@ pub async fn load_state(app: &App) -> Result<Arc<StoredFailover>> {
     let mut conn = app.store.read().await?;
     let version = store::kv::get(&mut conn, STATE_VERSION_KEY).await?;
     if let Some((_, known)) =
-        app.failover.stored.lock().as_ref().filter(|(read_at, _)| *read_at == version)
+        app.failover.stored.lock().as_ref().filter(|(cached, _)| *cached == version)
     {
         return Ok(known.clone());
     }
@@ -50,6 +50,7 @@ pub async fn load_state(app: &App) -> Result<Arc<StoredFailover>> {
     Ok(stored)
 }
 
+/// Changes the stored failover state in the caller's transaction, and invalidates its cache.
 pub(crate) async fn change_in(tx: &mut Tx, change: impl FnOnce(&mut StoredFailover)) -> Result<()> {
     let mut stored = parse_state(store::kv::get(tx, STATE_KEY).await?)?;
     change(&mut stored);
@@ -63,6 +64,7 @@ pub async fn change(app: &App, change: impl FnOnce(&mut StoredFailover)) -> Resu
     store::commit(tx).await
 }
 
+/// Returns the replication mode that applies to the cluster, given what its engine supports.
 pub(crate) async fn replication_mode(app: &App, cluster: &Cluster) -> Result<ReplicationMode> {
     Ok(leader::effective_replication(
         cluster,
@@ -146,6 +148,7 @@ pub(crate) async fn pause_failover(
     let id = &topology.cluster.id;
     let _lock = app.failover.locks.acquire(id).await;
     let stored = load_state(app).await?;
+    // An operation that a failover has overtaken still assumes the old primary, and must not go on.
     let holder = if stored.failed_over_during.is_empty() {
         None
     } else {
@@ -173,6 +176,7 @@ pub(crate) async fn pause_failover(
     }
     let verb =
         PauseFailover { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
+    // The primary's host pauses the record. If it is lost, the first host does that in its place.
     let (value, wait) = match app.agent.call(&verb).await {
         Err(e) if may_be_lost && e.code == ErrorCode::AgentUnreachable => {
             // This is longer than a lease that was granted just before.
@@ -183,6 +187,7 @@ pub(crate) async fn pause_failover(
     };
     let value = value.ok_or_else(|| Error::internal("a key that was paused is absent"))?;
     app.failover.cache_record(id, value.clone());
+    // The agent leaves the record unpaused if another node has taken over.
     if !value.record.paused {
         record_failovers(app, id, &value.record).await?;
         return Err(failed_over_error(&topology.cluster));
@@ -223,6 +228,7 @@ pub(crate) async fn record_failovers(
     leader_record: &LeaderRecord,
 ) -> Result<()> {
     let before = app.cluster(id).await?;
+    // The store has this primary already, so only the timings may be missing.
     if before.primary.as_ref() == Some(&leader_record.last_primary) {
         return complete_timeline(app, id, leader_record).await;
     }
@@ -237,6 +243,7 @@ pub(crate) async fn record_failovers(
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
     let new = store::nodes::get(&mut tx, &leader_record.last_primary).await?;
+    // Each former primary that is not fenced yet is a failover that has not been recorded.
     let mut takeover = None;
     for replaced in
         leader_record.replaced.iter().filter(|replaced| replaced.node != leader_record.last_primary)
@@ -267,7 +274,7 @@ pub(crate) async fn record_failovers(
             Some(LastFailover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
         store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;
     }
-    // Mainstay's own database may be from before a promotion.
+    // The new primary may be recorded as fenced if Mainstay's own database is an old copy.
     store::nodes::update(&mut tx, &Node { phase: None, ..new }).await?;
     cluster.primary = Some(leader_record.last_primary.clone());
     store::clusters::update(&mut tx, &cluster).await?;

@@ -13,11 +13,14 @@ use mainstay_operations::Tx;
 use mainstay_rpc::verbs::CheckCanStop;
 use mainstay_store as store;
 
+/// Whether the node served clients at its last probe, and is neither fenced nor being created or
+/// rebuilt.
 pub fn is_serving(app: &App, node: &Node) -> bool {
     node.phase.is_none() && app.observed(&node.id).is_serving()
 }
 
-/// Returns whether the cluster's nodes form a quorum.
+/// Whether the cluster is multi-primary, with an engine in which no node serves before a majority
+/// runs.
 pub async fn needs_quorum(app: &App, cluster: &Cluster) -> Result<bool> {
     Ok(cluster.is_multi_primary() && engines::needs_quorum(app, &cluster.engine).await?)
 }
@@ -61,13 +64,14 @@ pub async fn direct_clients_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) 
     store::clusters::update(tx, &row).await
 }
 
-/// An error if a node did not answer the last time: the cluster may serve all the same.
+/// Fails if a node did not answer its last probe, because that node may still be serving clients.
 pub fn require_all_answering(app: &App, topology: &Topology) -> Result<()> {
     let observations: Vec<_> = topology.nodes.iter().map(|n| (n, app.observed(&n.id))).collect();
     multi_primary::require_all_answer(topology.cluster.name.as_str(), &observations)
 }
 
-/// An error if the others would have no majority without this node.
+/// Fails if the others would have no majority without this node, or if the engine refuses its
+/// removal.
 pub async fn require_can_leave(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     probe::probe_cluster(app, topology).await?;
     let nodes: Vec<_> =
@@ -85,8 +89,8 @@ pub async fn require_can_move(app: &App, topology: &Topology, node: &Node) -> Re
     require_can_stop(app, topology, node, StopReason::Move).await
 }
 
-/// Asks the engine whether the node can stop. The engine may copy data to answer. That would end a
-/// dry run before it has checked the lock and the guard, so a dry run does not ask.
+/// Asks an engine that needs a quorum whether the node can stop. A dry run does not ask: the engine
+/// may copy data to answer, which would end the dry run before its remaining checks.
 async fn require_can_stop(
     app: &App,
     topology: &Topology,

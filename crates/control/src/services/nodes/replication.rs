@@ -87,7 +87,7 @@ pub(crate) async fn send_mode(app: &App, topology: &Topology, access: ClientAcce
         .map(drop)
 }
 
-/// An error unless the cluster can keep that mode.
+/// Fails if the engine lacks the mode, or if `strict` is asked for and all nodes are on one host.
 pub async fn validate_mode(app: &App, cluster: &Cluster, wanted: ReplicationMode) -> Result<()> {
     let engine = engines::get(app, &cluster.engine).await?;
     if wanted != ReplicationMode::Async && !engine.capabilities.iter().any(|c| c == "synchronous") {
@@ -105,7 +105,8 @@ pub async fn validate_mode(app: &App, cluster: &Cluster, wanted: ReplicationMode
     Ok(())
 }
 
-/// An error if `strict` would end with the removal of `node`.
+/// Fails if the cluster has strict replication, and removing `node` would leave all its nodes on
+/// one host.
 pub(crate) fn require_strict_mode_survives(topology: &Topology, node: &Node) -> Result<()> {
     let is_strict = topology.cluster.setup.replication == Some(ReplicationMode::Strict)
         && leader::spans_hosts(&topology.nodes);

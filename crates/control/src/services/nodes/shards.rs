@@ -58,8 +58,9 @@ pub fn serving_shard_states(
         .collect())
 }
 
-/// Stores the primaries of the latest probes. An operation that has set a phase decides them
-/// itself. Unless it `is_planned`, a change is stored as a failover.
+/// Stores the primaries that the latest probes found. Unless `is_planned`, a change is also
+/// recorded as a failover. Nothing is stored while the cluster has a phase, as its operation
+/// decides the primaries.
 pub async fn record_primaries(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let stored = store::clusters::get(&mut tx, cluster).await?;
@@ -92,7 +93,8 @@ pub async fn record_primaries(app: &App, cluster: &ClusterId, is_planned: bool) 
     store::commit(tx).await
 }
 
-/// Nodes tell clients of their endpoints, and take only a host name or an IPv4 address for that.
+/// Fails if the endpoints' address is IPv6 or unspecified. The nodes of shards send clients to each
+/// other's endpoints, and accept only a host name or an IPv4 address for that.
 pub fn validate_endpoint_address(address: Option<IpAddr>) -> Result<()> {
     match address.filter(|address| address.is_unspecified() || address.is_ipv6()) {
         None => Ok(()),

@@ -22,13 +22,14 @@ pub const GROUPS_OMITTED: &str = "the identity provider leaves out the groups, a
     more than 200; it must send only the groups that are assigned to the application, or app roles \
     for `--groups-claim roles`";
 
-/// An error if single sign-on is not set up.
+/// Returns the settings of single sign-on. Fails if it is not set up.
 pub async fn settings(conn: &mut Tx) -> Result<SsoSettings> {
     let why = "single sign-on is not set up; an administrator can do that with `mainstay sso set`";
     store::sso::settings(conn).await?.ok_or_else(|| Error::conflict(ErrorCode::SsoNotSet, why))
 }
 
-/// The provider as it is stored, with its current endpoints and keys.
+/// Returns the stored settings and the provider, with its current endpoints and keys. A failure to
+/// fetch those is also noted in `app.sso_failures`.
 pub async fn provider(app: &App) -> Result<(SsoSettings, IdentityProvider)> {
     let mut conn = app.store.read().await?;
     let settings = settings(&mut conn).await?;
@@ -58,7 +59,7 @@ pub async fn discover(
     Ok(provider)
 }
 
-/// Called before a password is accepted.
+/// Fails if single sign-on is required. Call it before a password is accepted.
 pub async fn require_passwords_allowed(app: &App) -> Result<()> {
     let settings = store::sso::settings(&mut *app.store.read().await?).await?;
     let Some(settings) = settings.filter(|settings| settings.required) else { return Ok(()) };
@@ -119,8 +120,9 @@ pub async fn require_token_allowed(conn: &mut Tx, token: &TokenRow, now: Time) -
     Err(Error::new(ErrorKind::Unauthenticated, ErrorCode::Unauthenticated, why))
 }
 
-/// The user whom a new token depends on. A token of a linked account passes its creator on, or its
-/// successors would outlast the role.
+/// Returns the user on whose rights a new token of this actor depends. If the actor is itself a
+/// token of a linked account, that is its own creator; otherwise it could create tokens that
+/// outlast the creator's role. For any other token the result is `None`.
 pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
     if let Some(person) = &actor.signed_in {
         return Ok(Some(person.user_id().clone()));
@@ -132,7 +134,8 @@ pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
     Ok(store::sso::account(&mut conn, &creator).await?.map(|account| account.user))
 }
 
-/// The person's account. A new client changes the subjects at Entra ID, so object IDs count too.
+/// Finds the account that is linked to this identity, by its subject or else by its object ID.
+/// Entra ID gives a person another subject when the client changes, but keeps the object ID.
 pub async fn account_of_person(
     conn: &mut Tx,
     issuer: &str,
@@ -149,7 +152,7 @@ pub async fn account_of_person(
 }
 
 /// Stores the groups that the provider has just named, and returns the user's rights with them. A
-/// user without any is signed out.
+/// user who is left without rights is signed out.
 pub async fn confirm(
     tx: &mut Tx,
     before: &LinkedAccount,
@@ -206,8 +209,8 @@ pub async fn suspend(tx: &mut Tx, account: &LinkedAccount, why: &str, now: Time)
     audit(tx, "suspendSsoAccount", &user, why, now).await
 }
 
-/// Makes a linked account one with a password again. Its tokens are revoked, as nothing would hold
-/// them to the user's groups any more.
+/// Turns a linked account back into one with a password. Its tokens are revoked, as the user's
+/// groups would no longer limit them.
 pub async fn unlink(tx: &mut Tx, user: &User, now: Time) -> Result<()> {
     if !store::sso::delete_account(tx, &user.id).await? {
         return Ok(());
@@ -223,6 +226,7 @@ pub async fn unlink(tx: &mut Tx, user: &User, now: Time) -> Result<()> {
     .await
 }
 
+/// Lists the rights in words, for the audit log.
 async fn describe(tx: &mut Tx, rights: &UserRights) -> Result<String> {
     let mut parts = Vec::new();
     if rights.administrator {

@@ -24,8 +24,8 @@ pub(crate) async fn find_for_new_copy(app: &App, backup: &Backup) -> Result<Opti
     Ok(None)
 }
 
-/// A node of the source on the host of the copy. The result is `None` unless `target` is a copy of
-/// the backup's cluster.
+/// Finds the best node of the backup's cluster on the host of `target`'s primary. The result is
+/// `None` unless `target` is a copy of that cluster and the backup can be restored.
 pub(crate) async fn find_on_same_host(
     app: &App,
     target: &Topology,
@@ -47,8 +47,9 @@ pub(crate) async fn find_on_same_host(
         .map(|node| node.id))
 }
 
-/// Nodes with the same rows differ in many pages, so the node that was backed up comes first. A
-/// backup that has yet to be made will probably read the same node as the last one.
+/// Returns the source's nodes, beginning with the one whose files are closest to the backup. Nodes
+/// with the same rows differ in many pages, so the node that was backed up comes first. A backup
+/// that has yet to be made will probably read the same node as the last one.
 async fn most_similar_first(app: &App, source: &Topology, backup: &Backup) -> Result<Vec<Node>> {
     let backed_up = match &backup.metadata {
         Some(metadata) => Some(metadata.node.clone()),

@@ -20,13 +20,14 @@ use mainstay_rpc::verbs::UNVERIFIED_LABEL;
 use std::time::Duration;
 
 const MAX_WAIT_SECONDS: u32 = 86_400;
-/// A verification that could not run is tried several times within this.
+/// How long an operation waits for a verification that could not run, which is retried meanwhile.
 const MAX_INTERRUPTED_SECONDS: u32 = 120;
 
 /// The kinds of storages with restic repositories. Only those know the hash of each chunk.
 const KINDS_WITH_HASHES: [&str; 3] = ["local", "s3", "sftp"];
 
-/// The copy of this backup with which the data of a cluster's copy can be compared.
+/// Returns a good stored copy of the backup that has the hash of each chunk, as the verification of
+/// a copied cluster needs those.
 pub(crate) fn comparable_copy(backup: &Backup) -> Option<&StoredCopy> {
     let has_hashes = |copy: &StoredCopy| KINDS_WITH_HASHES.contains(&copy.kind.as_str());
     backup.copies.iter().find(|copy| copy.is_good() && has_hashes(copy))
@@ -62,6 +63,7 @@ pub(crate) async fn require_verified(cx: &StepContext<App>, id: &ClusterId) -> R
                 Error::failed(ErrorCode::NotVerified, message).with_actions([refresh, skip])
             );
         }
+        // While it waits, this operation does not count against the limit of parallel operations.
         if slot.is_none() {
             slot = Some(cx.release_slot());
         }

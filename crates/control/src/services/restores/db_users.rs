@@ -32,6 +32,8 @@ async fn load_deleted_users(
     stored.map_or(Ok(vec![]), |list| serde_json::from_str(list.reveal()).map_err(Error::internal))
 }
 
+/// Remembers a deleted user, as data from before the deletion still contains that user. Only the
+/// latest [`MAX_DELETED_USERS`] are kept.
 pub(crate) async fn note_deleted(
     app: &App,
     tx: &mut Tx,
@@ -52,6 +54,8 @@ pub(crate) async fn note_deleted(
     .await
 }
 
+/// Loads the current and the deleted users of the cluster that some data comes from. `None` if its
+/// accounts are no longer stored.
 async fn load_origin(
     app: &App,
     conn: &mut AnyConnection,
@@ -68,8 +72,8 @@ async fn load_origin(
     }))
 }
 
-/// The users of a backup, or of a later point in time, for a cluster with these accounts. A restore
-/// renames the cluster's database.
+/// Returns the users that the backup contains, or with `until` the data of that time. A restore
+/// renames the cluster's own database, so their access to it is given the name that `target` has.
 pub(crate) async fn users_in_backup(
     app: &App,
     conn: &mut AnyConnection,
@@ -93,7 +97,8 @@ pub(crate) async fn users_in_backup(
     Ok(users)
 }
 
-/// Returns the users that an existing cluster would get with this backup, and does not have.
+/// Returns the users that an existing cluster would get with this backup, and does not have, marked
+/// as disabled. There are none if the engine does not store users with the data.
 pub(crate) async fn users_added_by_restore(
     app: &App,
     backup: &Backup,
@@ -110,7 +115,8 @@ pub(crate) async fn users_added_by_restore(
     Ok(if are_in_data { mark_disabled(users) } else { vec![] })
 }
 
-/// Like [`users_added_by_restore`], for the cluster's own data of an earlier time.
+/// Returns the users that the cluster's own data of the time `at` contains, and that the cluster no
+/// longer has. There are none if the engine does not store users with the data.
 pub(crate) async fn users_added_by_undo(
     app: &App,
     cluster: &ClusterId,
@@ -162,6 +168,7 @@ pub(crate) async fn undo_add(
     .await
 }
 
+/// Changes the cluster's accounts, and saves them if they differ.
 pub(crate) async fn change(
     app: &App,
     tx: &mut Tx,

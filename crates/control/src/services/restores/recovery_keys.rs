@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 /// The name of the secret with a project's default recovery key.
 pub(crate) const PROJECT_KEY_SECRET: &str = "recovery_key";
 
-/// All keys that can open the project's repositories, without Mainstay's own.
+/// Returns the same keys as [`all`]. Mainstay's own key for the repositories is not among them.
 pub async fn recovery_keys(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
     all(app, project).await
 }
@@ -26,6 +26,7 @@ pub(crate) fn restore_key_owner(restore: &RestoreId) -> String {
     format!("recover/{restore}")
 }
 
+/// Returns the recovery key that the user has given for this recovery.
 pub(crate) async fn load_restore_key(app: &App, restore: &RestoreId) -> Result<Secret> {
     let stored = store::secrets::get(
         &mut *app.store.read().await?,
@@ -47,14 +48,17 @@ pub struct AdditionalKey {
     pub created_at: Time,
 }
 
+/// The entry with the project's list of [`AdditionalKey`]s.
 pub(crate) fn additional_keys_entry(project: &ProjectId) -> String {
     format!("recovery_keys/{project}")
 }
 
+/// The entry with the [`fingerprint`] of the keys that the project's repositories have.
 pub(crate) fn applied_fingerprint_entry(project: &ProjectId) -> String {
     format!("recovery_keys_in_place/{project}")
 }
 
+/// The name of the secret that holds the recovery key called `name`.
 pub(crate) fn secret_name(name: &str) -> String {
     if name == DEFAULT_KEY_NAME {
         PROJECT_KEY_SECRET.into()
@@ -90,6 +94,7 @@ pub async fn all(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
     Ok(keys)
 }
 
+/// The entry with the time at which keys were last applied to the project's repositories.
 pub(crate) fn changed_at_entry(project: &ProjectId) -> String {
     format!("repository_keys_changed/{project}")
 }
@@ -135,6 +140,7 @@ pub async fn note_kit_exported(app: &App, project: &ProjectId, made_at: Time) ->
     store::commit(tx).await
 }
 
+/// Forgets that a kit was exported, so that [`kit_exported_at`] returns `None`.
 pub(crate) async fn forget_kit(tx: &mut Tx, project: &ProjectId) -> Result<()> {
     store::kv::delete(tx, &kit_exported_entry(project)).await
 }

@@ -25,6 +25,7 @@ use mainstay_store as store;
 /// an undo has another name.
 const PREVIOUS_DATA_PREFIX: &str = "previous-";
 
+/// Replaced data, by what replaced it. Each variant has the record that names the directory.
 pub(crate) enum ReplacedData {
     Restore(Box<Restore>),
     Upgrade(ClusterId, Box<PreviousVersion>),
@@ -33,6 +34,7 @@ pub(crate) enum ReplacedData {
 
 /// Returns all replaced data that the cluster has.
 pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<ReplacedData>> {
+    // Everything has expired by that time, so the query returns all restores with replaced data.
     let end_of_time = Time(i64::MAX);
     let restores =
         store::restores::with_expired_replaced_data(&mut *app.store.read().await?, end_of_time)
@@ -99,6 +101,7 @@ impl ReplacedData {
         }
     }
 
+    /// Returns the nodes that have a directory with this data.
     pub fn nodes(&self) -> Vec<NodeId> {
         match self {
             ReplacedData::Restore(restore) => {
@@ -131,8 +134,8 @@ impl ReplacedData {
         Ok(newest.is_some_and(|backup| backup.created_at > old.since).then(|| message.into()))
     }
 
-    /// This runs outside an operation and its lock. So it does nothing, and returns `false`, while
-    /// the cluster is in use.
+    /// Deletes the data and its record, and returns `true`. This runs outside an operation, so it
+    /// does nothing and returns `false` while an operation holds the cluster's lock.
     pub async fn delete(&self, app: &App) -> Result<bool> {
         if app.runner.lock_holder(self.cluster().as_str()).await?.is_some() {
             return Ok(false);
@@ -147,6 +150,7 @@ impl ReplacedData {
         store::commit(tx).await.map(|()| true)
     }
 
+    /// Removes the record of this data. No file is deleted.
     async fn forget(&self, tx: &mut Tx) -> Result<()> {
         match self {
             ReplacedData::Restore(restore) => {

@@ -60,11 +60,14 @@ fn times_key(storage: &StorageId) -> String {
     format!("{KEY_PREFIX}{storage}/turn")
 }
 
+/// The key of Mainstay's own last backup while it is withdrawn, so that it can count again if its
+/// snapshot returns.
 fn own_backup_key(storage: &StorageId) -> String {
     format!("{KEY_PREFIX}{storage}/missing_own_backup")
 }
 
-fn memory_key(storage: &StorageId, cluster: &ClusterId) -> String {
+/// The key of the [`ComparisonState`] of one cluster's repository.
+fn state_key(storage: &StorageId, cluster: &ClusterId) -> String {
     format!("{KEY_PREFIX}{storage}/{cluster}")
 }
 
@@ -80,6 +83,7 @@ pub(crate) async fn make_due(tx: &mut Tx, storage: &StorageId) -> Result<()> {
     store::kv::delete(tx, &times_key(storage)).await
 }
 
+/// Records that the storage was compared now, and is due again in `seconds`.
 pub(crate) async fn set_next(app: &App, storage: &StorageId, seconds: i64) -> Result<()> {
     let times = ComparisonTimes { at: app.now(), next_at: app.now().plus_seconds(seconds) };
     let mut tx = app.store.begin_write().await?;
@@ -87,15 +91,15 @@ pub(crate) async fn set_next(app: &App, storage: &StorageId, seconds: i64) -> Re
     store::commit(tx).await
 }
 
-/// The snapshots that a comparison has read, and has decided not to list.
+/// Returns the declined snapshots: those that a comparison has read, and has not given a record.
 pub(crate) async fn foreign_snapshots(
     app: &App,
     storage: &StorageId,
     cluster: &ClusterId,
 ) -> Result<BTreeSet<String>> {
-    let memory: Option<ComparisonState> =
-        store::kv::get_json(&mut *app.store.read().await?, &memory_key(storage, cluster)).await?;
-    Ok(memory.unwrap_or_default().declined)
+    let state: Option<ComparisonState> =
+        store::kv::get_json(&mut *app.store.read().await?, &state_key(storage, cluster)).await?;
+    Ok(state.unwrap_or_default().declined)
 }
 
 /// Deletes what is remembered of removed storages and clusters.
@@ -115,8 +119,9 @@ pub(crate) async fn forget_unused(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// A repository that does not exist is empty. But if a directory has no repository at all and is
-/// expected to, it may only not be mounted, which is an error.
+/// Lists the repository's snapshots. One that does not exist counts as empty. But with
+/// `is_expected`, a directory without any repository is an error, as its disk may only be
+/// unmounted.
 async fn list_snapshots(
     app: &App,
     repository: &RepositoryRef,
@@ -155,6 +160,7 @@ pub(crate) async fn compare_own_backup(app: &App, row: &StorageRow) -> Result<bo
     let status_key = self_backup::status_key(row);
     let mut status: SelfBackupStatus =
         store::kv::get_json(&mut tx, &status_key).await?.unwrap_or_default();
+    // A new backup was made while the storage was listed.
     if status.last != recorded {
         return Ok(false);
     }
@@ -177,7 +183,9 @@ pub(crate) struct Comparison<'a> {
     pub app: &'a App,
     pub row: &'a StorageRow,
     pub cluster: &'a Cluster,
+    /// Older WAL is about to be deleted.
     pub wal_needed_from: Option<Time>,
+    /// When Mainstay's own database was last recovered.
     pub recovered_at: Option<Time>,
     /// Whether snapshots without a record may get one.
     pub adopts: bool,
@@ -191,6 +199,7 @@ struct Inspection {
 }
 
 impl Comparison<'_> {
+    /// Reads the cluster's records, and what earlier comparisons have found.
     pub async fn load(&self, conn: &mut Tx) -> Result<(Records, ComparisonState)> {
         let id = &self.cluster.id;
         let records = Records {
@@ -202,20 +211,21 @@ impl Comparison<'_> {
             wal_needed_from: self.wal_needed_from,
             recovered_at: self.recovered_at,
         };
-        let memory: Option<ComparisonState> =
-            store::kv::get_json(conn, &memory_key(&self.row.id, id)).await?;
-        Ok((records, memory.unwrap_or_default()))
+        let state: Option<ComparisonState> =
+            store::kv::get_json(conn, &state_key(&self.row.id, id)).await?;
+        Ok((records, state.unwrap_or_default()))
     }
 
-    async fn save(&self, tx: &mut Tx, memory: &ComparisonState) -> Result<()> {
-        let key = memory_key(&self.row.id, &self.cluster.id);
-        if *memory == ComparisonState::default() {
+    async fn save(&self, tx: &mut Tx, state: &ComparisonState) -> Result<()> {
+        let key = state_key(&self.row.id, &self.cluster.id);
+        if *state == ComparisonState::default() {
             return store::kv::delete(tx, &key).await;
         }
-        store::kv::put_json(tx, &key, memory).await
+        store::kv::put_json(tx, &key, state).await
     }
 
-    /// Returns what is missing, and the number of records that were added or are good again.
+    /// Compares the records with the repository and corrects them. Returns what is missing, and the
+    /// number of records that were added or are good again.
     pub async fn run(&self) -> Result<(Vec<Entry>, usize)> {
         let app = self.app;
         let began_at = app.now();
@@ -229,33 +239,36 @@ impl Comparison<'_> {
         listed.retain(|snapshot| snapshot.label.cluster == self.cluster.id);
 
         let mut tx = app.store.begin_write().await?;
-        let (after, mut memory) = self.load(&mut tx).await?;
-        let mut differences = comparison::compare(&before, &after, &listed, &mut memory, app.now());
+        // First step: withdraw the records whose snapshot is missing.
+        let (after, mut state) = self.load(&mut tx).await?;
+        let mut differences = comparison::compare(&before, &after, &listed, &mut state, app.now());
         // Another installation made the repository, and may still write there.
         if !self.adopts || repository.project != self.cluster.project {
             differences.unrecorded.clear();
         }
         let lost: Vec<Entry> = differences.missing.iter().filter(|e| e.is_good).cloned().collect();
         self.set_damage(&mut tx, &after, &lost, Some(WHY_MISSING)).await?;
-        if !listed.is_empty() && differences.unrecorded.is_empty() && memory.postponed.is_empty() {
-            memory.complete_at = Some(began_at);
+        if !listed.is_empty() && differences.unrecorded.is_empty() && state.postponed.is_empty() {
+            state.complete_at = Some(began_at);
         }
-        self.save(&mut tx, &memory).await?;
+        self.save(&mut tx, &state).await?;
         store::commit(tx).await?;
         if differences.returned.is_empty() && differences.unrecorded.is_empty() {
             return Ok((differences.missing, 0));
         }
 
+        // Second step: read the returned and unrecorded snapshots. That takes time, so the records
+        // are compared again, and only the differences that still hold are corrected.
         let inspection = self.inspect(repository, &listed, &differences).await?;
         let mut tx = app.store.begin_write().await?;
-        let (mut records, mut memory) = self.load(&mut tx).await?;
-        let fresh = comparison::compare(&before, &records, &listed, &mut memory, app.now());
+        let (mut records, mut state) = self.load(&mut tx).await?;
+        let fresh = comparison::compare(&before, &records, &listed, &mut state, app.now());
         differences.returned.retain(|entry| fresh.returned.contains(entry));
         differences.unrecorded.retain(|snapshot| fresh.unrecorded.contains(snapshot));
         let recovered_count =
-            self.record(&mut tx, &mut records, &mut memory, &differences, &inspection).await?;
+            self.record(&mut tx, &mut records, &mut state, &differences, &inspection).await?;
         let missing = self.without_replaced(&mut tx, &records, fresh.missing).await?;
-        self.save(&mut tx, &memory).await?;
+        self.save(&mut tx, &state).await?;
         damage::update_health(&mut tx, &self.row.id).await?;
         store::commit(tx).await?;
         let unchecked = inspection.backups.iter().find(|backup| backup.unchecked);
@@ -308,14 +321,14 @@ impl Comparison<'_> {
         listed: &[Snapshot],
         differences: &Differences,
     ) -> Result<Inspection> {
-        let mut described = (vec![], vec![]);
+        let mut backups: Vec<DiscoveredBackup> = vec![];
+        let mut parts: Vec<DiscoveredWalPart> = vec![];
         if !differences.unrecorded.is_empty() {
             let mut snapshots = differences.unrecorded.clone();
             snapshots.extend(listed.iter().filter(|s| s.label.kind == TEST_RESULTS_KIND).cloned());
             let verb = DescribeSnapshots { repository: repository.clone(), snapshots };
-            described = self.app.agent.call(&verb).await?;
+            (backups, parts) = self.app.agent.call(&verb).await?;
         }
-        let (backups, parts): (Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>) = described;
         let mut snapshots: Vec<String> =
             differences.returned.iter().map(|e| e.snapshot.clone()).collect();
         snapshots.extend(backups.iter().filter(|b| b.error.is_none()).map(|b| b.snapshot.clone()));
@@ -329,12 +342,13 @@ impl Comparison<'_> {
         Ok(Inspection { backups, parts, damaged })
     }
 
+    /// Marks the returned snapshots as good, and adopts, declines or postpones the unrecorded ones.
     /// Returns the number of records that were added or are good again.
     async fn record(
         &self,
         tx: &mut Tx,
         records: &mut Records,
-        memory: &mut ComparisonState,
+        state: &mut ComparisonState,
         differences: &Differences,
         inspection: &Inspection,
     ) -> Result<usize> {
@@ -343,7 +357,7 @@ impl Comparison<'_> {
         returned.retain(|entry| !inspection.damaged.contains(&entry.snapshot));
         self.set_damage(tx, records, &returned, None).await?;
         for entry in &returned {
-            memory.missing.remove(&entry.snapshot);
+            state.missing.remove(&entry.snapshot);
         }
         records.parts = store::wal::parts(tx, &self.cluster.id).await?;
         let mut recovered_count = returned.len();
@@ -364,16 +378,16 @@ impl Comparison<'_> {
             let claim = &provenance(&backup.facts).claim;
             let is_foreign = comparison::is_foreign(&own, claim);
             if is_foreign {
-                memory.foreign_since = Some(memory.foreign_since.unwrap_or(claim.at).min(claim.at));
+                state.foreign_since = Some(state.foreign_since.unwrap_or(claim.at).min(claim.at));
             }
             let is_declined = is_foreign
-                || records.has_deleted(backup, &own, memory)
+                || records.has_deleted(backup, &own, state)
                 || matches!(
                     adoption::adopt(tx, self.cluster, self.row, kind, backup, now).await?,
                     Adoption::Declined(_)
                 );
             if is_declined {
-                memory.declined.insert(backup.snapshot.clone());
+                state.declined.insert(backup.snapshot.clone());
             } else {
                 recovered_count += 1;
             }
@@ -385,8 +399,8 @@ impl Comparison<'_> {
             if inspection.damaged.contains(&part.snapshot) || !undecided.remove(&part.snapshot) {
                 continue;
             }
-            if !records.should_record_part(&part, memory) {
-                memory.declined.insert(part.snapshot);
+            if !records.should_record_part(&part, state) {
+                state.declined.insert(part.snapshot);
                 continue;
             }
             let part = wal_catalogue::part_from_listing(&self.cluster.id, &self.row.id, part);
@@ -395,7 +409,7 @@ impl Comparison<'_> {
             recovered_count += 1;
         }
         for snapshot in undecided.iter().chain(&inspection.damaged) {
-            memory.postponed.insert(snapshot.clone(), now);
+            state.postponed.insert(snapshot.clone(), now);
         }
         Ok(recovered_count)
     }

@@ -24,7 +24,7 @@ use sqlx::AnyConnection;
 use std::collections::{HashMap, HashSet};
 
 const KEY_PREFIX: &str = "full_reads/";
-/// A restore test is overdue this long after the budget must have allowed it.
+/// A postponed restore test is overdue this long after the longest interval that its budget causes.
 const LATE_DAYS: i64 = 8;
 
 fn key(storage: &StorageId, cluster: &ClusterId) -> String {
@@ -76,8 +76,8 @@ async fn update_history<T>(
     store::commit(tx).await.map(|()| result)
 }
 
-/// Asks the storage for the size of the cluster's repository. An error means that it cannot be read
-/// now.
+/// Asks the storage for the size of the cluster's repository, and stores it in the read history.
+/// The time of the attempt is stored even if it fails.
 pub(crate) async fn measure(app: &App, storage: &StorageId, cluster: &Cluster) -> Result<()> {
     let repository = repositories::repository(app, cluster, storage).await?;
     let usage = app.agent.call(&GetRepositoryUsage { repository }).await;
@@ -90,8 +90,8 @@ pub(crate) async fn measure(app: &App, storage: &StorageId, cluster: &Cluster) -
     usage.map(drop)
 }
 
-/// How many bytes one read downloads. Borg reads each backup separately, whatever data it shares
-/// with others.
+/// Estimates how many bytes one read downloads. A restore test reads the newest backup, and a scrub
+/// the whole repository. Borg reads each backup separately, whatever data it shares with others.
 pub(crate) async fn estimate(
     conn: &mut AnyConnection,
     row: &StorageRow,
@@ -207,6 +207,8 @@ pub(crate) async fn without_postponed_tests(
     Ok(remaining)
 }
 
+/// Whether a read budget explains why the cluster had no restore test lately. That needs a budget
+/// on every storage with a good copy of the last backup, and no latest test that did not pass.
 async fn is_test_postponed(app: &App, id: &ClusterId) -> Result<bool> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, id).await?;
@@ -214,9 +216,9 @@ async fn is_test_postponed(app: &App, id: &ClusterId) -> Result<bool> {
     // A backup that cannot be read excuses nothing.
     let Ok(Some(backup)) = store::backups::last_good(&mut conn, id).await else { return Ok(false) };
     let good_copies = backup.copies.iter().filter(|copy| copy.is_good());
-    let of_copies: Option<Vec<u32>> =
+    let budgets_of_copies: Option<Vec<u32>> =
         good_copies.map(|copy| budgets.get(&copy.storage).copied()).collect();
-    let largest = of_copies.and_then(|all| all.into_iter().max());
+    let largest = budgets_of_copies.and_then(|all| all.into_iter().max());
     let Some(interval) = largest.and_then(read_budget::longest_test_interval_seconds) else {
         return Ok(false);
     };

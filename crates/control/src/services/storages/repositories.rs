@@ -14,6 +14,7 @@ use mainstay_model::{
 };
 use mainstay_store as store;
 
+/// The name of the secret that [`own_key`] returns.
 pub(crate) const OWN_KEY_SECRET: &str = "repository_key";
 pub(crate) const PRUNED_PREFIX: &str = "pruned/";
 
@@ -26,6 +27,7 @@ pub async fn repository(
     build_repository_ref(app, &cluster.project, &cluster.id, &cluster.engine, storage).await
 }
 
+/// Like [`repository`], for the cluster of a backup.
 pub async fn repository_of_backup(
     app: &App,
     backup: &Backup,
@@ -91,6 +93,8 @@ pub(crate) fn pruned_at_entry(cluster: &ClusterId) -> String {
     format!("{PRUNED_PREFIX}{cluster}")
 }
 
+/// Returns the project ID in the path of the cluster's repositories. That is `project`, unless
+/// another installation made them.
 pub(crate) async fn path_project(
     app: &App,
     project: &ProjectId,

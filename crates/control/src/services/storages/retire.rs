@@ -53,7 +53,8 @@ pub(crate) async fn forget_contents(tx: &mut Tx, row: &StorageRow) -> Result<()>
     store::undeletable_objects::remove_of_storage(tx, &row.id).await
 }
 
-/// Clusters, schedules and WAL archives that write to `old` write to `new` from now on.
+/// Makes the clusters, schedules and WAL archives that write to `old` write to `new`. A schedule's
+/// retention for `old` goes to `new`, unless the schedule already uses `new`.
 pub(crate) async fn redirect(tx: &mut Tx, old: &StorageRow, new: &StorageId) -> Result<()> {
     cluster_storages::substitute(tx, &old.id, new).await?;
     for mut schedule in store::schedules::of_storage(tx, &old.project, &old.id).await? {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// Storages that refused a deletion, and why.
 pub type Refusals = BTreeMap<StorageId, String>;
 
-/// Records the result of a deletion.
+/// Adds the storage to `refusals` if it refused this deletion, and removes it otherwise.
 pub(crate) fn track_refusal(refusals: &mut Refusals, storage: &StorageId, deleted: DeleteOutcome) {
     match deleted.refusal {
         Some(why) => drop(refusals.insert(storage.clone(), why)),
@@ -43,7 +43,8 @@ pub(crate) async fn forget_backup(
     store::backups::delete(tx, &backup.id).await
 }
 
-/// Marks one copy of the backup as expired, and records its snapshot if it still exists.
+/// Marks the backup's copy in this storage as expired if it is being deleted, and records its
+/// snapshot if that still exists. The caller saves the backup.
 pub(crate) async fn forget_copy(
     tx: &mut Tx,
     backup: &mut Backup,
@@ -94,7 +95,8 @@ fn backup_snapshot_record(
     }
 }
 
-/// Records the snapshots of an unfinished backup that still exist.
+/// Records the `published` snapshots of an unfinished backup, if the storage refused to delete
+/// them.
 pub(crate) async fn record_unfinished_snapshots(
     app: &App,
     backup: &Backup,

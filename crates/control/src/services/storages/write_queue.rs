@@ -26,7 +26,8 @@ impl Drop for WritePermit {
 }
 
 /// Waits for permission to write to all these storages. The members of a group share one
-/// permission, as they have to write at the same time.
+/// permission, as they have to write at the same time. `is_automatic` says that no user asked for
+/// the operation.
 pub(crate) async fn acquire_permit(
     cx: &StepContext<App>,
     is_automatic: bool,
@@ -45,6 +46,7 @@ pub(crate) async fn acquire_permit(
     let mut permit = WritePermit { app: cx.app.clone(), order, waited: false };
     let mut released_slot = None;
     loop {
+        // The wake-up is enabled before the queue is read, so that no change in between is missed.
         let changed = queue.changed.notified();
         tokio::pin!(changed);
         changed.as_mut().enable();
@@ -52,6 +54,7 @@ pub(crate) async fn acquire_permit(
             return Ok(permit);
         };
         permit.waited = true;
+        // While it waits, this operation does not count against the limit of parallel operations.
         released_slot.get_or_insert_with(|| cx.release_slot());
         cx.progress(None, &message);
         tokio::select! {
