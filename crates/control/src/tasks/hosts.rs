@@ -26,6 +26,7 @@ const RENEW_DAYS_LEFT: i64 = 60;
 pub async fn all(app: &App) -> Result<()> {
     let others = app.agent.joined_hosts();
     join_all(others.iter().map(|entry| update_host(app, entry))).await;
+    // A single host has no tunnels, but its gateway gets the floating address with their table.
     if others.is_empty() && app.options.shared_address.floating.is_none() {
         Ok(())
     } else {
@@ -94,7 +95,7 @@ async fn send_standby_config(app: &App, host: &Host) -> Result<()> {
 }
 
 /// Renews the certificate if it expires soon or lacks the endpoints' names, which may change with
-/// each start.
+/// each start. `has_names` says whether the host has got them since this start.
 async fn renew_certificate(app: &App, host: &Host, has_names: bool) -> Result<()> {
     let lacks_names = !has_names && !app.options.shared_address.names().is_empty();
     let Some(member) = host

@@ -45,6 +45,7 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
     let _entered = Box::leak(Box::new(threads)).enter();
     let mut tasks = Tasks { app, shutdown, overrides };
     spawn_all(&mut tasks);
+    // Each task has removed its own overrides, so those that are left name no task.
     if let Some(name) = tasks.overrides.disabled.first() {
         return Err(Error::invalid(
             "disable_task",
@@ -57,8 +58,9 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
     Ok(())
 }
 
-/// A replaced control plane only shows its own nodes and delivers its alert. A heartbeat would hide
-/// a failure of the leading one.
+/// Starts the few tasks of a control plane that another one has replaced: it only shows its own
+/// nodes and delivers its alert. It sends no heartbeat, which would hide a failure of the leading
+/// one.
 pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(monitoring::deliver::run(app.clone(), shutdown.clone()));
     for task in periodic(app).into_iter().filter(|task| task.name == OBSERVE) {
@@ -66,8 +68,8 @@ pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
     }
 }
 
-/// The tasks before the loop also run when they are woken, so they have their own loops around
-/// [`supervisor::run_supervised`].
+/// Spawns every task that is not disabled. Those that are named here also run when they are woken,
+/// so they have their own loops around [`supervisor::run_supervised`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
     let app = tasks.app;
     let shutdown = tasks.shutdown;
@@ -94,7 +96,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     }
 }
 
-/// The tasks that only the time starts. Each call gives them a new state.
+/// Returns the tasks that run at a fixed interval. Each call gives them a new state.
 #[expect(clippy::too_many_lines, reason = "one line for each task")]
 pub fn periodic(app: &App) -> Vec<Periodic> {
     let mut tasks = PeriodicList::default();
@@ -304,6 +306,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.0
 }
 
+/// A task that runs at a fixed interval. `run` does one round.
 pub struct Periodic {
     pub name: &'static str,
     pub period: Duration,
@@ -325,7 +328,8 @@ impl PeriodicList {
         self.0.push(Periodic { name, period, run: Box::new(move |app| Box::pin(run(app))) });
     }
 
-    /// The state outlives each run, also one that panics.
+    /// Adds a task that gets the same state in each run. The state outlives each run, also one that
+    /// panics.
     fn with_state<S: Default + Send + 'static>(
         &mut self,
         name: &'static str,
@@ -352,6 +356,7 @@ struct Tasks<'a> {
 }
 
 impl Tasks<'_> {
+    /// Whether the task may run. It consumes the task's override, so call it once for each name.
     fn is_enabled(&mut self, name: &str) -> bool {
         let is_disabled = self.overrides.disabled.remove(name);
         if is_disabled {

@@ -40,6 +40,7 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
             Some(topology) => {
                 topology.nodes.iter().all(|node| !app.agent.is_unreachable(node.host.as_ref()))
             }
+            // Without a known cluster, the operation may need any host.
             None => {
                 app.agent.joined_hosts().iter().all(|entry| entry.last_seen.health_error.is_none())
             }

@@ -26,7 +26,8 @@ const WAKE_DELAY: Duration = Duration::from_secs(2);
 
 type Run = for<'a> fn(&'a App) -> BoxFuture<'a, Result<()>>;
 
-/// Runs `task` once, records its result, and logs an error.
+/// Runs `task` once, records its result, and logs an error. Returns `None` after an error or a
+/// panic.
 pub async fn run_supervised<T>(
     app: &App,
     task: &'static str,
@@ -67,8 +68,8 @@ pub(super) async fn repeat(
     }
 }
 
-/// Turns a panic of work that `task` spawns into an error. The alert is raised here, as any task
-/// may be the one that panics.
+/// Runs `work` for `task`, and turns a panic into an error. It raises the alert itself, as the task
+/// that settles these alerts may be the one that panics.
 pub async fn catch_panic<T>(
     app: &App,
     task: &'static str,
@@ -87,6 +88,7 @@ pub async fn catch_panic<T>(
     Err(Error::internal(format!("the background task {task} panicked")))
 }
 
+/// Keeps an alert open for each task that has panicked recently, or has not succeeded since.
 pub async fn settle_alerts(app: &App) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let now = app.now();

@@ -44,7 +44,8 @@ pub(crate) const NAME: &str = "archive_wal";
 /// How long after a base backup was started it may be requested again.
 const BASE_RETRY_SECONDS: i64 = 120;
 
-/// These operations replay WAL into a temporary instance, and have no row among the restores.
+/// Whether any cluster has an active operation that may replay WAL into a temporary instance. Such
+/// operations have no row among the restores.
 async fn has_temporary_restore(app: &App) -> Result<bool> {
     for kind in [Drill::KIND, Extract::KIND, OpenBackup::KIND] {
         let active = OperationFilter {
@@ -104,6 +105,8 @@ async fn find_cluster(app: &App, id: &ClusterId) -> Result<Option<Cluster>> {
     app.cluster(id).await.optional()
 }
 
+/// Does one round of archiving for the cluster: collects WAL, starts the uploads, and makes sure
+/// that there is a base backup. Ends the archive if the cluster is deleted or no longer wants one.
 async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
     let Some(cluster) = find_cluster(app, id).await?.filter(|c| c.deleted_at.is_none()) else {
         return stop_and_remove_state(app, id, vec![]).await;
@@ -146,7 +149,7 @@ async fn update_stopped(app: &Arc<App>, cluster: &Cluster, config: &PitrConfig) 
     let lacking: Vec<&StorageId> = config.storages.iter().filter(lacks).collect();
     if lacking.is_empty() {
         ensure_base_backup(app, cluster, config).await?;
-        // Otherwise the WAL would be stored again after it has expired.
+        // Without this mark, the WAL would be stored again after it has expired.
         let mut tx = app.store.begin_write().await?;
         if LastWrites::load(&mut tx, &cluster.id).await?.as_ref() == Some(&last_writes) {
             let archived = LastWrites { is_archived: true, ..last_writes.clone() };
@@ -188,7 +191,8 @@ async fn end_archive(app: &App, cluster: &Cluster) -> Result<()> {
     stop_and_remove_state(app, &cluster.id, topology.plans()?).await
 }
 
-/// A replaced part is deleted with the next upload, and none follows the last.
+/// Deletes the replaced parts of an archive that ends. A replaced part is deleted with the next
+/// upload, and none follows the last.
 async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
     let archive = app.wal_archive_state(&cluster.id).await?.unwrap_or_default();
     if wal_catalogue::is_in_use(&mut *app.store.read().await?, &cluster.id).await? {
@@ -236,6 +240,7 @@ async fn record_spool_status(
     let mut to_upload = None;
     match spool {
         Err(e) => set_failure(&mut archive.last_error, now, e.message),
+        // The chain has ended in the meantime, so this status is out of date.
         Ok((chain, _)) if archive.chain.as_ref() != Some(&chain) => {}
         Ok((_, SpoolStatus { broken: Some(why), .. })) => {
             tracing::warn!("the WAL archive of cluster {} has a gap: {why}", cluster.name);
@@ -332,10 +337,11 @@ async fn upload_part(
     let (mut from, growing_part) = wal_archiver::next_part(&parts, storage, chain, app.now());
     // The spool still has the part that grows, so a damaged one is stored again.
     let is_undamaged = growing_part.is_none_or(|part| part.damage.is_none());
-    let complete =
+    let up_to_date_parts =
         parts.iter().filter(is_in_chain).filter(|p| p.to >= reached.bytes && is_undamaged);
-    let complete = complete.max_by_key(|p| p.until);
-    if let Some(last) = complete {
+    let newest_up_to_date = up_to_date_parts.max_by_key(|p| p.until);
+    // The storage has all WAL, so only the time has moved on. Usually it is enough to record that.
+    if let Some(last) = newest_up_to_date {
         if !offsite::needs_idle_uploads(app, cluster, storage).await? {
             return extend_part_time(app, cluster, last, reached.at).await;
         }
@@ -345,7 +351,7 @@ async fn upload_part(
         {
             return set_storage_error(app, &cluster.id, storage, None).await;
         }
-        // A part has at least one piece.
+        // The last segment is uploaded again with the new time, as a part cannot be empty.
         from = from.min(last.to.saturating_sub(1));
     }
     let (pending, garbage) = reserve_part_id(app, &cluster.id, storage, chain).await?;
@@ -420,8 +426,9 @@ async fn reserve_part_id(
     Ok((id, garbage))
 }
 
-/// Records the new part. The part that it replaces is deleted with the next one. Deleted parts are
-/// removed from the list, even if the storage refused the deletion.
+/// Records the new part, which ends at `end`. The part that it has `replaced` is deleted with the
+/// next upload. `removed` are the earlier replaced parts that this upload has deleted; if the
+/// storage answered with a `refusal`, they are recorded as undeletable.
 async fn record_part(
     app: &App,
     cluster: &Cluster,
@@ -430,6 +437,7 @@ async fn record_part(
     (removed, refusal): (&[SupersededPart], Option<&str>),
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
+    // Without a refusal, the loop does not run.
     for (old, why) in removed.iter().zip(refusal.iter().cycle()) {
         let deleted_part = WalPart {
             id: old.part.clone(),
@@ -473,7 +481,7 @@ async fn record_part(
     store::commit(tx).await
 }
 
-/// There was no new WAL, so the stored WAL is complete up to now.
+/// Records that the part `last` has every write up to `at`, as there was no new WAL since.
 async fn extend_part_time(app: &App, cluster: &Cluster, last: &WalPart, at: Time) -> Result<()> {
     if last.until < at {
         let mut tx = app.store.begin_write().await?;

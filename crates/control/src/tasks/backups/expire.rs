@@ -69,11 +69,13 @@ async fn clusters_to_check(app: &App) -> Result<BTreeSet<ClusterId>> {
     Ok(clusters)
 }
 
-/// An error in one cluster does not affect the others.
+/// Applies retention to these clusters, and returns the clock reading that it used. An error in one
+/// cluster does not affect the others.
 async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
     let clock = record_run_time(app).await?;
     for cluster in &clusters {
-        if let Err(e) = sweep::run(app, cluster, clock, false).await {
+        let is_confirmed = false;
+        if let Err(e) = sweep::run(app, cluster, clock, is_confirmed).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "retention did not run for cluster {cluster}: {e}"
@@ -85,7 +87,8 @@ async fn apply_to(app: &App, clusters: BTreeSet<ClusterId>) -> Result<Clock> {
 
 const LAST_RUN_KEY: &str = "retention/last_look";
 
-/// Returns the current time with that of the previous run, so that a jump of the clock shows.
+/// Stores the time of this run. Returns it with that of the previous run, so that a jump of the
+/// clock shows.
 async fn record_run_time(app: &App) -> Result<Clock> {
     let mut tx = app.store.begin_write().await?;
     let last = store::kv::get(&mut tx, LAST_RUN_KEY).await?.as_deref().and_then(Time::parse);

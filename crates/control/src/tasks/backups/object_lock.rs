@@ -54,8 +54,8 @@ pub async fn lock_all(app: &App) -> Result<()> {
     settle_alerts(app).await
 }
 
-/// Raises one alert for each storage with a lock that failed and is still needed. A storage that is
-/// down has no check that says it can lock, so its open alert is decided too.
+/// Raises one alert for each storage with a lock that failed and is still needed. A storage with an
+/// open alert is examined even if its last check did not find object lock, as it may only be down.
 async fn settle_alerts(app: &App) -> Result<()> {
     let mut conn = app.store.read().await?;
     let mut conditions = vec![];
@@ -118,7 +118,8 @@ async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<O
     Ok(locks)
 }
 
-/// Checks the latest backups only, which have no lock yet.
+/// Like [`lock_all`], for only the first page of each storage's backups, where new ones are. It
+/// changes no alerts.
 pub async fn lock_newest(app: &App) -> Result<()> {
     let lockable = lockable_storages(app).await?;
     let mut retained = RetainedBackups::default();
@@ -253,6 +254,8 @@ async fn lock_copy(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -
     store::commit(tx).await
 }
 
+/// Asks the storage to lock the snapshot, and returns the record of the attempt, with its error if
+/// it failed.
 async fn request_lock(
     app: &App,
     repository: RepositoryRef,
@@ -271,7 +274,7 @@ async fn request_lock(
     }
 }
 
-/// A storage cannot shorten a lock, so the later end counts.
+/// Returns the new record with the later of the two ends, as a storage cannot shorten a lock.
 fn with_later_end(new_lock: ObjectLock, before: Option<&ObjectLock>) -> ObjectLock {
     ObjectLock { until: new_lock.until.max(before.and_then(|l| l.until)), ..new_lock }
 }
@@ -306,6 +309,8 @@ async fn lock_wal_archive(app: &App, id: &ClusterId, lockable: &HashSet<StorageI
     Ok(())
 }
 
+/// Returns the part with the end of its new lock, if it has no lock or that ends soon. `days` is
+/// the length of the recovery window.
 fn required_part_lock(part: WalPart, days: i64, now: Time) -> Option<(WalPart, Time)> {
     let min_until = now.plus_seconds(RENEW_SECONDS);
     let until = part.until.plus_days(days).max(now.plus_seconds(SPAN_SECONDS));

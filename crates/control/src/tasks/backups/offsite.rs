@@ -18,6 +18,7 @@ use mainstay_model::{
 };
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
 
+/// Starts an operation for each queued copy that can start now.
 pub async fn start_copies(app: &App) -> Result<()> {
     let queued = copy_queue::entries(&mut *app.store.read().await?).await?;
     for entry in &queued {
@@ -30,8 +31,8 @@ pub async fn start_copies(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// The entry leaves the queue together with the start of its copy, or if no copy is needed any
-/// more.
+/// Submits the copy, and removes the entry from the queue in the same transaction. An entry whose
+/// copy is no longer possible is only removed, and one whose backup still runs stays.
 async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
     let (backup_id, storage_id) = entry;
     let mut tx = app.store.begin_write().await?;
@@ -64,6 +65,8 @@ async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
     Ok(())
 }
 
+/// Raises and clears the alerts about off-site storages that are behind. It also queues the last
+/// backup of each stopped cluster that still has to be copied off-site.
 pub async fn settle_alerts(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let clusters: Vec<&Cluster> = cache.not_deleting().map(|topology| &topology.cluster).collect();
@@ -84,8 +87,9 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::OffsiteBehind], &conditions).await
 }
 
-/// A stopped cluster makes no next backup. So its last one is also copied to the storages that it
-/// has got since, as by a change of the encryption key. A copy that has failed is retried elsewhere.
+/// Queues a stopped cluster's last backup for the off-site storages that have no record of it, such
+/// as the successor after a change of the encryption key. No later backup would go there. Failed
+/// copies are left to the task `retry_copies`.
 async fn queue_last_backup(app: &App, cluster: &Cluster, backup: &BackupId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let Some(backup) = store::backups::get(&mut tx, backup).await.optional()? else {
@@ -97,7 +101,8 @@ async fn queue_last_backup(app: &App, cluster: &Cluster, backup: &BackupId) -> R
     store::commit(tx).await
 }
 
-/// No other alert watches the backups of a deleted cluster.
+/// Returns an alert condition for each final backup with a failed copy. No other alert watches the
+/// backups of a deleted cluster.
 async fn partial_final_backups(app: &App) -> Result<Vec<AlertCondition>> {
     let filter = BackupFilter {
         status: Some(BackupStatus::Partial),
@@ -108,13 +113,13 @@ async fn partial_final_backups(app: &App) -> Result<Vec<AlertCondition>> {
         .await?
         .items;
     let condition = |backup: &Backup| {
-        let copy = backup
+        let failed_copy = backup
             .copies
             .iter()
             .find(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none())?;
         let id = &backup.id;
         let name = &backup.cluster_name;
-        let storage = &copy.storage_name;
+        let storage = &failed_copy.storage_name;
         let copy = ActionKind::CopyBackup.target(id).with_args(format!("--storage {storage}"));
         let message = format!("the final backup of {name} is not in storage {storage}; run {copy}");
         let message = Message::new(message, [copy]);

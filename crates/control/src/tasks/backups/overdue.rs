@@ -57,6 +57,7 @@ pub async fn all(app: &App) -> Result<()> {
     let is_open = |c: &AlertCondition| {
         active_alerts.iter().any(|a| c.is_about(a.condition.kind, &a.condition.object))
     };
+    // Alerts about damaged nodes share a kind with this task's, but the task `health` clears them.
     let is_decided =
         |c: &AlertCondition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::owns_alert(c);
     alerts::settle_where(app, is_decided, &overdue::merge_storage_conditions(conditions, is_open))
@@ -191,6 +192,7 @@ impl LatestBackups {
     ) -> Result<BackupSummary> {
         let passed_at = self.test_passed_at.get(cluster).copied();
         let failed_at = self.test_failed_at.get(cluster).copied();
+        // A failed restore test counts only until a later one passes.
         let failed_at = failed_at.filter(|f| passed_at.is_none_or(|p| p < *f));
         let newest = self.good.remove(cluster).transpose()?;
         // A manual backup counts for a schedule if it is in all the schedule's storages. Backups of

@@ -15,11 +15,13 @@ use mainstay_store::{self as store, Paging, storages::StorageRow};
 use std::{sync::Arc, time::Duration};
 
 const MAX_TRIES: u32 = 5;
-/// How often this task runs, unless the first retry is due sooner.
+/// The longest pause between two runs of this task.
 const PERIOD_SECONDS: i64 = 20;
 /// How often an off-site storage that fails is checked while a copy waits for it.
 const CHECK_SECONDS: f64 = 15.0;
 
+/// The pause between two runs: a third of the delay before a first retry, from 1 s to
+/// [`PERIOD_SECONDS`].
 pub(crate) fn period(app: &App) -> Duration {
     Duration::from_secs((app.options.copy_retry_seconds / 3).clamp(1, PERIOD_SECONDS) as u64)
 }
@@ -72,6 +74,8 @@ async fn partial_backups(app: &App) -> Result<Vec<Backup>> {
     }
 }
 
+/// Starts at most one copy of the backup: the first that is due and whose storage has no newer
+/// backup.
 async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let finished_at = backup.finished_at.unwrap_or(backup.created_at);
     let mut ready_storages = app.all_storages().await?;
@@ -135,8 +139,8 @@ fn is_superseded(copy: &StoredCopy, backup: &Backup, others: &[Backup]) -> bool 
     newer.flat_map(|o| &o.copies).any(|c| c.storage == copy.storage && c.is_good())
 }
 
-/// Starts the copy if its storage works and has `needed_bytes` free. The attempt is counted when it
-/// starts. Even a storage with little free space may have enough for this copy.
+/// Checks the storage, and starts the copy if the storage works and has `needed_bytes` free. Only a
+/// copy that starts counts as an attempt.
 async fn start_copy(
     app: &Arc<App>,
     backup: &Backup,

@@ -120,6 +120,8 @@ async fn run_alone(app: &App, id: &ScheduleId) -> Result<()> {
     }
 }
 
+/// Records the schedule's missed runs, starts the one that is due, and sets its next time. After
+/// `Blocked`, the caller must roll the transaction back.
 async fn run_schedule(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<ScheduleOutcome> {
     let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else {
         return Ok(ScheduleOutcome::Done);
@@ -189,6 +191,7 @@ async fn start_run(
     };
     let status = if obstacle.is_some() { RunStatus::Skipped } else { RunStatus::Started };
     let mut run = run_record(schedule, scheduled_at, status, obstacle, app.now());
+    // `claim` records the run, and returns `false` if this time was used already.
     if !store::schedules::claim(tx, &run).await? || status == RunStatus::Skipped {
         return Ok(None);
     }
@@ -220,8 +223,8 @@ async fn start_backup(
     Ok(())
 }
 
-/// Starts the schedule's last run again if its backup has failed. Returns `false` if that has to
-/// wait. A schedule that stops nodes keeps to its times.
+/// Starts the schedule's last run again if its backup has failed. Returns `false` if the caller has
+/// to try again later. A schedule that stops nodes is never repeated outside its times.
 pub(super) async fn repeat_failed_run(app: &App, id: &ScheduleId) -> Result<bool> {
     let mut tx = app.store.begin_write().await?;
     let schedule = store::schedules::get(&mut tx, id).await.optional()?;
@@ -321,7 +324,7 @@ async fn postpone(app: &App, id: &ScheduleId, why: Message) -> Result<()> {
             schedule.next_at = Some(app.now().plus_seconds(RETRY_SECONDS));
             schedule.waiting = Some(why.text);
             schedule.waiting_actions = why.actions;
-            // A time in the future would be found again at once.
+            // `done_until` may be in the future after the clock was set back.
             schedule.done_until = schedule.done_until.min(app.now());
             store::schedules::update(&mut tx, &schedule).await?;
             store::commit(tx).await

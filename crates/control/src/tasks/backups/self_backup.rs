@@ -85,6 +85,7 @@ const URGENT_OPERATIONS: &[&str] = &[
 ];
 /// The least time between two copies for urgent changes.
 const URGENT_INTERVAL_SECONDS: f64 = 10.0;
+/// An off-site storage that fails causes an alert once it lacks an urgent change for this long.
 const URGENT_LATE_SECONDS: f64 = 60.0;
 
 /// The copies in one storage.
@@ -127,7 +128,8 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
     }
 }
 
-/// Makes the copies that are due. `dir` holds the local copy while it is uploaded.
+/// Makes the copies that are due, or with `is_requested` one in every storage. `dir` holds the
+/// local copy while it is uploaded. The caller keeps `changes` from one check to the next.
 pub async fn check(
     app: &App,
     dir: &Path,
@@ -146,6 +148,8 @@ pub async fn check(
     let waited_seconds = now.seconds_since(last.since);
     let is_ready = is_requested || is_quiet || waited_seconds >= MAX_DELAY_SECONDS;
     let urgent_at = last_urgent_change(app).await?;
+    // Copies from before this time, such as before a recovery, are outdated. A time in the future
+    // comes from a wrong clock.
     let valid_since = OwnHistory::load(&mut *app.store.read().await?).await?.valid_since;
     let valid_since = valid_since.filter(|at| *at <= now);
     let mut due_storages = Vec::new();
@@ -155,9 +159,10 @@ pub async fn check(
         let may_retry = |at: Time| now.seconds_since(at).abs() >= URGENT_INTERVAL_SECONDS;
         let is_storage_back = status.error.is_some()
             && row.last_check.as_ref().is_some_and(|c| c.ok && Some(c.at) > status.tried_at);
-        let is_urgent = location::is_offsite(&row)
-            && (valid_since > status.tried_at
-                || urgent_at > copied_at && status.tried_at.is_none_or(may_retry));
+        // `None` is less than any time.
+        let is_outdated = valid_since > status.tried_at;
+        let needs_urgent_change = urgent_at > copied_at && status.tried_at.is_none_or(may_retry);
+        let is_urgent = location::is_offsite(&row) && (is_outdated || needs_urgent_change);
         let has_waited_enough =
             is_ready || status.last.is_none() && waited_seconds >= FIRST_COPY_DELAY_SECONDS;
         if is_requested
@@ -174,11 +179,13 @@ pub async fn check(
         }
         return Ok(());
     }
-    // A storage that has failed may keep the others waiting again.
+    // Storages that have failed come last, so that they do not delay the others.
     due_storages.sort_by_key(|(_, status)| status.error.is_some());
     copy_to_storages(app, dir, &last.mark.clone(), due_storages).await
 }
 
+/// Whether the storage needs a copy: it has none of the state `mark` from the last day, or only one
+/// in the legacy repository. No copy is due shortly after a failure.
 fn is_due(status: &SelfBackupStatus, mark: &str, now: Time) -> bool {
     let awaits_retry = status.error.is_some()
         && status.tried_at.is_some_and(|t| now.seconds_since(t) < RETRY_SECONDS);
@@ -200,8 +207,8 @@ async fn state_fingerprint(app: &App) -> Result<String> {
     Ok(format!("{audit_rows}/{ended}/{}", newest.as_ref().map_or("", OperationId::as_str)))
 }
 
-/// Returns when an [`URGENT_OPERATIONS`] operation last succeeded, a history began, a kit was saved, or a
-/// storage's address or login changed.
+/// Returns when an [`URGENT_OPERATIONS`] operation last succeeded, a history began, a kit was
+/// saved, or a storage's address or login changed.
 async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let urgent = recent.iter().filter(|operation| {
@@ -317,7 +324,8 @@ async fn write_local_copy(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
     copied
 }
 
-/// The directory may have been the user's before, so only the copies in it are deleted.
+/// Deletes the copies in `dir`, and `dir` itself if it is empty then. Other files stay, as the
+/// directory may have been the user's before.
 async fn delete_local_copies(dir: &Path) -> Result<()> {
     let dir: PathBuf = dir.into();
     blocking(move || {

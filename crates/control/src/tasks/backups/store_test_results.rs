@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 /// The start of the keys that note what each storage has. The cluster's ID follows.
 pub(crate) const KEY_PREFIX: &str = "restore_tests/";
 
-/// A storage that does not respond does not delay the others and is updated the next time.
+/// Updates the results in the storages of each cluster that has changed since its last complete
+/// update. A storage that fails does not stop the others, and is tried again in the next run.
 pub async fn all(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     app.test_results_stored.retain(|id| cache.get(id).is_some());
@@ -62,14 +63,16 @@ fn by_storage(backups: &[Backup]) -> BTreeMap<StorageId, TestVerdicts> {
     verdicts
 }
 
-/// Returns the verdict that a backup in a storage does not show by itself.
+/// Returns the verdict to store for the backup, or `None` if there is nothing to add to what its
+/// snapshot shows.
 fn verdict(backup: &Backup) -> Option<TestVerdict> {
     let why = || backup.error.clone().unwrap_or_else(|| "its restore test found damage".into());
     match (&backup.restore_test, backup.verification) {
         (Some(drill), _) if !drill.ok => Some(TestVerdict::Damaged(why())),
         (_, Verification::Drilled) => Some(TestVerdict::Passed),
         (_, Verification::Suspicious) => {
-            // The backup that it was compared with may be gone by the time somebody needs to know.
+            // The reason is stored as text, as the backup that this one was compared with may be
+            // gone later.
             let doubt = backup.checks.iter().find(|c| c.failed())?;
             Some(TestVerdict::Doubtful(doubt.detail.clone()))
         }
@@ -105,7 +108,8 @@ async fn store_if_changed(
     let engine = cluster.engine.clone();
     let engine_version = cluster.version.clone();
     let verb = StoreTestResults { repository, label, engine, engine_version, tests: tests.clone() };
-    // The record's own ID takes the place of an operation's.
+    // The snapshot's ID takes the place of an operation's, so that a repeated request stores it
+    // only once.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await?;
     let mut tx = app.store.begin_write().await?;
     store::kv::put(&mut tx, &key, &text).await?;

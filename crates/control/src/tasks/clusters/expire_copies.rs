@@ -10,13 +10,15 @@ use crate::{
 };
 use mainstay_model::{ErrorKind, Result, Time};
 
-/// A restored database of Mainstay may have an expiry that was extended or removed later. Users get
-/// this long to repeat that.
+/// No copy is deleted for this long after Mainstay's own database was recovered. It may have an
+/// expiry that was extended or removed later, and users need time to repeat that change.
 const DAYS_AFTER_RECOVERY: i64 = 3;
 /// If a copy is overdue by more than this, the clock may have jumped. The copy then stays this
 /// long, so that the clock can be corrected.
 const GRACE_SECONDS: i64 = 3600;
 
+/// Starts the deletion of each expired copy that is neither protected nor in use. A failure does
+/// not stop the others; the last one is returned.
 pub async fn all(app: &App) -> Result<()> {
     let recovered_at = app.stored_value(RECOVERED_AT).await?;
     if recovered_at

@@ -60,6 +60,7 @@ struct StartAttempt {
 }
 
 impl StartAttempts {
+    /// Marks an attempt as running and returns `true`, unless one runs or the pause has not passed.
     fn begin(&self, cluster: &ClusterId) -> bool {
         let mut attempts = self.0.lock();
         let attempt = attempts.entry(cluster.clone()).or_default();
@@ -68,6 +69,8 @@ impl StartAttempts {
         may_begin
     }
 
+    /// Ends the attempt. Unless the cluster is healthy, the next one has to wait for a longer
+    /// pause.
     fn end(&self, cluster: &ClusterId, is_healthy: bool) {
         let mut attempts = self.0.lock();
         if is_healthy {
@@ -96,7 +99,8 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     }
 }
 
-/// Starts with every cluster that does not run as it should. A slow one does not delay the others.
+/// Spawns [`ensure_running`] for every cluster that does not run as it should, so that a slow one
+/// does not delay the others.
 async fn check_clusters(
     app: &Arc<App>,
     permits: &Arc<Semaphore>,
@@ -145,8 +149,9 @@ pub async fn once(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Works until no client waits at an endpoint any more, and the operations that paused them have
-/// ended. For a control plane that was started only for this.
+/// Runs operations and this task until no endpoint that is held now is held any more, and the
+/// operations on those clusters have ended. It is for a control plane that was started only for
+/// this.
 pub async fn run_until_endpoints_open(app: &Arc<App>, shutdown: &CancellationToken) -> Result<()> {
     let id_if_paused = |(id, route): (String, RouteStatus)| route.held.then_some(id);
     let paused_clusters: Vec<String> =
@@ -195,6 +200,8 @@ fn needs_no_work(app: &App, topology: &Topology, route: Option<&RouteState>) -> 
         && are_all_nodes_running(app, topology)
 }
 
+/// Whether an abandoned operation has left work for the start operation: letting clients in, or
+/// setting the accounts on a node that serves again.
 fn is_start_due(app: &App, cluster: &Cluster) -> bool {
     let has_returned = |node| app.with_observed(node, NodeObservation::is_serving);
     cluster.setup.is_start_due || cluster.setup.missed_accounts.iter().any(has_returned)
@@ -234,7 +241,6 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
     let down_nodes = nodes_to_start(app, &topology).await?;
     let resumed = futures::future::join_all(down_nodes.iter().map(|n| resume(app, n))).await;
     let mut is_healthy = true;
-    // A cluster with a phase is handled by its operation.
     // Nothing can be started on a host that does not answer, or without data. The attempt would be
     // in the way of a promotion or a restore.
     let is_gone = |node: &Node| {
@@ -254,6 +260,7 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
         app.failover.leader_record(&cluster.id).is_some_and(|value| !value.record.paused)
             && route.is_some_and(|r| r.held || !primary_is_ready);
     let is_due = is_start_due(app, cluster);
+    // A cluster with a phase is left to its operation.
     if cluster.phase.is_none()
         && !is_lost
         && (is_due || !is_led_by_agents)
@@ -269,7 +276,8 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
                 .await?
                 .iter()
                 .any(|n| app.with_observed(&n.id, is_stopped));
-        // Failover opens the endpoint of a primary that is held back.
+        // A primary is held back while replicas have writes that it lacks. Failover opens its
+        // endpoint.
         let is_held_back =
             cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).is_held_back())
                 && !cluster.is_sharded();
@@ -283,7 +291,8 @@ async fn ensure_running(app: &App, cluster: &Cluster, route: Option<&RouteState>
     resumed.into_iter().collect::<Result<()>>().map(|()| is_healthy)
 }
 
-/// Whether no node has served for longer than a restart or an election takes.
+/// Whether every node has been unhealthy for longer than a restart or an election takes, which is
+/// taken to be a sixth of the start timeout.
 fn is_down_beyond_restart(app: &App, topology: &Topology) -> bool {
     let timeout = app.options.node_start_timeout.as_secs_f64() / 6.0;
     topology.primary_first().all(|node| {
@@ -293,6 +302,8 @@ fn is_down_beyond_restart(app: &App, topology: &Topology) -> bool {
     })
 }
 
+/// Whether a node of the multi-primary cluster serves. If none did at the last probe, it probes
+/// again.
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
     let any_serves = || topology.nodes.iter().any(|n| multi_primary::is_serving(app, n));
     if !any_serves() {
@@ -343,6 +354,7 @@ async fn is_endpoint_closed(
     Ok(polling::routes(app, None).await?.clusters.get(&cluster.id).is_none_or(|r| r.held))
 }
 
+/// Resumes the cluster's stuck operation if possible, and otherwise submits the start operation.
 /// Does nothing if an operation is working on the cluster.
 async fn start(app: &App, cluster: &Cluster) -> Result<()> {
     // A start would abandon such an operation halfway.

@@ -15,6 +15,8 @@ use mainstay_model::{
 /// No work begins if less than this time is left of the window.
 const EXPECTED_SECONDS: f64 = 300.0;
 
+/// Starts the planned work whose window is open. If it cannot start, the reason is stored with the
+/// plan, and the next run raises an alert for it.
 pub async fn all(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     alerts::settle(
@@ -50,7 +52,8 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// A size is checked again, as the data may have grown.
+/// Submits the resize, or the restart if no size is planned, in the name of the user who planned
+/// it. A resize is checked again, as the data may have grown.
 async fn start_planned(app: &App, cluster: &Cluster, planned: &PlannedMaintenance) -> Result<()> {
     let by = Actor { name: planned.requested_by.clone(), ..Actor::mainstay() };
     match planned.size.clone() {

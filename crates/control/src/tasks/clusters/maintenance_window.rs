@@ -40,12 +40,15 @@ const RETRY_SECONDS: i64 = 15;
 const NOT_REACHED_REASON: &str =
     "Mainstay was not running, or the work on other clusters took the whole window";
 
+/// What this task remembers between its runs.
 #[derive(Default)]
 pub struct WindowTaskState {
-    /// No window is open in this time, unless a cluster changes.
+    /// Set if the last run found no open window: the cluster cache that it saw, and the time until
+    /// the next window. Runs in that time are skipped while the cache is the same.
     idle: Option<(Weak<ClusterCache>, Range<Time>)>,
     searches: search::Searches,
-    /// Why the work on a cluster has not gone on, and when it is tried again.
+    /// For each cluster, the reason to report if its window ends before the work is done, and the
+    /// earliest time of the next attempt.
     obstacles: HashMap<ClusterId, (String, Time)>,
 }
 
@@ -94,6 +97,7 @@ pub async fn all(app: &App, memory: &mut WindowTaskState) -> Result<()> {
     Ok(())
 }
 
+/// The work that is under way in the cluster's window, with its latest operation.
 fn current_run(cluster: &Cluster) -> Option<&MaintenanceRun> {
     cluster.setup.maintenance_log.as_ref()?.run.as_ref()
 }
@@ -166,7 +170,8 @@ impl Round<'_> {
         self.finish(cluster, outcome, run.ends).await.map(|()| false)
     }
 
-    /// Starts the next operation of the cluster, or records the outcome of its window.
+    /// Starts the next operation of the cluster, or records the outcome of its window. `span` is
+    /// `None` if the window was changed or turned off during the work.
     async fn advance(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
         let app = self.app;
         let cluster = &topology.cluster;
@@ -208,12 +213,15 @@ impl Round<'_> {
             );
             return self.finish(cluster, outcome, span.ends).await;
         };
+        // Another cluster has the one operation. If the window ends, `NOT_REACHED_REASON` is
+        // reported.
         if self.is_busy {
             self.memory.obstacles.remove(&cluster.id);
             return Ok(());
         }
         let stage = stages::start_next(app, topology, span, &work).await?;
         self.is_busy = true;
+        // This reason is reported only if the stage ends too late for the next one.
         let why = if stage == MaintenanceStage::Install {
             "the download of the build"
         } else {
@@ -225,6 +233,7 @@ impl Round<'_> {
         Ok(())
     }
 
+    /// Makes the cluster wait for [`RETRY_SECONDS`], and remembers the reason.
     fn postpone(&mut self, cluster: &Cluster, why: String) {
         self.memory
             .obstacles

@@ -38,6 +38,7 @@ pub async fn all(app: &App, attempts: &mut RemovalRetries) -> Result<()> {
             }
             let pause = match end_overlap(app, cluster, user).await {
                 Ok(()) => REPEAT_SECONDS,
+                // The cluster is busy, so the next run tries again.
                 Err(e) if e.code == ErrorCode::OperationInProgress => 0,
                 Err(e) => {
                     tracing::warn!(
@@ -54,6 +55,8 @@ pub async fn all(app: &App, attempts: &mut RemovalRetries) -> Result<()> {
     Ok(())
 }
 
+/// Submits the operation that removes the old password, unless the user's overlap has changed since
+/// `user` was read.
 async fn end_overlap(app: &App, cluster: &Cluster, user: &DbUser) -> Result<()> {
     let (state, _) = db_users::plan_change(app, cluster, &user.name, Change::EndOverlap).await?;
     if state.user.old_password_until != user.old_password_until {

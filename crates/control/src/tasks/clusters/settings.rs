@@ -27,7 +27,8 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// If the settings were changed in the meantime, the nodes get those instead, without an alert.
+/// Submits the operation that gives the cluster the settings that its nodes fell back to. If the
+/// settings were changed in the meantime, the nodes get those instead, without an alert.
 async fn return_to_previous(
     app: &App,
     topology: &Topology,

@@ -94,6 +94,8 @@ fn stays_open(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> 
     }
 }
 
+/// Enables failover for the primary's slots, and compares them with those of the last check. Fails
+/// if the primary does not answer.
 async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     if !slots::can_have_slots(app, topology).await? {
         return Ok(Findings::default());
@@ -117,8 +119,8 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     let losses = find_lost(cluster.name.as_str(), &before, &current, synced.as_deref());
     let created =
         current.names.iter().filter(|name| !before.names.contains(name)).cloned().collect();
-    // An operation does not replace the data at the moment at which it records that. Until it ends,
-    // a missing slot is not taken as dropped.
+    // An operation replaces the data and records that at different moments. So while one runs, a
+    // missing slot may yet turn out to be lost, and the old list is kept unless a loss was found.
     let is_settled = !is_busy || !losses.is_empty();
     conditions.extend(
         losses
@@ -129,7 +131,8 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     Ok(Findings { current_slots, conditions, created, seen })
 }
 
-/// Adds the facts that show whether the cluster's data was replaced.
+/// Returns the slots' names together with the cluster's primary, version and latest restores. By
+/// these, a later check can tell why a slot is gone.
 async fn with_data_origin(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<SeenSlots> {
     let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
     let paging = Paging { limit: 10, cursor: None };
@@ -143,6 +146,8 @@ async fn with_data_origin(app: &App, cluster: &Cluster, names: Vec<String>) -> R
     })
 }
 
+/// Returns an alert condition if the server has given the slot up, or if the slot retains more than
+/// half of its limit of WAL.
 fn lag_condition(cluster: &Cluster, slot: &ReplicationSlot) -> Option<AlertCondition> {
     let name = &slot.name;
     let delete = ActionKind::DeleteSlot.on(&cluster.name).target(name);

@@ -45,7 +45,8 @@ pub(crate) async fn all(app: &App, retries: &mut Retries) -> Result<()> {
     Ok(())
 }
 
-/// A copy that is stopped or being deleted is verified too: its final backup waits for that.
+/// Returns the copy's verification if it has data and no verdict yet. A copy that is stopped or
+/// being deleted is verified too: its final backup waits for that.
 fn unfinished_verification(cluster: &Cluster) -> Option<&CopyVerification> {
     let has_data = cluster.phase != Some(ClusterStatus::Creating) && cluster.deleted_at.is_none();
     cluster.pending_verification().filter(|verification| {
@@ -66,7 +67,8 @@ async fn verify(app: &App, id: &ClusterId) -> Result<()> {
     record(app, id, damage.map(|damage| VerificationState::Damaged { damage })).await
 }
 
-/// Without the backup, a page of zeros would pass, so the data then stays unverified.
+/// Returns the backup with which the data is compared. Fails if it cannot be used, and the data
+/// then stays unverified: without a backup, a page of zeros would pass.
 async fn reference_backup(app: &App, id: &BackupId) -> Result<ReferenceBackup> {
     let missing = || {
         let message = format!(
@@ -101,7 +103,8 @@ async fn record(app: &App, id: &ClusterId, state: Option<VerificationState>) -> 
     store::commit(tx).await
 }
 
-/// Such alerts of nodes stay until they are acknowledged, so that of the source outlives the copy.
+/// Raises an alert for each node of the copy, and for the node that it was cloned from. They stay
+/// until they are acknowledged, so the source's alert outlives the copy.
 async fn raise_alerts(
     tx: &mut Tx,
     now: Time,

@@ -34,6 +34,8 @@ const ALERT_DAYS: i64 = 1;
 /// When the limits were last applied on each host.
 pub(crate) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
 
+/// Applies the limits on all reachable hosts. `last` loses the hosts that do not answer, so that
+/// they get their limits as soon as they are back. Hosts that are too old for limits are ignored.
 pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let clusters: Vec<&Topology> = cache.expected_running().map(|topology| &**topology).collect();
@@ -54,6 +56,8 @@ pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
         .collect()
 }
 
+/// Applies the routine limits on the host if they are due. If a disk is still almost full, it
+/// deletes replaced data, and then applies the emergency limits.
 async fn limit_if_due(
     app: &App,
     cache: &ClusterCache,
@@ -90,6 +94,7 @@ async fn limit_if_due(
     apply_limits(app, clusters, host, CleanupLevel::Emergency).await.map(drop)
 }
 
+/// Makes the host clean up at the level `goal`, and raises an alert for whatever was given up.
 /// Returns the nodes whose disk is still almost full.
 async fn apply_limits(
     app: &App,
@@ -154,7 +159,8 @@ async fn delete_replaced_data(
     Ok(())
 }
 
-/// An alert that cannot be stored must not keep more space from being freed.
+/// Raises the alert about a forced cleanup. A failure is only logged, as it must not keep more
+/// space from being freed.
 async fn raise_alert(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanup) {
     let Some(topology) = clusters.iter().find(|topology| topology.node(&reclaimed.node).is_ok())
     else {
@@ -177,6 +183,7 @@ async fn raise_alert(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanu
             ),
         )
     };
+    // With no kinds, `settle` raises the alert and clears none.
     if let Err(e) = alerts::settle(app, &[], std::slice::from_ref(&condition)).await {
         tracing::warn!(
             inside = e.internal_detail,
@@ -186,6 +193,7 @@ async fn raise_alert(app: &App, clusters: &[&Topology], reclaimed: &ForcedCleanu
     }
 }
 
+/// Clears the alerts about forced cleanups that are older than `ALERT_DAYS`.
 pub async fn clear_alerts(app: &App) -> Result<()> {
     let now = app.now();
     let mut old = app.active_alerts().await?;

@@ -25,6 +25,8 @@ use std::collections::BTreeSet;
 /// A host that has just failed must not delay the report of its failure.
 const CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// Checks etcd on all hosts, rebuilds it if that is due and all hosts answer, and sends the
+/// coordination settings to the hosts that lack them.
 pub async fn all(app: &App) -> Result<()> {
     let mut stored = leaders::load_state(app).await?;
     if app.agent.is_single_host() && !stored.coordination.has_etcd() {
@@ -62,10 +64,13 @@ pub async fn all(app: &App) -> Result<()> {
         .collect()
 }
 
+/// The addresses of the user's own etcd; empty if there is none.
 fn external_members(app: &App) -> Vec<String> {
     app.options.external_etcd.as_ref().map(|(members, _)| members.clone()).unwrap_or_default()
 }
 
+/// Updates the host's entry in `app.failover.etcd`. A host that does not answer has no entry
+/// afterwards.
 async fn check_member(app: &App, host: &Host) {
     let health = tokio::time::timeout(
         CHECK_TIMEOUT,
@@ -73,6 +78,7 @@ async fn check_member(app: &App, host: &Host) {
     )
     .await;
     let mut health_by_host = app.failover.etcd.lock();
+    // The check of the first host also drops its own old entry and those of removed hosts.
     health_by_host.retain(|id, _| {
         *id != host.id && (host.member.is_some() || app.agent.joined_host(id).is_some())
     });
@@ -107,6 +113,7 @@ async fn send_coordination(
         return Ok(());
     }
     let login = app.options.external_etcd.as_ref().map(|(_, login)| login.clone());
+    // The stored settings name the user's etcd, but this process was started without its login.
     if login.is_none() && !coordination.external.is_empty() {
         // The hosts go on with the login that they have until all of them answer, and etcd can be
         // rebuilt.
@@ -157,6 +164,8 @@ async fn collect_leader_records(app: &App, all_hosts: &[Host]) -> Result<(i64, V
     Ok((last_incarnation, primaries))
 }
 
+/// Replaces etcd with a new, empty incarnation, in the steps that the module's header describes.
+/// The hosts get the new settings afterwards, from [`all`].
 async fn rebuild(
     app: &App,
     all_hosts: &[Host],
@@ -164,6 +173,7 @@ async fn rebuild(
     before: &StoredFailover,
 ) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
+    // Make all hosts stop using etcd.
     let stopped = StoredFailover {
         coordination: CoordinationConfig {
             etcd: vec![],
@@ -176,6 +186,7 @@ async fn rebuild(
         .await
         .into_iter()
         .collect::<Result<()>>()?;
+    // Record the failovers that the hosts have seen.
     let (last_incarnation, mut unknown_primaries) = collect_leader_records(app, all_hosts).await?;
     let clusters = app.live_clusters().await?;
     for cluster in &clusters {
@@ -193,6 +204,7 @@ async fn rebuild(
             );
         }
     }
+    // Choose the new members, and store the new incarnation.
     let external = external_members(app);
     let etcd = if external.is_empty() {
         etcd_members(hosts_with_etcd, &before.coordination.etcd)

@@ -26,8 +26,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 const WATCHERS: usize = 2;
 const MAX_CLUSTERS_NAMED: usize = 20;
 
-/// Gives the hosts that watch the first one the channels for their alert, and takes them from all
-/// others.
+/// Chooses up to `WATCHERS` hosts that report the loss of the first host, and sends them the
+/// notification channels. All other hosts are told to stop watching. Without a channel, no host
+/// watches.
 pub async fn appoint_watchers(app: &App) -> Result<()> {
     let mut candidates = app.agent.joined_hosts();
     candidates.retain(|entry| {
@@ -44,9 +45,11 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
         let wants_resolved = row.events.includes_kind(NotificationKind::AlertCleared);
         channels.push(WatchChannel { project: row.project, spec, wants_resolved });
     }
-    let watchers =
-        &candidates[..candidates.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
+    let watcher_count = if channels.is_empty() { 0 } else { candidates.len().min(WATCHERS) };
+    let watchers = &candidates[..watcher_count];
     let watch = |(rank, entry): (usize, &HostEntry)| {
+        // The flag says that the partner has priority in sending the alert: the first watcher has
+        // it.
         let partner = watchers
             .iter()
             .find(|other| other.host.id != entry.host.id)
@@ -76,8 +79,8 @@ async fn send_watch(app: &App, entry: &HostEntry, watch: Option<FirstHostWatch>)
     Ok(())
 }
 
-/// The storages with good backups of each cluster, and the change of the cluster at which they were
-/// read.
+/// Caches the storages with good backups of each cluster, together with the cluster's number in
+/// `app.last_changes` at which they were read.
 #[derive(Default)]
 pub(crate) struct UsedStorages(HashMap<ClusterId, (Option<i64>, Vec<StorageId>)>);
 
@@ -116,6 +119,7 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
         let are_on_first_host = |storages: &[StorageId]| {
             !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage))
         };
+        // A standby could not continue the schedules that write only to these directories.
         let mut schedules =
             if has_standby { store::schedules::of_all(&mut conn).await? } else { vec![] };
         schedules.retain(|schedule| schedule.enabled && are_on_first_host(&schedule.storages));

@@ -17,9 +17,11 @@ use mainstay_rpc::verbs::{GetAgentRecords, MeasureNodes};
 use std::{collections::HashSet, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A clone reports every 10 s while it runs.
+/// A clone is forgotten after this long without a report. It reports every 10 s while it runs.
 const CLONE_SECONDS: f64 = 45.0;
 
+/// Raises and clears the alerts about hosts that do not answer. `pending` tracks for how long each
+/// has been failing.
 pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) -> Result<()> {
     pending.forget(app.now());
     let active_alerts = app.active_alerts().await?;
@@ -35,7 +37,8 @@ pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) ->
     for entry in others {
         let key = entry.host.id_unless_first();
         let observation = entry.last_seen;
-        // A host that answers can only end an alert, or the wait for one.
+        // A host that answers matters only if there is an alert, or a wait for one, that it could
+        // end.
         if observation.health_error.is_none() && pending.is_empty() && !has_alert {
             continue;
         }
@@ -59,6 +62,8 @@ pub(crate) async fn check_unreachable(app: &App, pending: &mut PendingAlerts) ->
     alerts::settle(app, &[AlertKind::HostUnreachable], &conditions).await
 }
 
+/// Raises an alert for each host that has a clone: another machine that runs with a copy of its
+/// data directory.
 pub async fn check_clones(app: &App) -> Result<()> {
     app.leadership
         .clones
@@ -84,7 +89,8 @@ pub async fn check_clones(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::HostCloned], &conditions).await
 }
 
-/// Such nodes are left when Mainstay's own database was lost, or set back to an older copy.
+/// Raises an alert for each host with running nodes that have no row. Such nodes are left when
+/// Mainstay's own database was lost, or set back to an older copy.
 pub async fn check_unknown_nodes(app: &App) -> Result<()> {
     let active_alerts = app.active_alerts().await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
@@ -103,6 +109,7 @@ pub async fn check_unknown_nodes(app: &App) -> Result<()> {
             .find(|c| c.is_about(AlertKind::UnknownNodes, host.id.as_str()));
         let Ok(Ok(Some(names))) = tokio::time::timeout(TIMEOUT, unknown_nodes(app, &host)).await
         else {
+            // Without a definite answer, an open alert stays as it is.
             conditions.extend(before.cloned());
             continue;
         };

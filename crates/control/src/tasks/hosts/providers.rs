@@ -21,6 +21,7 @@ use mainstay_model::{
 /// How long a new machine may wait for its first node.
 const UNUSED_SECONDS: f64 = 3600.0;
 
+/// Updates the firewalls that are due, and raises one alert for each provider where that fails.
 pub async fn sync_firewalls(app: &App) -> Result<()> {
     let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
     let mut conditions = vec![];
@@ -39,7 +40,8 @@ pub async fn sync_firewalls(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::FirewallOutdated], &conditions).await
 }
 
-/// A drained host is meant to have no nodes.
+/// Raises an alert for each rented machine that has no nodes. Drained hosts, which are meant to
+/// have none, and the first host are left out.
 pub async fn check_unused_machines(app: &App) -> Result<()> {
     let machines = providers::machines(app).await?;
     let mut conditions = vec![];
@@ -83,6 +85,8 @@ pub async fn check_unused_machines(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::MachineUnused], &conditions).await
 }
 
+/// Raises an alert for each provider that has resources without a record, or that cannot be asked.
+/// In that case an open alert about its resources stays.
 pub async fn check_unknown_machines(app: &App) -> Result<()> {
     let open = app.active_alerts().await?;
     let project = default_project(app).await?;
@@ -120,6 +124,8 @@ pub async fn check_unknown_machines(app: &App) -> Result<()> {
         .await
 }
 
+/// Describes the provider's machines and other resources that have this installation's label, and
+/// no record.
 async fn unknown_resources(app: &App, account: &ProviderAccount) -> Result<Vec<String>> {
     // The rows are read before and after the provider is asked, as machines come and go meanwhile.
     let mut rows = providers::machines(app).await?;

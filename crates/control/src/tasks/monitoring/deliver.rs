@@ -34,6 +34,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const UNRECORDED_RETRY: Duration = Duration::from_secs(30);
 /// How long finished notifications are kept.
 const DELIVERY_HISTORY_DAYS: i64 = 14;
+/// How long cleared alerts are kept.
 const CLEARED_ALERTS_DAYS: i64 = 90;
 
 /// Notifications that were delivered while the store could not be written.
@@ -74,7 +75,7 @@ pub async fn once(app: &Arc<App>, unsaved: &UnsavedDeliveries) -> Result<()> {
     Ok(())
 }
 
-/// Deletes old notifications.
+/// Deletes old notifications and old cleared alerts.
 pub async fn prune_deliveries(app: &App) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::outbox::prune(&mut tx, app.now().plus_days(-DELIVERY_HISTORY_DAYS)).await?;
@@ -91,6 +92,7 @@ fn is_due(app: &App, row: &NotifierRow) -> bool {
     row.enabled && row.failing.as_ref().is_none_or(|f| f.next_at <= app.now())
 }
 
+/// Sends the notifier's notifications in order, until none is due or a result cannot be saved.
 async fn drain(app: Arc<App>, unsaved: UnsavedDeliveries, id: NotifierId) {
     loop {
         match catch_panic(&app, NAME, send_next(&app, &unsaved, &id)).await {
@@ -160,6 +162,8 @@ async fn save_remembered(
     still_unsaved
 }
 
+/// Stores the result of one attempt in the delivery and its notifier. A failure sets the time of
+/// the retry or gives up, and may raise the notifier's alert; a success clears that.
 async fn record_attempt(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;

@@ -41,13 +41,16 @@ const MAX_STUCK_ALERTS: usize = 100;
 /// A part of the reserved disk space, so that Mainstay can record that the disk is full.
 const SPACE_FOR_ALERT: u64 = 8 << 20;
 
+/// What this task remembers between its runs.
 #[derive(Default)]
 pub(crate) struct Memory {
     pending: PendingAlerts,
-    /// The last crash and the last kill of each node that are in the audit log.
+    /// For each node and audit action (crash, kill, out of memory), the time of the last such event
+    /// that is in the audit log.
     crashes: HashMap<(NodeId, &'static str), Time>,
 }
 
+/// Runs the checks. If the store's disk is full, it frees some reserved space and runs them again.
 pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     match check(app, memory).await {
         Err(e)
@@ -60,6 +63,7 @@ pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     }
 }
 
+/// Computes all conditions that this task is responsible for, and settles their alerts.
 async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     let active_alerts = app.active_alerts().await?;
     let clusters = health_of_clusters(app).await?;
@@ -71,6 +75,7 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     conditions.extend(stuck_conditions(app).await?);
     conditions
         .extend(lasting_conditions(app, &clusters, &active_alerts, &mut memory.pending).await?);
+    // This must list every kind that the conditions can have, or its alerts are never cleared.
     let kinds = [
         &health::KINDS[..],
         &disk_alerts::KINDS,
@@ -103,7 +108,7 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     disks::allocate_reserves(app).await
 }
 
-/// Records each crash once, when the engine works again, and each kill.
+/// Writes each kill of a node to the audit log once, and each crash when the engine works again.
 async fn note_crashes(
     app: &App,
     clusters: &[health::ClusterHealth],
@@ -169,6 +174,7 @@ async fn lasting_conditions(
             open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
         conditions.extend(cluster_conditions(entry, forecast, cluster_alerts, pending, now));
         for node in &health.nodes {
+            // A cluster is listed once for a host, however many of its nodes are there.
             let on_host = by_host.entry(node.node.host.clone()).or_default();
             if on_host.last().is_none_or(|(last, _)| last.cluster.id != health.cluster.id) {
                 on_host.push(entry.clone());
@@ -208,7 +214,8 @@ async fn lasting_conditions(
     Ok(conditions)
 }
 
-/// `active_alerts` has only those of this cluster, because each check of each node searches it.
+/// Returns the conditions of one cluster. Pass only its own alerts as `active_alerts`, because each
+/// check of each node searches that list.
 fn cluster_conditions(
     with_thresholds: &usage_alerts::ClusterWithThresholds<'_>,
     forecast: Option<FailoverForecast>,
@@ -220,6 +227,8 @@ fn cluster_conditions(
     let cluster = &health.cluster;
     let mut conditions = health::nodes_down(slice::from_ref(health), active_alerts, pending, now);
     let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
+    // The failover forecast tells whether writes are blocked, unless the engine fails over by
+    // itself. If they are not blocked and a node refuses them, the node's own report counts.
     match forecast
         .filter(|forecast| !cluster.has_own_failover() && (forecast.is_blocked || !refuses_writes))
     {
@@ -292,12 +301,12 @@ async fn cluster_health(
     Ok(health::ClusterHealth { nodes, is_worked_on, cluster })
 }
 
-/// Operations of users may stop nodes for a while. Mainstay's own attempts to start a node do not
-/// delay the alert.
+/// Whether the operation may stop nodes for a while, which delays their alerts. Only running
+/// operations of users count, not Mainstay's own attempts to start a node.
 fn stops_nodes(operation: &OperationView) -> bool {
-    const NEVER: [&str; 3] = [BackUp::KIND, Extract::KIND, RehearseUpgrade::KIND];
+    const STOP_NO_NODE: [&str; 3] = [BackUp::KIND, Extract::KIND, RehearseUpgrade::KIND];
     operation.status != ExecutionStatus::Stuck
-        && !NEVER.contains(&operation.kind.as_str())
+        && !STOP_NO_NODE.contains(&operation.kind.as_str())
         && operation.requested_by != Actor::mainstay().name
 }
 

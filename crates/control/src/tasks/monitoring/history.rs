@@ -24,6 +24,7 @@ const LAST_CHANGE: &str = "history/last_change";
 
 pub async fn prune(app: &App) -> Result<()> {
     let now = app.now();
+    // Whatever has ended since the oldest active operation began stays, as that may still read it.
     let before = app.runner.active_since().await?.unwrap_or(now).min(now.plus_days(-KEPT_DAYS));
     app.runner.delete_ended(before, KEPT_OPERATIONS).await?;
     let mut tx = app.store.begin_write().await?;
@@ -37,8 +38,8 @@ pub async fn prune(app: &App) -> Result<()> {
     prune_changes(app).await
 }
 
-/// Other deleted clusters keep their rows, but there may be a disposable copy for every pull
-/// request.
+/// Removes the rows of deleted disposable copies that have no data and are in no group. Other
+/// deleted clusters keep their rows, but there may be a disposable copy for every pull request.
 async fn prune_copies(app: &App) -> Result<()> {
     let before = app.now().plus_days(-DELETED_COPY_DAYS);
     let mut deleted =
@@ -61,7 +62,8 @@ async fn prune_copies(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the notes of operations and clusters that were deleted.
+/// Deletes the key-value entries of operations and clusters that no longer exist. In each key, the
+/// ID follows the first slash.
 async fn prune_keys(app: &App) -> Result<()> {
     let of_operations =
         store::kv::keys(&mut *app.store.read().await?, child_backup::KEY_PREFIX).await?;
@@ -89,8 +91,8 @@ async fn prune_keys(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Deletes the changes from before the previous run. The event stream has read them long ago, and
-/// the cluster cache reads them here.
+/// Deletes the entries of the change log from before the previous run. The event stream has read
+/// them long ago, and the cluster cache is refreshed first, so that it misses none.
 async fn prune_changes(app: &App) -> Result<()> {
     cached_clusters(app).await?;
     let mut tx = app.store.begin_write().await?;

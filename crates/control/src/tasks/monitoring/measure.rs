@@ -17,6 +17,9 @@ use mainstay_rpc::verbs::HostMeasurement;
 use mainstay_store as store;
 use std::collections::HashMap;
 
+/// No rate is computed from two measurements that are closer together than this.
+const MIN_RATE_SECONDS: f64 = 0.5;
+
 /// The traffic counters of each host's gateway at the last measurement.
 pub(crate) type LastTrafficCounters = HashMap<Option<HostId>, (Time, TrafficByAddress)>;
 
@@ -52,8 +55,9 @@ async fn measure(
     Ok(())
 }
 
-/// Bytes received and sent in a second since the last call, by address. A gateway that has
-/// restarted since is left out.
+/// Returns the bytes per second since the last call as `[received, sent]`, by the node's address
+/// and summed over all gateways. A gateway that has restarted since is left out. The new counters
+/// replace `last_counters`.
 fn traffic_rates(
     last_counters: &mut LastTrafficCounters,
     now: Time,
@@ -62,7 +66,7 @@ fn traffic_rates(
     let mut sums = HashMap::<String, [f32; 2]>::new();
     for (host, counters) in &hosts {
         let Some((at, before)) =
-            last_counters.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5)
+            last_counters.get(host).filter(|(at, _)| now.seconds_since(*at) >= MIN_RATE_SECONDS)
         else {
             continue;
         };
@@ -96,6 +100,7 @@ async fn store_averages(app: &App) -> Result<()> {
     for bucket in buckets {
         store::metrics::put(&mut tx, &bucket).await?;
     }
+    // Old buckets are merged into hours, and old hours are deleted.
     for hour in merge_into_hours(
         &store::metrics::take_before(&mut tx, BUCKET_SECONDS, hourly_merge_cutoff(now)).await?,
     ) {

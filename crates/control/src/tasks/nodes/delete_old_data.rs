@@ -33,6 +33,7 @@ pub async fn all(app: &App) -> Result<()> {
             "the old data of {risk}. It is kept in the directory {} next to the data of the node until {until}; copy what you need from it",
             old_data.label
         );
+        // A node has one alert, which names all its directories.
         match conditions.iter_mut().find(|condition| condition.object == node.id.as_str()) {
             Some(condition) => {
                 condition.sentence = format!(
@@ -51,7 +52,9 @@ pub async fn all(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::DataKeptAside], &conditions).await
 }
 
-/// Deletes the data if a newer backup exists. Returns whether the data is gone.
+/// Deletes the data and its record if a newer backup exists, the host answers and no operation
+/// runs. If the node was removed, only the record is left to delete. Returns whether the data is
+/// gone.
 async fn delete_if_backed_up(app: &App, old_data: &ReplacedNodeData) -> Result<bool> {
     let node = app.node(&old_data.node).await.optional()?;
     if let Some(node) = node {

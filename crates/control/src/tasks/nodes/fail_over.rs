@@ -50,6 +50,7 @@ enum PrimaryAlert {
 pub(crate) struct Outages(Mutex<HashMap<NodeId, Outage>>);
 
 impl Outages {
+    /// Adds a probe to the primary's outage, and returns the outage.
     fn note(&self, primary: &NodeId, seen: &NodeObservation, now: Time) -> Outage {
         let mut all = self.0.lock();
         let outage = all.entry(primary.clone()).or_insert_with(|| Outage::new(seen));
@@ -66,6 +67,8 @@ fn expected_primary(cluster: &Cluster) -> Option<&NodeId> {
         .filter(|_| cluster.desired_state == DesiredState::Running && cluster.phase.is_none())
 }
 
+/// Checks each cluster whose primary is in doubt, and settles the alerts about lost primaries and
+/// finished failovers.
 pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let active_alerts = app.active_alerts().await?;
@@ -113,7 +116,8 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     alerts::settle(app, &[AlertKind::PrimaryLost], &conditions).await
 }
 
-/// The primary, if it should serve and is not known to be ready.
+/// Returns the primary if it should serve and is not known to. For one that serves, it records the
+/// probe, which ends its outage. Sharded clusters fail over by themselves and are skipped.
 fn doubtful_primary<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
     let primary = expected_primary(cluster).filter(|_| !cluster.is_sharded())?;
     let now = app.now();
@@ -123,6 +127,8 @@ fn doubtful_primary<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> O
     noted.is_none().then_some(primary)
 }
 
+/// Probes the cluster, and starts a failover if one is due and this task is in charge of it.
+/// Returns what its alert should say.
 async fn check_cluster(
     app: &App,
     outages: &Outages,
@@ -163,8 +169,8 @@ async fn check_cluster(
     }
 }
 
-/// A running failover is recorded as the last one, which would otherwise be reported as the reason
-/// that there is none.
+/// Whether a failover of the cluster is running. It is already recorded as the last failover, so
+/// [`decide`] would tell users that it is too soon for another one.
 async fn is_failing_over(app: &App, cluster: &Cluster) -> Result<bool> {
     let holder = app.runner.lock_holder(cluster.id.as_str()).await?;
     Ok(holder.is_some_and(|operation| is_running_failover(&operation.kind, operation.status)))
@@ -175,8 +181,8 @@ fn is_running_failover(kind: &str, status: ExecutionStatus) -> bool {
     kind == forced::ForcePromote::KIND && status != ExecutionStatus::Stuck
 }
 
-/// All nodes are primaries, so clients are sent to another one at once. The operation also starts
-/// the one that failed.
+/// Sends the clients of a multi-primary cluster from the `failed` node to one that serves. It does
+/// so with a start operation, which also starts the failed node.
 async fn redirect_clients(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
     let next = multi_primary::successor(app, topology, failed)
         .filter(|next| multi_primary::is_serving(app, next));
@@ -238,7 +244,8 @@ async fn failover_facts<'a>(
     })
 }
 
-/// Records the time of the attempt, so that it is not repeated soon.
+/// Submits the forced promotion of `node`, and records the time of the attempt, so that it is not
+/// repeated soon.
 async fn promote(app: &App, topology: &Topology, node: &Node, cause: &str) -> Result<()> {
     let cluster = &topology.cluster;
     let old = topology.primary()?;

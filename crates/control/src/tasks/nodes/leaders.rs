@@ -52,6 +52,8 @@ const MAX_ROUND_TIME: Duration = Duration::from_secs(3);
 /// as stay within this number of reports.
 const REPORTS_PER_ROUND: usize = 5_000;
 
+/// Polls the hosts, and calls `sync_cluster` for each cluster whose inputs have changed since it
+/// was last in sync.
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::load_state(app).await?;
     if app.agent.is_single_host() && stored.agent_managed.is_empty() || stored.is_rebuilding {
@@ -63,6 +65,7 @@ pub async fn all(app: &App) -> Result<()> {
             host.id == *id && !app.agent.is_unreachable(host.id_unless_first().as_ref())
         })
     });
+    // A host takes part once it has confirmed the settings of the current incarnation of etcd.
     let is_configured = |host: &&Host| {
         app.failover
             .last_sent
@@ -122,8 +125,8 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// An entry of a deleted cluster only takes memory, so the entries are searched only when there are
-/// too many.
+/// Drops deleted clusters from those that are in sync. Their entries only take memory, so this
+/// searches only when there are more entries than clusters.
 fn forget_deleted(app: &App, cache: &ClusterCache) {
     let mut synced = app.failover.synced.lock();
     if synced.clusters.len() > cache.all().len() {
@@ -142,6 +145,7 @@ async fn poll_in_turn<'a>(
         synced.round += 1;
         synced.round
     };
+    // Each host but the first is polled once in this many rounds.
     let rounds = (configured_hosts.len() * cache.all().len()).div_ceil(REPORTS_PER_ROUND).max(1);
     let mut polls = vec![];
     for (n, host) in configured_hosts.into_iter().enumerate() {
@@ -167,7 +171,8 @@ fn note_hosts(app: &App, all_hosts: &[Host], configured_hosts: &[&Host]) {
     synced.synced_hosts = configured_hosts.iter().map(|host| host.id.clone()).collect();
 }
 
-/// Caches the leader records that a host has seen, and closes its endpoints of deleted clusters.
+/// Caches the leader records that a host has seen. On any host but the first, it also closes the
+/// endpoints of deleted clusters, and notes a problem with the others.
 async fn poll_host(app: &App, host: &Host, cache: &ClusterCache) -> Result<()> {
     polling::update_leader_records(app, host).await?;
     if host.id_unless_first().is_none() {
@@ -227,6 +232,7 @@ async fn sync_cluster(
     if is_idle {
         readmit_primary(app, &topology).await?;
     }
+    // Members and routes are left alone while an operation works on the cluster.
     let route = route.filter(|_| {
         is_idle && cluster.phase.is_none() && cluster.desired_state != DesiredState::Deleted
     });
@@ -265,6 +271,8 @@ async fn sync_cluster(
         failover_obstacle(cluster, &nodes, stored.coordination.has_etcd()).is_none();
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
+    // An active record is paused if it has the wrong mode or failover is no longer possible.
+    // Without an active record, the agents get control as soon as they can take it.
     match leader_record {
         Some(leader_record)
             if leader_record.replication != replication || !is_failover_possible =>
@@ -294,7 +302,8 @@ async fn sync_cluster(
     }
 }
 
-/// Readmits a primary that was shut out for a promotion which was then undone.
+/// Readmits a primary that was shut out for a promotion which was then undone. It does so by
+/// pausing the record again, this time without `is_lost`.
 async fn readmit_primary(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster.id;
     let primary = topology.primary()?;
@@ -343,6 +352,8 @@ fn nodes_without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
     nodes
 }
 
+/// Returns the nodes that must get no clients because their data may be stale: members that have
+/// left a multi-primary cluster, and replicas that are disconnected or have stopped replicating.
 fn outdated_nodes(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
         ClusterMode::MultiPrimary => crate::plan::nodes::multi_primary::absent_nodes(
@@ -424,6 +435,8 @@ async fn send_members_and_route(
     Ok(true)
 }
 
+/// Starts the backup of a new primary to the cluster's preferred storage, and takes the cluster off
+/// the list `to_back_up`. If the cluster is busy, it stays on the list.
 async fn back_up(app: &App, cluster: &Cluster, was_planned: bool) -> Result<()> {
     let description = if was_planned { "after the promotion" } else { "after a failover" };
     let storage = copies::preferred_storages(app, &cluster.id)

@@ -61,8 +61,8 @@ fn without_reads(app: &App, topology: &Topology, status: &RouteStatus) -> Option
     stopped_replicas::without_reads(&replicas, &stopped, gets_clients)
 }
 
-/// An operation that works on the cluster owns its route, and one that began since `status` was
-/// read has a newer generation.
+/// Sets the route again, unless an operation works on the cluster and so owns its route. One that
+/// began since `status` was read has a newer generation, so the gateway refuses this change.
 async fn update_route(app: &App, cached: &Topology, status: &RouteStatus) -> Result<()> {
     if app
         .runner

@@ -18,6 +18,8 @@ use mainstay_rpc::verbs::GetNodeUsage;
 /// The pause after an attempt, which may have failed or found no room.
 const RETRY_SECONDS: i64 = 600;
 
+/// Tries to rejoin each listed node that is due and whose host answers. A node leaves the list when
+/// it is gone, or is neither fenced nor damaged.
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::load_state(app).await?;
     for (id, _) in stored.to_rejoin.iter().filter(|(_, due)| **due <= app.now()) {
@@ -36,6 +38,9 @@ async fn find_node(app: &App, id: &NodeId) -> Result<Option<Node>> {
     app.node(id).await.optional()
 }
 
+/// Submits the node's resync if the cluster serves and is idle, and the disk has room for the
+/// primary's data and a quarter more. After a submission or a lack of room, the next attempt waits
+/// for [`RETRY_SECONDS`].
 async fn try_rejoin(app: &App, node: &Node) -> Result<()> {
     let topology = topology::load(app, &node.cluster).await?;
     let cluster = &topology.cluster;

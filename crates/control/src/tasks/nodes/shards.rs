@@ -59,6 +59,7 @@ pub(crate) async fn all(app: &App, imbalanced_since: &mut ImbalancedSince) -> Re
         conditions.extend(crowded_host_condition(app, &cluster, &topology.nodes, is_idle).await?);
     }
     let open = app.active_alerts().await?;
+    // An alert about keys in doubt ends only when it is acknowledged or its cluster is deleted.
     for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
         let is_deleted =
             alert.condition.cluster.as_ref().is_none_or(|cluster| cache.get(cluster).is_none());
@@ -72,6 +73,8 @@ pub(crate) async fn all(app: &App, imbalanced_since: &mut ImbalancedSince) -> Re
     alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &conditions).await
 }
 
+/// Does this task's work for one cluster. `topology` is as stored, `seen` has the primaries that
+/// the probes found, and `holder` is the operation that has the cluster's lock.
 async fn reconcile(
     app: &App,
     topology: &Topology,
@@ -85,18 +88,20 @@ async fn reconcile(
         .map(|holder| holder.kind.as_str());
     let is_moving = active_kind.is_some_and(|kind| SLOT_MOVING_OPERATIONS.contains(&kind));
     if *seen != topology.cluster {
+        // A change of roles counts as planned if the running operation may have caused it.
         let may_promote = !is_moving && active_kind.is_some_and(|kind| kind != BackUp::KIND);
         shards::record_primaries(app, &seen.id, may_promote).await?;
     }
     let probes = shards::latest_probes(app, &topology.nodes);
-    let with_move_settings = probes.iter().find(|(_, seen)| {
-        !is_moving && seen.shard.as_ref().is_some_and(|state| state.has_move_settings)
+    // These settings were left by a slot move that was interrupted.
+    let with_move_settings = probes.iter().find(|(_, probe)| {
+        !is_moving && probe.shard.as_ref().is_some_and(|state| state.has_move_settings)
     });
     if let Some((node, _)) = with_move_settings {
         app.agent.call(&EndMove { plan: topology.plan(node)? }).await?;
     }
-    for (node, _) in probes.iter().filter(|(_, seen)| {
-        is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)
+    for (node, _) in probes.iter().filter(|(_, probe)| {
+        is_idle && probe.shard.as_ref().is_some_and(|state| state.knows_former_nodes)
     }) {
         app.agent.call(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }

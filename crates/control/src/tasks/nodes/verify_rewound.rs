@@ -49,9 +49,11 @@ struct PageVerification {
     since: Time,
     /// A page may count as right because of WAL that only this primary has.
     primary: Option<NodeId>,
+    /// The verification pauses until this time.
     due: Time,
-    /// `None` once all pages were read.
+    /// Where the scan continues. `None` once all pages were read.
     next: Option<ScanPosition>,
+    /// The doubtful pages that the reference has not been able to judge yet.
     undecided: PageDoubts,
     /// Pages that seemed wrong once. A vacuum that truncates and extends a table has that effect
     /// while one node is behind, so they are read again after the replica has caught up.
@@ -72,6 +74,8 @@ enum ScanOutcome {
     Damaged(String),
 }
 
+/// Runs one round for each unverified node. A verification starts over if the node's mark or the
+/// cluster's primary has changed.
 pub async fn all(app: &App, verifications: &mut PageVerifications) -> Result<()> {
     mark_reported(app).await?;
     let cache = cached_clusters(app).await?;
@@ -98,8 +102,9 @@ pub async fn all(app: &App, verifications: &mut PageVerifications) -> Result<()>
     Ok(())
 }
 
-/// A row lacks the mark after a cancelled rewind, after unverified data was restored or brought
-/// back, and after Mainstay's own database was restored.
+/// Marks the rows of the nodes whose probes report a mark in the data directory. A row lacks the
+/// mark after a cancelled rewind, after unverified data was restored or brought back, and after
+/// Mainstay's own database was restored.
 async fn mark_reported(app: &App) -> Result<()> {
     let cache = cached_clusters(app).await?;
     let mut unmarked = vec![];
@@ -139,6 +144,8 @@ impl PageVerification {
         (node.id.clone(), self)
     }
 
+    /// Verifies the node's next pages, and stores the outcome in its mark. A damaged node is queued
+    /// for a full copy.
     async fn advance(&mut self, app: &App, topology: &Topology, node: &Node) -> Result<()> {
         if node.damage().is_some() && !topology.is_primary(node) {
             // It may have been the primary when the damage was found.
@@ -183,7 +190,8 @@ impl PageVerification {
         }
     }
 
-    /// An operation may replace the data that was read, so the verification starts over after it.
+    /// Returns whether an operation works on the cluster. An operation may replace the data that
+    /// was read, so the verification starts over after it.
     async fn restart_if_busy(&mut self, app: &App, node: &Node) -> Result<bool> {
         let is_busy = is_worked_on(app, node).await?;
         if is_busy {
@@ -192,6 +200,8 @@ impl PageVerification {
         Ok(is_busy)
     }
 
+    /// Reads parts until there is a verdict, the scan has to wait, or the time of a [`ROUND`] is
+    /// over.
     async fn read_parts(
         &mut self,
         app: &App,
@@ -203,6 +213,7 @@ impl PageVerification {
             self.restart(app);
         }
         self.lacked_reference = reference.is_none();
+        // Of the node and its reference, this is the one that replays WAL.
         let replica = if topology.is_primary(node) { reference } else { Some(node) };
         if replica
             .zip(self.awaited_position)
@@ -228,7 +239,8 @@ impl PageVerification {
             && self.undecided.pages.len() < MAX_UNDECIDED
     }
 
-    /// A part that fails is repeated, so the position changes only when it is judged.
+    /// Scans the next part of the node's pages, and lets the reference judge the doubtful ones. The
+    /// position advances only after that, so a part that fails is repeated.
     async fn read_part(
         &mut self,
         app: &App,
@@ -255,8 +267,9 @@ impl PageVerification {
             doubts.replayed_from = scan.doubts.replayed_from;
             doubts.pages.extend(scan.doubts.pages);
         }
-        let first = doubts.pages.first().map(|page| page.at.clone());
-        let wrong = match reference.filter(|_| first.is_some()) {
+        let first_doubt_at = doubts.pages.first().map(|page| page.at.clone());
+        // Without a reference, only a wrong checksum counts, and the other doubts are dropped.
+        let wrong = match reference.filter(|_| first_doubt_at.is_some()) {
             Some(reference) => {
                 let plan = topology.plan(reference)?;
                 let may_flush = is_full || next.is_none();
@@ -273,9 +286,10 @@ impl PageVerification {
             if page.doubt == Doubt::Invalid || self.suspects.contains(&page) {
                 return Ok(ScanOutcome::Damaged(page.as_damage()));
             }
+            // The scan goes back to the first doubtful page, after the replica has caught up.
             self.awaited_position = Some(primary_position(app, topology).await?);
             self.suspects.push(page);
-            self.next = first;
+            self.next = first_doubt_at;
             self.undecided = PageDoubts::default();
             return Ok(ScanOutcome::Unfinished);
         }
@@ -287,6 +301,7 @@ impl PageVerification {
         if self.lacked_reference {
             return Ok(ScanOutcome::NotCompared);
         }
+        // The data is intact only after the replay has replaced the pages that rely on it.
         if self.relies_on_replay {
             self.awaited_position = Some(primary_position(app, topology).await?);
             self.relies_on_replay = false;
@@ -295,6 +310,7 @@ impl PageVerification {
         Ok(ScanOutcome::Intact)
     }
 
+    /// Records the node as verified, first in its data directory and then in its row.
     async fn remove_marks(&self, app: &App, topology: &Topology, node: &Node) -> Result<()> {
         let verb = MarkVerified { plan: topology.plan(node)? };
         let answer = timeout(PART_TIMEOUT, app.agent.call(&verb)).await;
@@ -338,6 +354,7 @@ async fn primary_position(app: &App, topology: &Topology) -> Result<u64> {
     })
 }
 
+/// Whether the replica's position, less its lag, has reached `bytes`.
 fn has_replayed(app: &App, replica: &Node, bytes: u64) -> bool {
     let seen = app.observed(&replica.id);
     let received = seen.position.zip(seen.lag_bytes);
@@ -370,12 +387,14 @@ fn is_ready(app: &App, node: &Node) -> bool {
     app.with_observed(&node.id, |seen| seen.state == EngineState::Ready)
 }
 
-/// A backup does not count, as it changes no data.
+/// Whether an operation works on the node's cluster. A backup does not count, as it changes no
+/// data.
 async fn is_worked_on(app: &App, node: &Node) -> Result<bool> {
     Ok(app.runner.blocker(node.cluster.as_str(), LockMode::ExclusiveWithShared).await?.is_some())
 }
 
-/// The task `bring_back` makes the copy, as soon as the node is a replica and its disk has room.
+/// Queues the node for a full copy. [`super::rejoin`] makes it, as soon as the node is a replica
+/// and its disk has room.
 async fn request_copy(app: &App, node: &Node) -> Result<()> {
     leaders::change(app, |stored| _ = stored.to_rejoin.insert(node.id.clone(), app.now())).await
 }

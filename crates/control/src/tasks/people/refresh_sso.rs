@@ -11,6 +11,7 @@ use mainstay_model::{
 use mainstay_operations::Tx;
 use mainstay_store as store;
 
+/// How many accounts are checked at the same time.
 const AT_ONCE: usize = 8;
 const WITHDRAWN: &str = "the identity provider no longer confirms the user, who is disabled there \
     or whose session there has ended";
@@ -24,7 +25,8 @@ enum Cause {
     Person,
 }
 
-/// One account that fails does not keep the others from being checked.
+/// Checks all accounts that are not suspended, and returns the first error. One account that fails
+/// does not keep the others from being checked.
 pub async fn all(app: &App) -> Result<()> {
     let accounts = store::sso::accounts(&mut *app.store.read().await?).await?;
     let users: Vec<UserId> = accounts
@@ -56,7 +58,8 @@ pub async fn all(app: &App) -> Result<()> {
     results.into_iter().try_for_each(|result| result.map(drop))
 }
 
-/// A single failed check proves no outage, even if there is no other account to compare it with.
+/// Assumes an outage if no check succeeded, and several failed or the provider refused Mainstay as
+/// a client. Any other single failure proves no outage, even if there is only one account.
 fn cause_of_failures(results: &[Result<bool>]) -> Cause {
     let has_answered = results.iter().any(|result| matches!(result, Ok(true)));
     let failures: Vec<&Error> = results.iter().filter_map(|result| result.as_ref().err()).collect();
@@ -73,6 +76,8 @@ async fn refresh(app: &App, provider: &IdentityProvider, user: &UserId) -> Resul
     Ok(true)
 }
 
+/// Redeems the refresh token, and stores the user's current groups. Suspends the account if the
+/// provider no longer confirms the user.
 async fn refresh_with(
     app: &App,
     provider: &IdentityProvider,
@@ -105,8 +110,8 @@ async fn refresh_with(
     store::commit(tx).await
 }
 
-/// `None` if the user has meanwhile signed in again, or was suspended or unlinked. The provider's
-/// answer is outdated then.
+/// Returns the user's account if `token` is still its refresh token. Otherwise the user has signed
+/// in again, or was suspended or unlinked, and the provider's answer is outdated.
 async fn account_with_token(
     app: &App,
     tx: &mut Tx,

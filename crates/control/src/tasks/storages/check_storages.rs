@@ -22,10 +22,12 @@ pub async fn all(app: &App, examined: &mut ExaminedFailures) -> Result<()> {
     let with_uploads = storages::health::with_uploads(app, rows.clone()).await?;
     examined.retain(|id, _| rows.iter().any(|row| row.id == *id));
     for (row, with_uploads) in rows.iter().zip(with_uploads) {
+        // `with_uploads` changes a row's `last_check` only if an upload has failed.
         let upload_failed_at = with_uploads
             .last_check
             .filter(|check| Some(check) != row.last_check.as_ref())
             .map(|check| check.at);
+        // `insert` also notes that this failure has been examined.
         let is_new_failure =
             upload_failed_at.is_some_and(|at| examined.insert(row.id.clone(), at) != Some(at));
         let is_due =
@@ -37,8 +39,8 @@ pub async fn all(app: &App, examined: &mut ExaminedFailures) -> Result<()> {
     Ok(())
 }
 
-/// The result is not saved: a check that passes would hide the failed upload, whose cause may be
-/// its size.
+/// Whether a storage that was reachable at its last check is not now. The result of this test is
+/// not saved: a check that passes would hide the failed upload, whose cause may be its size.
 async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
     if row.last_check.as_ref().is_some_and(|check| is_unreachable(&check.rows)) {
         return Ok(false);
@@ -52,7 +54,8 @@ async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
     Ok(report.map_or(true, |report| is_unreachable(&report.rows)))
 }
 
-/// A storage that cannot be checked is recorded as unhealthy.
+/// Checks the storage and saves the result, and logs a problem unless the last check had one too. A
+/// storage that cannot be checked is recorded as unhealthy.
 async fn check(app: &App, row: &StorageRow) {
     match storages::check(app, row).await {
         _ if row.last_check.as_ref().is_some_and(|last| !last.ok) => {}

@@ -64,6 +64,8 @@ pub async fn all(app: &App) -> Result<()> {
     settle_alerts(app).await
 }
 
+/// Scrubs the cluster's data in each storage where that is due. `last` are the cluster's latest
+/// scrub records, and `rows` all storages.
 async fn scrub_cluster(
     app: &App,
     cluster: &Cluster,
@@ -86,12 +88,13 @@ async fn scrub_cluster(
             None => {}
         }
     }
-    // If a storage has no good copy left, its alert stays open as long as it has any.
+    // A record, and with it its alert, stays while the storage has any copy, even if none is good.
     let used: HashSet<StorageId> =
         services::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
     remove_records(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
 }
 
+/// Returns the cluster's last good backup in each storage, or else a part of its WAL archive.
 async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<StorageId, NewestData>> {
     let mut conn = app.store.read().await?;
     let mut all = BTreeMap::new();
@@ -106,6 +109,8 @@ async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<Stora
     Ok(all)
 }
 
+/// Measures the size of the cluster's repository, unless that was tried within a day. A failure is
+/// only logged.
 async fn measure_daily(app: &App, cluster: &Cluster, row: &StorageRow) -> Result<()> {
     let history = read_budget::history(&mut *app.store.read().await?, &row.id, &cluster.id).await?;
     let is_recent = history
@@ -122,7 +127,8 @@ async fn measure_daily(app: &App, cluster: &Cluster, row: &StorageRow) -> Result
     Ok(())
 }
 
-/// A scrub that did not start, or found the storage down, does not use the budget.
+/// Scrubs a storage whose reads are counted, or postpones the scrub if the budget is used up. A
+/// scrub that did not start, or found the storage down, does not use the budget.
 async fn scrub_within_budget(
     app: &App,
     cluster: &Cluster,
@@ -149,8 +155,8 @@ async fn scrub_within_budget(
     has_run.map(drop)
 }
 
-/// Damage stays in the storage's health until it is repaired, so the alert about the scrub that
-/// found it need not wait for the budget.
+/// Ends the alert about a scrub that found damage, as the next scrub has to wait for the budget.
+/// The damage itself stays in the storage's health until it is repaired.
 async fn postpone(app: &App, last: Option<&ScrubRecord>) -> Result<()> {
     match last.filter(|scrub_record| scrub_record.found_damage) {
         Some(scrub_record) => {
@@ -164,7 +170,8 @@ async fn postpone(app: &App, last: Option<&ScrubRecord>) -> Result<()> {
     }
 }
 
-/// Waits until the scrub has ended. Returns `false` if another operation is using the backup.
+/// Scrubs the cluster's data in one storage, and waits for the end. Returns `false` if it could not
+/// start, because another operation is using the backup.
 async fn scrub_storage(
     app: &App,
     cluster: &Cluster,
@@ -192,6 +199,7 @@ async fn scrub_storage(
     settle_alerts(app).await.map(|()| true)
 }
 
+/// Scrubs a repository that has only WAL, without an operation, and saves the scrub's record.
 async fn scrub_archive(
     app: &App,
     cluster: &Cluster,

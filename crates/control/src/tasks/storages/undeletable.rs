@@ -37,6 +37,8 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
+/// Tries again to delete the objects of one repository. The records of those that are gone or in
+/// use again are removed, and the others get the new reason and time.
 async fn retry_deletion(
     app: &App,
     storage: &StorageId,
@@ -60,6 +62,7 @@ async fn retry_deletion(
             .agent
             .call(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true })
             .await;
+        // After a refusal, some of the snapshots may be gone all the same.
         let is_refused = matches!(&deletion, Ok(DeleteOutcome { refusal: Some(_) }));
         let existing =
             if is_refused { existing_snapshots(app, repository).await? } else { BTreeSet::new() };

@@ -26,6 +26,7 @@ pub(super) struct WindowOutcome {
     sentence: String,
     /// Whether work was left undone that nobody has called off.
     needs_alert: bool,
+    /// A build with which a node did not start. No later window tries it again.
     bad_build: Option<BadBuild>,
 }
 
@@ -38,6 +39,8 @@ impl WindowOutcome {
         WindowOutcome { needs_alert: true, ..self }
     }
 
+    /// The nodes were restarted. `search_problem` says why the search for new builds failed, if it
+    /// did.
     pub(super) fn done(run: &MaintenanceRun, search_problem: Option<&str>) -> WindowOutcome {
         let caveat = search_problem
             .map(|why| format!(", but the search for new builds failed: {why}"))
@@ -47,6 +50,7 @@ impl WindowOutcome {
         WindowOutcome { needs_alert: search_problem.is_some(), ..done }
     }
 
+    /// The window had no work to do.
     pub(super) fn idle(
         cluster: &Cluster,
         pending: &AwaitingUpdates,
@@ -72,6 +76,7 @@ impl WindowOutcome {
         }
     }
 
+    /// The window ended, for the reason `why`, before the nodes could be restarted.
     pub(super) fn skipped(
         cluster: &Cluster,
         work: Option<&MaintenanceWork>,
@@ -92,6 +97,7 @@ impl WindowOutcome {
         }
     }
 
+    /// A user changed the window while the work was under way.
     pub(super) fn withdrawn() -> WindowOutcome {
         WindowOutcome::new(
             MaintenanceResult::Skipped,
@@ -99,6 +105,7 @@ impl WindowOutcome {
         )
     }
 
+    /// The record of the window's operation no longer exists.
     pub(super) fn lost(run: &MaintenanceRun) -> WindowOutcome {
         let sentence = format!(
             "it is not known how {} ended, as operation {} is gone",
@@ -156,7 +163,8 @@ impl WindowOutcome {
     }
 }
 
-/// Ends the work on the cluster in all windows up to `done_until`, and in those that are over.
+/// Stores the outcome with its audit entry and notification. Windows that end by `done_until`, or
+/// have ended already, count as handled from then on.
 pub(super) async fn record(
     app: &App,
     cluster: &Cluster,
@@ -166,7 +174,7 @@ pub(super) async fn record(
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-    // Values that were set in the meantime get their own turn.
+    // A window that a user has changed in the meantime is not marked as handled.
     if row.setup.maintenance_window == cluster.setup.maintenance_window
         && let Some(window) = &mut row.setup.maintenance_window
     {
@@ -262,6 +270,7 @@ fn conditions(cluster: &Cluster) -> Vec<AlertCondition> {
         },
     );
     let failed = bad_build.or(last(MaintenanceResult::Failed));
+    // A window that is done has an alert only if its search for new builds failed.
     let skipped = last(MaintenanceResult::Skipped).or(last(MaintenanceResult::Done));
     let both = [(AlertKind::MaintenanceFailed, failed), (AlertKind::MaintenanceSkipped, skipped)];
     both.into_iter()

@@ -21,11 +21,12 @@ struct Search {
     started_at: Time,
     /// Set while the search runs.
     operation: Option<OperationId>,
+    /// Why the search failed.
     problem: Option<String>,
 }
 
 impl Searches {
-    /// Notes the end of the search that runs.
+    /// Records the result of the running search, if it has ended or is stuck.
     pub(super) async fn collect_results(&mut self, app: &App) -> Result<()> {
         for search in self.all.values_mut() {
             let Some(id) = &search.operation else { continue };
@@ -73,7 +74,8 @@ impl Searches {
         Ok(false)
     }
 
-    /// Why the last search for a successor of this version failed, if the cluster wants one.
+    /// Why the last search for a newer build of `version` failed. `None` also if the cluster has no
+    /// automatic upgrades.
     pub(super) fn problem(&self, cluster: &Cluster, version: &str) -> Option<&str> {
         cluster.setup.maintenance_window.as_ref().filter(|window| window.auto_upgrade)?;
         self.all.get(*build_ids(version).first()?)?.problem.as_deref()

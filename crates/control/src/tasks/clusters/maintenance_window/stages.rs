@@ -121,8 +121,8 @@ pub(super) async fn start_next(
     Ok(stage)
 }
 
-/// Every host is asked, also one that has nothing of the cluster, so a failure is not one of the
-/// window.
+/// Closes the cluster's connections through replaced gateways. A failure is only logged and does
+/// not fail the window, as it may come from a host that has nothing of the cluster.
 pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
     if let Err(e) = gateways::end_old_connections(app, &cluster.id).await {
         tracing::warn!(
@@ -132,8 +132,8 @@ pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
     }
 }
 
-/// Fails unless the cluster is healthy and free. A stuck operation counts too: it waits for a
-/// person, whose choice this must not take away.
+/// Fails unless the cluster is healthy and has no operation. A stuck operation counts too, as a
+/// user has to decide what happens to it.
 async fn require_healthy_and_idle(app: &App, cluster: &Cluster) -> Result<()> {
     if let Some(other) = app.runner.blocker(cluster.id.as_str(), LockMode::Exclusive).await? {
         let why = format!("the cluster is busy with {} ({})", other.name(), other.id);
@@ -147,7 +147,9 @@ async fn require_healthy_and_idle(app: &App, cluster: &Cluster) -> Result<()> {
     Err(Error::conflict(ErrorCode::NodeNotRunning, format!("the cluster is not healthy{why}")))
 }
 
-/// Returns the stage after `last_stage`, and the cluster's new version if that changes.
+/// Returns the next stage, and the cluster's new version if that changes. The order is: install a
+/// missing build, make a backup unless the window has one, restart. An install or a backup that
+/// `last_stage` shows was done already is not repeated; that is an error.
 async fn choose_stage(
     app: &App,
     topology: &Topology,
@@ -213,16 +215,16 @@ async fn choose_stage(
     Ok((WindowStage::Restart(submit), to))
 }
 
-/// Any good backup that ended in the window will do, so that one which takes longer than the window
-/// can begin before it.
+/// Whether a good backup has ended since the window began. Any good backup that ended in the window
+/// will do, so that one which takes longer than the window can begin before it.
 async fn is_backed_up(app: &App, cluster: &Cluster, span: Span) -> Result<bool> {
     let good = app.last_good_backup(&cluster.id).await?;
     Ok(good.is_some_and(|backup| backup.finished_at >= Some(span.begins)))
 }
 
-/// The version that the nodes have after their restart; `None` if it is the same. Every restart
-/// starts the package that a host has now, so each host is asked, and none may have more than a
-/// patch.
+/// Returns the version that the nodes have after their restart, the lowest if they differ; `None`
+/// if it does not change. A restart runs whichever package a host has now, so each node's host is
+/// asked. Fails if a node would get more than a patch.
 async fn target_version(
     app: &App,
     topology: &Topology,
