@@ -17,6 +17,7 @@ use tonic_prost::ProstCodec;
 /// The timeout of a call with the default lease. It grows with the lease.
 const TIMEOUT_MS: u64 = 700;
 
+/// A client for the leader keys of one incarnation of etcd.
 pub struct Etcd {
     members: Vec<Channel>,
     /// The prefix of all keys, without its last slash. It contains the incarnation, which grows
@@ -122,6 +123,7 @@ impl Etcd {
         format!("{}/{cluster}", self.prefix).into()
     }
 
+    /// Calls the current member once. After a failure, the next call goes to the next member.
     async fn call<Req: prost::Message + 'static, Resp: prost::Message + Default + 'static>(
         &self,
         path: &'static str,
@@ -235,6 +237,7 @@ fn parse_pair(pair: Pair) -> Option<(ClusterId, VersionedRecord)> {
     ))
 }
 
+/// The value of `Compare::target` that compares the revision of a key's last change.
 const MOD_REVISION: i32 = 2;
 
 #[derive(prost::Message)]

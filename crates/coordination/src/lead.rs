@@ -30,6 +30,7 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The intervals of failover, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// Clients reach the primary for this long after it *sent* a renewal that was confirmed.
@@ -37,6 +38,7 @@ pub struct Timing {
     /// A key may be claimed when it has not changed for this long since it was *seen*. This exceeds
     /// the lease by more than clocks can drift.
     pub stale: u64,
+    /// The pause between two renewals of the lease.
     pub renew: u64,
     /// After this long without a confirmed renewal, the primary asks the candidates for a promise
     /// instead.
@@ -80,6 +82,7 @@ pub struct DurableState {
     /// The epoch in which this node became the primary. It is set until the node is fenced, or the
     /// control plane decides the roles again.
     pub led: Option<u64>,
+    /// Whether this primary has given up its role, because its engine did not come back in time.
     pub gave_up: bool,
     /// Every node that may be a candidate of this primary, including through a write whose outcome
     /// is unknown.
@@ -93,6 +96,7 @@ pub struct DurableState {
     pub waits: bool,
 }
 
+/// The state and role of the node's database server at the last probe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Engine {
     #[default]
@@ -118,6 +122,7 @@ pub struct EngineObservation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OwnGate {
     Open,
+    /// The gate is open until this time.
     Until(u64),
     /// The gate stays as it was before the agent started.
     Unchanged,
@@ -156,6 +161,7 @@ pub enum EngineAction {
 /// Distinguishes an engine that hangs from one that answers slowly, or at once with an error.
 #[derive(Debug, Default)]
 pub struct HangDetector {
+    /// Since when the engine has not answered.
     since: Option<u64>,
 }
 
@@ -199,22 +205,27 @@ impl HangDetector {
     }
 }
 
+/// The failover state of one node. The `on_…` methods report events, and [`Self::step`] decides.
 pub struct FailoverMachine {
     me: NodeId,
     timing: Timing,
     pub durable: DurableState,
+    /// When this state machine was created, as at a start of the agent.
     started: u64,
     /// When the state machine last ran. `resumed_at` is the end of its last pause.
     ran_at: u64,
     resumed_at: Option<u64>,
+    /// The latest known value of the leader key. `seen_at` is when it arrived.
     seen: Option<VersionedRecord>,
     seen_at: u64,
+    /// When etcd last answered.
     etcd_at: Option<u64>,
     /// Since when etcd has answered without a break.
     etcd_since: u64,
     observation: EngineObservation,
     /// The pending write, and when it was sent.
     writing: Option<(LeaderRecord, u64)>,
+    /// The engine action that is running.
     working: Option<EngineAction>,
     /// No engine action starts before this time.
     next_work_at: u64,
@@ -261,12 +272,14 @@ impl FailoverMachine {
         self.seen_at = now;
         let key = &value.record;
         self.takeover.claimed = false;
+        // The election is over. The node stays cut off only from the primaries that were replaced.
         if key.epoch >= self.durable.sealed && (key.paused || key.has_leader()) {
             self.durable.cut_off_from.retain(|old| {
                 *old != key.last_primary
                     && key.replaced.iter().any(|replaced| replaced.node == *old)
             });
         }
+        // The rest applies only if the key names this node, in its current epoch or a later one.
         if key.last_primary != self.me || self.durable.led.is_some_and(|led| led > key.epoch) {
             return;
         }
@@ -283,6 +296,7 @@ impl FailoverMachine {
             // After a restart, the value may be older than what this node wrote before.
             self.durable.candidates.extend(key.candidates.iter().cloned());
         } else if key.paused && key.phase == LeaderPhase::Open {
+            // The control plane decides the roles again.
             self.release();
         }
     }
@@ -294,6 +308,7 @@ impl FailoverMachine {
         }
     }
 
+    /// Forgets that this node was the primary. Only `waits` and `sealed` are kept.
     fn release(&mut self) {
         self.durable = DurableState {
             waits: self.durable.waits,
@@ -359,6 +374,7 @@ impl FailoverMachine {
         }
     }
 
+    /// Decides what to do now, and returns the actions for the runner.
     pub fn step(&mut self, members: &ClusterMembers, now: u64) -> Vec<Action> {
         let mut actions = vec![];
         self.note_time(now);
@@ -370,11 +386,17 @@ impl FailoverMachine {
         actions
     }
 
+    /// Steps a node that does not lead by the key. A primary that the control plane has chosen
+    /// enforces the replication mode. While the key is not paused, an engine that is down is
+    /// started, and a disconnected replica follows the primary.
     fn step_without_lead(&mut self, members: &ClusterMembers, now: u64, actions: &mut Vec<Action>) {
         let key = self.key().filter(|key| !key.paused);
         let work = match (self.observation.engine, key) {
             (Engine::Primary, _) => return self.enforce_mode(members, now, actions),
-            (Engine::Replica { .. }, _) if self.durable.waits => return self.durable.waits = false,
+            (Engine::Replica { .. }, _) if self.durable.waits => {
+                self.durable.waits = false;
+                return;
+            }
             (Engine::Down, Some(_)) => EngineAction::Start,
             (Engine::Replica { is_connected: false }, Some(key))
                 if key.phase == LeaderPhase::Open =>
@@ -396,6 +418,8 @@ impl FailoverMachine {
         is_free
     }
 
+    /// Requests a write of the key on top of the last seen revision. Does nothing while another
+    /// write is pending, or before the key was seen.
     fn write(&mut self, key: LeaderRecord, now: u64, actions: &mut Vec<Action>) {
         if let (None, Some(seen)) = (&self.writing, &self.seen) {
             actions.push(Action::Write { revision: seen.revision, key: key.clone() });

@@ -93,6 +93,8 @@ impl FailoverMachine {
             .unwrap_or_else(|| [self.me.clone()].into())
     }
 
+    /// Tells the engine to wait for these replicas, unless another engine action is in the way.
+    /// Until it has confirmed that, it is unknown which replicas it waits for.
     pub(super) fn set_sync_replicas(
         &mut self,
         waited_for: BTreeSet<NodeId>,
@@ -106,17 +108,20 @@ impl FailoverMachine {
         }
     }
 
+    /// Returns the eligible replicas that are caught up, and the candidates that were until
+    /// recently. If none is caught up, `sync` mode gives up all candidates after [`SYNC_GRACE_MS`],
+    /// and `strict` mode keeps them.
     fn desired_candidates(
         &mut self,
         key: &LeaderRecord,
         members: &ClusterMembers,
         now: u64,
     ) -> BTreeSet<NodeId> {
-        let remote_nodes = self.eligible_nodes(members);
-        let is_remote = |node: &NodeId| remote_nodes.contains(node);
+        let eligible = self.eligible_nodes(members);
+        let is_eligible = |node: &NodeId| eligible.contains(node);
         let caught_up = &mut self.primary.caught_up;
         let mut desired: BTreeSet<NodeId> =
-            caught_up.current.iter().filter(|node| is_remote(node)).cloned().collect();
+            caught_up.current.iter().filter(|node| is_eligible(node)).cloned().collect();
         let is_alone = desired.is_empty()
             && !key
                 .candidates
@@ -131,7 +136,7 @@ impl FailoverMachine {
             key.candidates
                 .iter()
                 .filter(|candidate| {
-                    is_remote(candidate)
+                    is_eligible(candidate)
                         && caught_up.was_caught_up_within(candidate, CANDIDATE_GRACE_MS, now)
                 })
                 .cloned(),
@@ -165,11 +170,14 @@ impl FailoverMachine {
         let is_async_change =
             key.replication == ReplicationMode::Async && key.candidates != candidates;
         if loses_last_candidate || is_async_change {
+            // The new key guarantees no writes, so it need not wait for the engine.
             key.candidates = candidates;
             key.candidate_has_all_writes = false;
         } else if key.candidate_has_all_writes && !candidates.is_subset(&key.candidates) {
+            // New candidates enter the key before the engine may count on them.
             key.candidates.extend(candidates);
         } else if let Some((_, sync_start)) = configured {
+            // The engine is as desired. The key follows once a candidate has the earlier writes.
             let has_earlier_writes = |candidate: &NodeId| {
                 self.observation
                     .replicas

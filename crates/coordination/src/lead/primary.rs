@@ -29,8 +29,11 @@ pub(super) struct State {
     promised: Option<u64>,
     /// The start of the current round of promises, and the candidates that have not promised yet.
     round: Option<(u64, BTreeSet<NodeId>)>,
+    /// When the last renewal was sent, confirmed or not.
     renewed_at: Option<u64>,
+    /// Since when the engine has been down or starting.
     down_since: Option<u64>,
+    /// When this node first saw the key in the phase `Held`.
     held_since: Option<u64>,
     /// When the gate was first seen closed.
     closed_since: Option<u64>,
@@ -66,6 +69,7 @@ impl State {
 }
 
 impl FailoverMachine {
+    /// Updates, from a probe, since when the engine is down and which replicas are caught up.
     pub(super) fn note_observation(&mut self, observation: &EngineObservation, now: u64) {
         let serves = observation.engine == Engine::Primary && self.may_run(now);
         let state = &mut self.primary;
@@ -93,6 +97,7 @@ impl FailoverMachine {
     /// the node's own address. While the lease may still be renewed, the engine keeps running as
     /// long as it cannot become a second primary.
     fn must_kill(&mut self, epoch: u64, now: u64) -> bool {
+        // Just after a restart of the agent, a lease from before may still be valid.
         let may_be_leased =
             self.own_gate() == OwnGate::Unchanged && now < self.started + self.timing.lease;
         let is_closed = !self.may_run(now) && !may_be_leased;
@@ -110,10 +115,14 @@ impl FailoverMachine {
         self.has_lost(epoch) || now >= deadline
     }
 
+    /// When the lease ends. `None` if it has had no confirmed renewal and no full round of
+    /// promises.
     pub(super) fn lease_end(&self) -> Option<u64> {
         self.primary.confirmed.max(self.primary.promised).map(|since| since + self.timing.lease)
     }
 
+    /// Whether this node's time as the primary of `epoch` is over: it gave up, or a later election
+    /// has begun.
     fn has_lost(&self, epoch: u64) -> bool {
         self.durable.gave_up
             || self.durable.sealed > epoch
@@ -141,6 +150,8 @@ impl FailoverMachine {
         }
     }
 
+    /// Notes a candidate's promise. `round` is the time at which it was asked for. With the last
+    /// promise of the current round, the lease runs from that time.
     pub fn on_promise(&mut self, by: &NodeId, round: u64) {
         let Some((started_at, missing)) =
             self.primary.round.as_mut().filter(|(started_at, _)| *started_at == round)
@@ -153,6 +164,8 @@ impl FailoverMachine {
         }
     }
 
+    /// Steps the primary of `epoch`: kills its engine without a lease, fences it once it is
+    /// replaced, and otherwise restarts the engine and renews or vacates the key.
     pub(super) fn step_as_primary(
         &mut self,
         epoch: u64,
@@ -219,6 +232,9 @@ impl FailoverMachine {
         }
     }
 
+    /// Writes the key when a renewal or a change is due. In the phase `Held` it first promotes the
+    /// engine, and in `strict` mode makes it wait for replicas, before the key becomes `Open`. It
+    /// gives up instead if the engine stays down and a candidate can take over.
     fn renew(
         &mut self,
         key: LeaderRecord,
@@ -250,7 +266,7 @@ impl FailoverMachine {
         } else if self.observation.engine == Engine::Primary {
             self.update_candidates(&mut next, members, now, actions);
         }
-        // An unconfirmed renewal is sent again soon.
+        // A change of the key is written at once, and an unconfirmed renewal is sent again soon.
         let is_confirmed = self.primary.is_confirmed();
         let pause = if is_confirmed && next == key {
             self.timing.renew

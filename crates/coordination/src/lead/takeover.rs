@@ -85,6 +85,9 @@ impl FailoverMachine {
         }
     }
 
+    /// Takes the next step of a takeover: claims the key, runs the election that this node has
+    /// claimed, or accepts the role. Does nothing without etcd, during a write, or while the key is
+    /// paused.
     pub(super) fn take_over(
         &mut self,
         members: &ClusterMembers,
@@ -100,6 +103,7 @@ impl FailoverMachine {
             LeaderPhase::Elected if is_mine => self.write(self.held_by_me(key), now, actions),
             _ if self.may_claim(&key, now) => {
                 self.takeover.claimed = true;
+                // An earlier takeover that did not finish counts towards the duration of this one.
                 let before = key
                     .timings
                     .filter(|_| key.phase != LeaderPhase::Open)
@@ -121,6 +125,8 @@ impl FailoverMachine {
         }
     }
 
+    /// Whether this node may begin an election. A candidate may if the key is stale or vacant and
+    /// its promise has ended. The old primary may only if the key is stale and has no leader.
     fn may_claim(&self, key: &LeaderRecord, now: u64) -> bool {
         let is_stale = now
             >= (self.seen_at.max(self.resumed_at.unwrap_or(0)) + self.timing.stale)
@@ -136,6 +142,8 @@ impl FailoverMachine {
             && (is_stale || key.phase == LeaderPhase::Vacant)
     }
 
+    /// Asks the nodes that have not answered to seal themselves, and writes the successor to the
+    /// key as soon as the answers decide it.
     fn run_election(
         &mut self,
         key: LeaderRecord,
@@ -190,8 +198,9 @@ impl FailoverMachine {
     }
 }
 
-/// Chooses the new primary, with the bytes that are lost by that. Returns `None` while there are
-/// too few answers.
+/// Chooses the new primary, with the bytes that are lost by that (`None` unless replication is
+/// asynchronous). If no candidate qualifies, the old primary may get the role back. Returns `None`
+/// while there are too few answers.
 fn choose_successor(
     key: &LeaderRecord,
     members: &ClusterMembers,
@@ -214,6 +223,7 @@ fn choose_successor(
     let is_enough = key.allows_takeover()
         && (positions.len() == key.candidates.len() || is_async && waited >= RETRY_MS);
     let region = |node: &NodeId| members.nodes.get(node).map(|member| &member.region);
+    // The most data wins, then a verified node, then one outside the old primary's region.
     let best = positions.into_iter().min_by_key(|(node, bytes)| {
         let is_unverified = members.unverified.contains(node);
         (Reverse(*bytes), is_unverified, region(node) == region(&key.last_primary), node.clone())
