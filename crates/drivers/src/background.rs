@@ -9,6 +9,7 @@ use thread_priority::{
     set_thread_priority_and_policy, thread_native_id,
 };
 
+/// Whether [`exclude_one_cpu`] has any effect.
 static LOW_PRIORITY: AtomicBool = AtomicBool::new(true);
 
 /// Lets later backups and restore tests of this process use all CPUs. By default they leave one to

@@ -144,6 +144,7 @@ pub fn is_damage(e: &Error) -> bool {
     matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound)
 }
 
+/// The default of `takes_keys` for serde.
 fn yes() -> bool {
     true
 }

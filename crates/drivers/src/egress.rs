@@ -99,8 +99,9 @@ impl EgressPolicy {
     }
 }
 
-/// Behind a proxy, external names often do not resolve locally. They are allowed only with TLS,
-/// which no metadata server speaks.
+/// Chooses the route, given `judged`, the result of resolving and checking the host. Behind a
+/// proxy, external names often do not resolve locally. They are allowed only with TLS, which no
+/// metadata server speaks.
 fn route(
     scheme: &str,
     proxy: Option<&'static Secret>,
@@ -116,7 +117,8 @@ fn route(
     }
 }
 
-/// Parses an `http` or `https` URL, which must have no login, query or fragment.
+/// Returns the host and the port of an `http` or `https` URL, which must have no login, query or
+/// fragment. `field` names the input in errors.
 pub fn host_and_port(field: &str, url: &str) -> Result<(String, u16)> {
     let read = || {
         let (rest, usual) = url

@@ -17,10 +17,11 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+/// The flags for a directory handle that is only used to reach the entries below it.
 const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// Opens the directory `path`, a prefix of `whole`. `whole` decides up to where symlinks are
-/// trusted.
+/// Opens the directory `path`, a prefix of `whole`. Symlinks are followed only above the outermost
+/// directory of `whole` that is named after a node or cluster.
 fn open_dir(path: &Path, whole: &Path) -> Result<Dir> {
     let is_id = |name: &str| NodeId::parse(name).is_some() || ClusterId::parse(name).is_some();
     let owned = whole
@@ -57,6 +58,7 @@ fn open_with(path: &Path, flags: OFlags) -> Result<File> {
     if !found.is_file() && !found.is_dir() {
         return Err(Error::other(format!("{} is not a regular file", path.display())));
     }
+    // This clears `NONBLOCK`, which only had to keep the opening of a pipe from blocking.
     rustix::fs::fcntl_setfl(&file, OFlags::empty())?;
     Ok(file)
 }

@@ -110,8 +110,9 @@ pub struct BorgLocation {
     pub host_key: Option<String>,
 }
 
-/// Versions up to 0.3 took `/./path` for `/path`. An address that they stored is read without the
-/// dot, so that it still leads to its backups.
+/// The stored form of [`BorgLocation`]. Versions up to 0.3 took `/./path` for `/path`, and wrote no
+/// `is_relative`. An address without that flag is read without the dot, so that it still leads to
+/// its backups.
 #[derive(Serialize, Deserialize)]
 struct StoredBorgLocation {
     repository: String,

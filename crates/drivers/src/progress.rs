@@ -59,6 +59,7 @@ impl Progress {
             sentence: self.note().unwrap_or_else(|| self.0.sentence.lock().clone()),
         }
     }
+    /// The text that is shown instead of the sentence: the note, or else the traffic message.
     fn note(&self) -> Option<String> {
         [&self.0.note, &self.0.traffic].into_iter().find_map(|note| note.lock().clone())
     }
