@@ -46,6 +46,8 @@ pub(crate) struct DirectoryCheckLock(pub(crate) Arc<tokio::sync::Mutex<()>>);
 
 /// The context of a call: the caller's generation, and the channels for progress and output.
 pub(crate) struct CallContext {
+    /// A number that grows with each operation of the control plane, so that outdated calls can be
+    /// refused. It is 0 for a call that belongs to no operation.
     pub generation: i64,
     pub progress: Progress,
     pub streams: CallStreams,
@@ -57,6 +59,7 @@ pub struct AgentConfig {
     pub engines: Vec<Arc<dyn Engine>>,
     pub runtime: Arc<dyn Runtime>,
     pub storages: Arc<dyn Storages>,
+    /// Controls the gateway, the proxy that forwards clients to the nodes.
     pub endpoint: Arc<dyn GatewayControl>,
     /// Encrypts the passwords in the agent's own files.
     pub sealer: Arc<dyn SecretCipher>,
@@ -65,6 +68,7 @@ pub struct AgentConfig {
     pub sockets_root: PathBuf,
     /// Directories of unpacked packages to search for engines too.
     pub engine_dirs: Vec<PathBuf>,
+    /// The builds of engines that this version of Mainstay can install.
     pub catalogue: Catalogue,
     /// The OS user that runs all engines, in place of the user of each engine's package.
     pub engine_user: Option<String>,
@@ -86,15 +90,19 @@ pub struct Agent {
     pub(crate) volumes: Volumes,
     pub(crate) last_backup_generation: LastGeneration,
     pub(crate) registry: Registry,
+    /// How far each restore next to a node's data has come.
     pub(crate) markers: Markers,
+    /// The comparisons of running nodes with a backup, which shorten a delta restore.
     pub(crate) comparisons: Comparisons,
+    /// The buffers of WAL that is not archived yet.
     pub(crate) spools: spool::Spools,
     pub(crate) engine_cache: InstalledEngines,
     pub(crate) installs: Installs,
-    /// Builds that backups list and that the channel has confirmed, until the control plane has
-    /// stored them.
+    /// Builds of engines that a backup needs and that the package server has confirmed. They are
+    /// kept here until the control plane has stored them.
     pub(crate) builds_from_backups: Mutex<Vec<Build>>,
     pub(crate) locks: Locks,
+    /// The barriers at which the backups of a group wait for each other.
     pub(crate) barriers: Barriers,
     pub(crate) storage_slots: copies::StorageSlots,
     pub(crate) consoles: consoles::Consoles,
@@ -111,9 +119,11 @@ pub struct Agent {
     pub(crate) firewalls: tokio::sync::Mutex<BTreeMap<ClusterId, ClusterFirewall>>,
     pub(crate) kernel_reports: Mutex<BTreeMap<NodeId, KernelReport>>,
     pub(crate) last_contact: crate::host::last_contact::ContactTracker,
+    /// Which control plane this host obeys, so that it refuses one that was replaced.
     pub(crate) claims: Claims,
     pub(crate) started_at: tokio::time::Instant,
-    /// The client of the first host's agent. It is not set on the first host itself.
+    /// The client of the agent on the first host, which runs the control plane. It is not set on
+    /// the first host itself.
     pub(crate) first_host: OnceLock<mainstay_rpc::AgentClient>,
 }
 
@@ -170,9 +180,11 @@ impl Agent {
             first_host: OnceLock::new(),
             config,
         };
+        // These are the temporary servers of restores that an earlier run of the agent has left.
         agent.end_isolated_instances(None).await?;
         agent.finish_interrupted_deletions();
         let agent = Arc::new(agent);
+        // The runtime asks the agent before it restarts a crashed node.
         agent.config.runtime.set_restart_guard(Arc::<Agent>::downgrade(&agent));
         Ok(agent)
     }

@@ -1,4 +1,5 @@
-//! Maps the name of each verb to the method that performs it.
+//! Maps the name of each verb to the method that performs it. A verb is an RPC request; its struct
+//! in `mainstay_rpc::verbs` documents its arguments and its reply.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -56,6 +57,9 @@ impl VerbHandler for Agent {
 }
 
 impl Agent {
+    /// Whether the call shows that the current control plane is alive. The three local verbs come
+    /// from this host's command line, and a replaced control plane may still send `ShowClaim`, with
+    /// its lower rank (`claim`).
     fn is_from_leading_control_plane(&self, call: &IncomingCall) -> bool {
         match call.verb.as_str() {
             verbs::GetLocalStatus::NAME
@@ -80,6 +84,8 @@ impl Agent {
                 verb if verbs::peers::HOST_TO_HOST.contains(&verb) => {
                     perform(self, &call, &context).await
                 }
+                // Only the first host performs the verbs below, and only there `first_host` is
+                // unset.
                 _ if self.first_host.get().is_some() => {
                     Err(Error::forbidden("other hosts are not allowed to do that"))
                 }
@@ -111,6 +117,7 @@ fn start_boxed<V: Verb, F: Future>(
     Ok(Box::pin(method(call.parse()?)))
 }
 
+// Generates `perform` from a list of `Verb => method` pairs. A new verb needs a line in that list.
 macro_rules! table {
     ($($verb:ident => $method:ident,)*) => {
         /// The names of all verbs.

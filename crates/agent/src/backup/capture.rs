@@ -1,5 +1,8 @@
 //! Makes backups: reads the data from the engine and writes it to the storages. A storage shows
 //! a snapshot only when it is complete, so a failure leaves nothing to clean up.
+//!
+//! The file also has the short verbs that check storages, and that list, verify, lock and delete
+//! snapshots. A snapshot is the copy of a backup in one storage.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -65,6 +68,7 @@ impl Agent {
         verb: CaptureBackup,
         context: &CallContext,
     ) -> Result<Vec<Result<StoredSnapshot, Error>>> {
+        // Sharded and cold backups read other nodes than `plan`, which may not be on this host.
         if verb.shards.is_empty() && verb.cold.is_none() {
             require_current_generation_if_given(
                 &self.registry.get(&verb.plan.id)?,
@@ -120,7 +124,8 @@ impl Agent {
     /// Returns the size of the data if a storage has no earlier backup from which to estimate the
     /// needed space, and otherwise 0.
     async fn data_bytes_for_estimate(&self, verb: &CaptureBackup) -> Result<u64> {
-        if verb.expected.iter().flatten().count() == verb.repositories.len() {
+        let has_all_estimates = verb.expected.iter().flatten().count() == verb.repositories.len();
+        if has_all_estimates {
             return Ok(0);
         }
         let data = self.volumes.root_path(&verb.plan.id).join(DATA_DIR_NAME);
@@ -150,7 +155,8 @@ impl Agent {
         let source = self.open_source(verb, base, context).await?;
         tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: begin in the engine");
         self.read_throttled(verb, copies, source, context).await?;
-        // The barrier of a group cannot be repeated for one member.
+        // A storage is still pending only if its earlier backup was unusable. A member of a group
+        // is not read again, as the barrier cannot be repeated for one member.
         if copies.has_pending() && verb.barrier.is_none() {
             tracing::warn!(backup = %verb.label.backup, "the previous backup is damaged, so a full backup is made");
             copies.forget_bases();

@@ -57,7 +57,10 @@ impl Agent {
         self.volumes.require_data(plan)?;
         let data = self.volumes.root_path(&plan.id).join(DATA_DIR_NAME);
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
+        // `copy_after` is set if a copy is planned. It is the space that is needed besides that
+        // copy.
         let Some(reserved) = verb.copy_after else { return Ok(bytes) };
+        // A tenth of the data's size is added as a margin.
         let needed = bytes.saturating_add(reserved).saturating_add(bytes / 10);
         let free = self.config.runtime.host_resources(&self.config.data_dir).await?.disk_free_bytes;
         if free >= needed {
@@ -73,6 +76,9 @@ impl Agent {
         Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message))
     }
 
+    /// Copies the data of the stopped node to [`COPY_DIR`], so that the node can start again before
+    /// the backup is read. The copy gets that name only if it is complete and the node is still
+    /// stopped.
     pub(crate) async fn copy_stopped_data(
         &self,
         verb: CopyStoppedData,
@@ -105,6 +111,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Deletes the node's copy. A copy that is still being made is cancelled first.
     pub(crate) async fn remove_stopped_copy(
         &self,
         verb: RemoveStoppedCopy,
@@ -222,6 +229,7 @@ fn copy_tree(source_dir: &Path, target_dir: &OwnedFd, progress: &Progress) -> Re
     Ok(())
 }
 
+/// The files of one node in a cold backup.
 struct NodePart {
     directory: PathBuf,
     source: Box<dyn SnapshotSource>,
@@ -230,10 +238,12 @@ struct NodePart {
     is_directory_sent: bool,
 }
 
+/// The source of a cold backup: the files of all nodes, each in the directory `node-NN`.
 struct ClusterSource {
     parts: Vec<NodePart>,
     /// The index of the part that is being read.
     current: usize,
+    /// The data has every write that was acknowledged before this time.
     as_of: Time,
     /// The progress of the reads. It is cancelled when the source is dropped, so that no host keeps
     /// waiting for a reader.
@@ -259,6 +269,7 @@ impl SnapshotSource for ClusterSource {
                     let path = part.directory.join(&entry.path);
                     return Some(Ok(SourceEntry { path, ..entry }));
                 }
+                // The error of the node's host, if there is one, says more than the broken stream.
                 Some(Err(e)) => return Some(Err(part.remote_error.lock().take().unwrap_or(e))),
                 None => self.current += 1,
             }

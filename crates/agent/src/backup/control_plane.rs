@@ -23,8 +23,8 @@ use std::{
 
 /// The directory below the data directory that has a subdirectory for each copy.
 pub const SELF_BACKUP_DIR: &str = "control-plane";
-/// The key and the certificate of the CA. This and the next constants name the files of a copy, in
-/// the order of their paths.
+/// The names of the CA's key and certificate in a backup. These two and the next three names are in
+/// alphabetical order, which is the order in which the files are stored.
 pub const CA_FILES: [&str; 2] = ["ca.key", "ca.pem"];
 pub const INSTALLATION_FILE: &str = "installation.json";
 pub const KEY_FILE: &str = "key";
@@ -34,6 +34,8 @@ pub const DATABASE_FILE: &str = "mainstay.db";
 const OTHER_HISTORY_DAYS: i64 = 30;
 
 impl Agent {
+    /// Stores the copy that the control plane has written, verifies it, and deletes older copies.
+    /// The reply's `refusal` says why older copies could not be deleted.
     pub(crate) async fn store_control_plane(
         &self,
         verb: StoreControlPlane,
@@ -74,11 +76,13 @@ impl Agent {
         Ok(StoredControlPlane { stored, refusal })
     }
 
+    /// Lists the files of the backup. The CA is left out unless both of its files exist.
     fn control_plane_source(&self, verb: &StoreControlPlane) -> Result<ControlPlaneSource> {
         let copy = self.config.data_dir.join(SELF_BACKUP_DIR).join(verb.label.backup.as_str());
         let agent_dir = self.config.data_dir.join("agent");
         let ca = CA_FILES.map(|name| (name, self.config.data_dir.join("tls").join(name)));
-        let mut files = if ca.iter().all(|(_, file)| file.exists()) { ca.to_vec() } else { vec![] };
+        let has_ca = ca.iter().all(|(_, file)| file.exists());
+        let mut files = if has_ca { ca.to_vec() } else { vec![] };
         files.extend([
             (INSTALLATION_FILE, agent_dir.join(INSTALLATION_FILE)),
             (KEY_FILE, copy.join(KEY_FILE)),
@@ -111,6 +115,7 @@ async fn delete_old_copies(
     storage: &dyn Storage,
     verb: &StoreControlPlane,
 ) -> Result<Option<String>> {
+    // The list is sorted oldest first, so the truncation below leaves only the copies to delete.
     let mut older = storage.list().await?;
     older.retain(|snapshot| {
         snapshot.label.kind == CONTROL_PLANE_KIND && snapshot.label.backup != verb.label.backup
@@ -118,6 +123,7 @@ async fn delete_old_copies(
     // The new copy is one of the `keep` copies that stay.
     let older_to_keep = verb.keep.saturating_sub(1) as usize;
     older.truncate(older.len().saturating_sub(older_to_keep));
+    // For a while after a recovery, the newest of these copies in each other history is spared.
     let own_lineage = &verb.provenance.lineage;
     let keeps_other_histories = own_lineage
         .live()

@@ -54,6 +54,8 @@ impl Default for StorageSlots {
 }
 
 impl StorageSlots {
+    /// Waits for one slot for each of `storages`. A backup with more storages than there are slots
+    /// takes all slots.
     pub async fn acquire(
         &self,
         storages: usize,
@@ -151,6 +153,7 @@ pub(crate) struct Copies {
 /// One storage, and the state of its copy.
 struct CopyTarget {
     name: String,
+    /// `None` if the storage could not be opened. `result` then has the error.
     storage: Option<Arc<dyn Storage>>,
     /// The snapshot in this storage that the new one reuses data from.
     base: Option<String>,
@@ -223,12 +226,15 @@ async fn existing_copy(
 ) -> Result<Option<StoredSnapshot>> {
     let snapshots = with_storage_timeout(STORAGE_TIMEOUT, storage.list()).await?;
     match snapshots.iter().any(|s| s.label.backup == label.backup) {
+        // For a backup that it has already, a storage returns the snapshot without reading the
+        // source.
         true => storage.put(label, Box::new(UnreadSource), progress).await.map(Some),
         false => Ok(None),
     }
 }
 
 impl Copies {
+    /// Opens all storages, and notes which of them have the backup already.
     pub async fn find(
         storages: &dyn Storages,
         repositories: &[RepositoryRef],
@@ -316,6 +322,7 @@ impl Copies {
                 Some(base) if base.facts == loaded.facts && base.manifests == loaded.manifests => {
                     retain_common_files(base, &loaded)
                 }
+                // This storage's base differs from that of the first one, so it gets all data.
                 Some(_) => target.base = None,
             }
         }
@@ -342,7 +349,8 @@ impl Copies {
     }
 
     /// Reads the source once, into all storages that need the backup. An error of the source is the
-    /// error of all of them.
+    /// error of all of them. A storage whose base turns out to be unusable stays pending, so that
+    /// the caller can read all data for it.
     pub async fn read_once(
         &mut self,
         label: &SnapshotLabel,
@@ -380,6 +388,8 @@ impl Copies {
         Ok(())
     }
 
+    /// Returns the result of each storage. One that is still pending has lost its base, and was not
+    /// given a full read.
     pub fn results(self) -> Vec<Result<StoredSnapshot>> {
         let missing = || {
             Err(Error::unavailable(
@@ -395,6 +405,7 @@ impl Copies {
 fn retain_common_files(base: &mut BaseSnapshot, other: &BaseSnapshot) {
     base.files.retain(|path, file| match other.files.get(path) {
         Some(other_file) if (other_file.size, other_file.mtime) == (file.size, file.mtime) => {
+            // The chunk size stays known only if both storages use the same one.
             file.chunk_size = file.chunk_size.filter(|size| other_file.chunk_size == Some(*size));
             true
         }
@@ -428,7 +439,8 @@ async fn put_single(
     }
 }
 
-/// Reads the source once for several storages.
+/// Reads the source once for several storages. Returns the result of each storage, or the error of
+/// the source if that made all of them fail.
 async fn put_all(
     storages: &[(String, Arc<dyn Storage>)],
     label: &SnapshotLabel,
@@ -473,6 +485,8 @@ async fn put_all(
     }
 }
 
+/// Stores the data of one queue of a [`FanOut`]. A storage that takes no data for `timeout` is
+/// given up, so that it does not hold up the others.
 async fn put_from_queue(
     name: &str,
     storage: &dyn Storage,
@@ -527,6 +541,8 @@ async fn mirror_slowest(progress: &Progress, copies: &[Progress]) {
         }
         let samples =
             copies.iter().map(Progress::sample).filter(|sample| !sample.sentence.is_empty());
+        // A copy that is still in the storages' phase `reading` is slower than one in a later
+        // phase. Otherwise the one that has done the least is the slowest.
         if let Some(slowest) =
             samples.min_by_key(|sample| (sample.sentence != "reading", sample.done))
         {

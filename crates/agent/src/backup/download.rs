@@ -33,6 +33,8 @@ const TAR_BLOCK_BYTES: usize = 512;
 const ZSTD_LEVEL: i32 = 1;
 
 impl Agent {
+    /// Sends the engine's dump file if it has one and the cluster is not sharded, and otherwise an
+    /// archive of all files.
     pub(crate) async fn download_snapshot(
         &self,
         verb: DownloadSnapshot,
@@ -40,7 +42,8 @@ impl Agent {
     ) -> Result<Done> {
         let storage = self.open_repository(&verb.repository).await?;
         let writer = ChunkWriter::new(context.streams.clone());
-        if let Some(file) = self.backups(&verb.engine)?.download_file().filter(|_| !verb.is_sharded)
+        if let Some(file) = self.backups(&verb.engine)?.download_file()
+            && !verb.is_sharded
         {
             let sink = Arc::new(SingleFileSink {
                 path: file.into(),
@@ -105,6 +108,7 @@ struct SingleFileSink {
     is_complete: Arc<AtomicBool>,
 }
 
+/// Sends the bytes of the file, and tells its [`SingleFileSink`] when they are complete.
 struct SingleFileWriter {
     chunks: ChunkWriter,
     is_complete: Arc<AtomicBool>,
@@ -162,6 +166,7 @@ enum TarState {
     Broken,
 }
 
+/// The archive, with the means to wait until no other thread writes to it.
 struct SharedTar {
     state: Mutex<TarState>,
     freed: Condvar,
@@ -220,6 +225,7 @@ impl TarSink {
         Ok(Done {})
     }
 
+    /// Returns the entry's path in the archive, or `None` if the entry is left out.
     fn restored_path(&self, snapshot_path: &Path) -> Option<PathBuf> {
         let path = self.engine.as_ref().map_or(Some(snapshot_path.into()), |engine| {
             engine.capabilities().backups?.restored_path(snapshot_path)
@@ -242,6 +248,8 @@ impl TarSink {
         header.set_size(size);
         header.set_mode(if kind.is_dir() { 0o700 } else { 0o600 });
         header.set_mtime(u64::try_from(entry.mtime.micros() / 1_000_000).unwrap_or(0));
+        // A path that does not fit into the header goes into a PAX extension. The header then gets
+        // a random name, which readers ignore.
         if header.set_path(&path).is_err() {
             tar.append_pax_extensions([("path", path.as_os_str().as_bytes())])?;
             header.set_path(format!("{:016x}", rand::random::<u64>()))?;
@@ -282,6 +290,8 @@ impl SnapshotSink for TarSink {
     }
 }
 
+/// A file that is being written to the archive. It holds the archive until it is finished, and
+/// marks the archive as broken if it is dropped earlier.
 struct ArchivedFile {
     tar: Option<Box<Tar>>,
     shared: Arc<SharedTar>,

@@ -105,8 +105,10 @@ impl FanOut {
     }
 }
 
-/// The entries and bytes that one storage has not taken yet.
+/// The entries and bytes that one storage has not taken yet. The reading thread fills it, and the
+/// storage empties it through a [`QueueSource`].
 pub(crate) struct StorageQueue {
+    /// The snapshot in this storage that the new one reuses data from.
     base: Option<String>,
     state: Mutex<QueueState>,
     changed: Condvar,
@@ -117,11 +119,13 @@ pub(crate) struct StorageQueue {
 #[derive(Default)]
 struct QueueState {
     entries: VecDeque<SourceEntry>,
+    /// The pipes of the files that the storage may still read. They are closed with the queue.
     pipes: Vec<Weak<Pipe>>,
     /// The result of reading the source.
     outcome: Option<Result<BackupMetadata>>,
     /// Whether the storage takes no more data.
     closed: bool,
+    /// The storage's means to clone files, until the reading thread takes it.
     reflinker: Option<Arc<dyn Reflinker>>,
 }
 
@@ -283,6 +287,7 @@ impl SourceReader {
         queues.iter().for_each(|queue| queue.set_outcome(outcome.clone()));
     }
 
+    /// Passes all entries on to the queues, and returns the backup's metadata.
     fn read_source(&mut self) -> Result<BackupMetadata> {
         if let Some(reflinker) = self
             .reflink_queue
@@ -317,6 +322,8 @@ impl SourceReader {
         if self.is_abandoned() { Err(cancelled()) } else { Ok(()) }
     }
 
+    /// Puts an entry into the queue of each storage. For a file, it also reads the content into one
+    /// pipe for each storage, and returns only at the end of the file.
     fn forward_entry(&self, entry: SourceEntry) -> Result<()> {
         let SourceEntry { path, mode, mtime, kind } = entry;
         let enqueue = |queue: &StorageQueue, kind, pipe| {
@@ -375,6 +382,8 @@ impl SourceReader {
         }
     }
 
+    /// Reads a file, and passes each chunk to the storages that need its content. It waits while
+    /// the buffered chunks use up the budget.
     fn forward_file(&self, open: FileOpener, branches: &[FileBranch]) -> io::Result<()> {
         let mut reader = open()?;
         branches.iter().for_each(|branch| branch.pipe.open());

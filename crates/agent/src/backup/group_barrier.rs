@@ -33,7 +33,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The clients that write to a member.
 #[async_trait]
 pub(crate) trait Writers: Send + Sync {
+    /// Whether `hold` waits for open transactions to end.
     fn waits_for_transactions(&self) -> bool;
+    /// Stops writes until the hold is released, but for at most `max_duration`.
     async fn hold(&self, max_duration: Duration) -> Result<Box<dyn WriteHold>>;
 }
 
@@ -67,6 +69,8 @@ pub(crate) trait BarrierMember: CaptureGate {
 #[derive(Default)]
 pub(crate) struct Barriers(Mutex<HashMap<String, Weak<Barrier>>>);
 
+/// The barrier of one attempt at a group backup. Its members wait on blocking threads, while a task
+/// on `handle` stops and resumes the writes.
 struct Barrier {
     spec: GroupBarrier,
     handle: Handle,
@@ -94,6 +98,7 @@ enum Phase {
     Holding,
     /// Writes are stopped, and the members fix their points in time.
     Open,
+    /// All members have fixed their points in time, and writes are allowed again.
     Passed,
     Failed(Error),
 }
@@ -177,12 +182,16 @@ impl Barrier {
         }
     }
 
+    /// Stops the writes of all members, opens the barrier, and waits until all have fixed their
+    /// points in time. The caller releases `holds`, also after an error.
     async fn hold_and_open(
         &self,
         members: Vec<Arc<dyn Writers>>,
         holds: &mut Vec<Box<dyn WriteHold>>,
     ) -> Result<()> {
         let max_duration = Duration::from_millis(self.spec.hold_ms);
+        // Engines that wait for open transactions are stopped first, so that a client can still
+        // finish its work on the other clusters.
         let (one_by_one, at_once): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|writers| writers.waits_for_transactions());
         for writers in one_by_one {
@@ -211,6 +220,7 @@ impl Barrier {
         if let Phase::Failed(e) = self.state.lock().phase.clone() {
             return Err(e);
         }
+        // A hold may have ended by itself, so each confirms that no write was acknowledged.
         join_all(holds.iter_mut().map(|hold| hold.confirm())).await.into_iter().collect()
     }
 
@@ -284,6 +294,8 @@ impl Member {
         self.progress.mirror(&ProgressSample { sentence: message, ..self.progress.sample() });
     }
 
+    /// Whether a member has not even joined in time. One that has joined may take any time to
+    /// arrive.
     fn is_gathering_overdue(&self, state: &State) -> bool {
         let spec = &self.barrier.spec;
         state.members.len() < spec.members
@@ -301,6 +313,8 @@ impl Member {
 }
 
 impl CaptureGate for Member {
+    /// Counts this member as arrived, and blocks until writes are stopped on all members. The last
+    /// member to arrive starts the task that stops them.
     fn wait_until_open(&self) -> Result<()> {
         let mut state = self.barrier.state.lock();
         state.arrived += 1;
@@ -333,6 +347,7 @@ impl BarrierMember for Member {
 }
 
 impl Drop for Member {
+    /// Fails the barrier for the other members. This has no effect once all have passed.
     fn drop(&mut self) {
         let message = "the backup of another member of the group failed, so the group backup failed too; see the backup of that member \
                         for the reason";

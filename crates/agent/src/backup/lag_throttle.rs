@@ -100,6 +100,7 @@ impl LagRule {
     }
 }
 
+/// The pause that is shared by the task that checks the lag and the threads that read files.
 pub(crate) struct LagThrottle {
     rule: Mutex<LagRule>,
     state: Mutex<State>,
@@ -129,6 +130,7 @@ impl LagThrottle {
         }
     }
 
+    /// Pauses, resumes or gives up the backup, according to new probes of the two nodes.
     pub fn check(&self, (replica, primary): (NodeObservation, NodeObservation)) {
         let decision = self.rule.lock().check(Lag::between(&replica, &primary), Instant::now());
         self.apply(decision);
@@ -187,6 +189,7 @@ impl SnapshotSource for ThrottledSource {
         let entry = self.source.next()?;
         Some(entry.map(|entry| {
             let kind = match entry.kind {
+                // A file without a size is a stream, which is not paused.
                 SourceEntryKind::File { size: size @ Some(_), may_vanish, open, reuse } => {
                     SourceEntryKind::File {
                         size,

@@ -105,7 +105,8 @@ impl Backlog {
         *count = count.saturating_sub(taken);
         *waiting_since = Instant::now();
     }
-    /// Returns how long data has been waiting without being taken.
+    /// Returns how long data has been waiting without being taken. Returns `None` if no data is
+    /// waiting.
     pub fn idle_time(&self) -> Option<Duration> {
         let BacklogState { count, waiting_since } = *self.0.lock();
         (count > 0).then(|| waiting_since.elapsed())
@@ -126,8 +127,10 @@ pub(crate) struct Pipe {
 
 #[derive(Default)]
 struct State {
+    /// Whether the writing side has opened the file.
     open: bool,
     chunks: VecDeque<Arc<Chunk>>,
+    /// How the file ended. `None` while more chunks may come.
     end: Option<Result<(), PipeError>>,
     /// Whether the reader is gone.
     closed: bool,
@@ -149,6 +152,7 @@ impl Pipe {
         self.changed.notify_all();
     }
 
+    /// Queues a chunk. It is dropped if the pipe has ended or was closed.
     pub fn push(&self, chunk: Arc<Chunk>) {
         let mut state = self.state.lock();
         if !state.closed && state.end.is_none() {
@@ -209,6 +213,7 @@ impl Pipe {
         Ok(state)
     }
 
+    /// Waits for the next chunk. Returns `None` at the end of the file.
     fn take_chunk(&self) -> io::Result<Option<Arc<Chunk>>> {
         let mut state = self.wait(|state| !state.chunks.is_empty() || state.end.is_some())?;
         if let Some(chunk) = state.chunks.pop_front() {

@@ -15,6 +15,7 @@ use mainstay_rpc::verbs::{
 };
 
 impl Agent {
+    /// Checks the integrity of the snapshots, and reports the damaged ones with the reason.
     pub(crate) async fn scrub_repository(
         &self,
         verb: ScrubRepository,
@@ -55,6 +56,7 @@ impl Agent {
         verb: RepairRepository,
         context: &CallContext,
     ) -> Result<Done> {
+        // This fails for a missing repository, which the next call would create.
         self.open_repository(&verb.repository).await?;
         // Opening the repository for writing replaces a damaged config.
         let storage = self.open_or_create_repository(&verb.repository).await?;
@@ -62,6 +64,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Frees data that no snapshot uses, unless the repository is missing or was pruned recently.
     pub(crate) async fn prune_repository(
         &self,
         verb: PruneRepository,
@@ -76,6 +79,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Lists the repositories in which damage was noticed since their last scrub.
     pub(crate) async fn list_new_damage(
         &self,
         _: ListNewDamage,
@@ -84,6 +88,7 @@ impl Agent {
         Ok(self.config.storages.newly_damaged())
     }
 
+    /// Copies a part of a WAL archive to another storage, where it gets the ID `verb.part`.
     pub(crate) async fn copy_wal_part(
         &self,
         verb: CopyWalPart,

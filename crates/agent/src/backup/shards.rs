@@ -72,6 +72,8 @@ impl Agent {
                     )
                     .await?
                 }
+                // A local shard is relayed through a thread like a remote one, so that it can reach
+                // the barrier while another shard is being read.
                 None => {
                     let source = self
                         .capture_as_group_member(
@@ -82,20 +84,13 @@ impl Agent {
                         )
                         .await?;
                     let (send, messages) = sync_channel(1);
-                    local_sources.push((
-                        source,
-                        Arc::new(move |message| send.send(message).map_err(io::Error::other))
-                            as Sender,
-                    ));
-                    (
-                        RelayedSource::new(
-                            move || messages.recv().ok(),
-                            None,
-                            None,
-                            &combined.read_progress,
-                        ),
-                        RemoteError::default(),
-                    )
+                    let sender: Sender =
+                        Arc::new(move |message| send.send(message).map_err(io::Error::other));
+                    local_sources.push((source, sender));
+                    let next_message = move || messages.recv().ok();
+                    let relayed =
+                        RelayedSource::new(next_message, None, None, &combined.read_progress);
+                    (relayed, RemoteError::default())
                 }
             };
             combined.parts.push_back(ShardCapture {
@@ -112,6 +107,7 @@ impl Agent {
     }
 }
 
+/// The capture of one shard's primary.
 struct ShardCapture {
     number: u32,
     source: RelayedSource,
@@ -140,6 +136,8 @@ impl ShardCapture {
     }
 }
 
+/// The source of a sharded cluster's backup. Each shard moves from `parts` to `finished` when all
+/// of its entries were returned.
 struct ShardedSource {
     parts: VecDeque<ShardCapture>,
     finished: Vec<ShardMetadata>,
@@ -177,6 +175,8 @@ impl ShardedSource {
         }
     }
 
+    /// Returns the next entry, with its shard's directory in front of the path. The first call
+    /// begins all captures.
     fn next_entry(&mut self) -> Result<Option<SourceEntry>> {
         if let Some(mtime) = self.mtime.take() {
             self.begin(mtime)?;
@@ -204,6 +204,7 @@ impl ShardedSource {
 impl SnapshotSource for ShardedSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.next_entry();
+        // The error of a shard's host, if there is one, says more than the broken stream.
         entry
             .map_err(|e| {
                 self.parts.iter().find_map(|part| part.remote_error.lock().take()).unwrap_or(e)
@@ -227,7 +228,8 @@ impl SnapshotSource for ShardedSource {
 /// exactly one shard.
 fn merge_metadata(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
     let slots: Vec<HashSlots> = shards.iter().map(ShardMetadata::slots).collect();
-    let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
+    let has_every_slot_once = HashSlots::is_partition(slots.iter());
+    let (Some(first), true) = (shards.first(), has_every_slot_once) else {
         let show = ActionKind::ChangeShards.action();
         let message = format!(
             "the shards do not have every slot exactly once, so the backup would not have all keys; see {show}"

@@ -48,7 +48,8 @@ pub(crate) async fn copy(
         )));
     }
     if let Some(old) = to.list().await?.into_iter().find(|s| &s.label.backup == backup) {
-        if to.metadata(&old.id).await?.1 == metadata {
+        let (_, old_metadata) = to.metadata(&old.id).await?;
+        if old_metadata == metadata {
             return to.put(&label, Box::new(UnreadSource), progress).await;
         }
         to.delete(&[old.id]).await?;
@@ -76,6 +77,8 @@ pub(crate) async fn copy_as(
     transfer(from, snapshot, to, label, relay, source, progress).await
 }
 
+/// Reads from `from` and writes to `to` at the same time. If both fail, the error of the side that
+/// failed first is returned.
 async fn transfer(
     from: &Arc<dyn Storage>,
     snapshot: &str,
@@ -111,7 +114,9 @@ async fn transfer(
 /// The files that only one of the two storages has reached.
 #[derive(Default)]
 struct PendingFiles {
+    /// The files that the target storage waits for.
     requested: HashMap<PathBuf, Arc<Pipe>>,
+    /// The files that the source storage has begun to send before they were needed.
     delivered: HashMap<PathBuf, Arc<Pipe>>,
 }
 
@@ -201,6 +206,8 @@ impl Relay {
         self.has_source_failed_first.load(Ordering::Acquire)
     }
 
+    /// Ends the pipes of the files that will never be delivered, so that their readers get an
+    /// error.
     fn fail_requested_files(&self) {
         let error = io::Error::other("the source storage did not send it");
         self.files.lock().requested.values().for_each(|pipe| pipe.end(Err(&error)));
@@ -212,6 +219,7 @@ fn abandoned_error() -> io::Error {
 }
 
 impl SnapshotSink for Relay {
+    /// Directories and links need no work, as [`CopiedSnapshot`] has them in its list of entries.
     fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
@@ -305,7 +313,8 @@ impl SnapshotSource for CopiedSnapshot {
     }
 }
 
-/// The source for a backup that the storage already has: nothing is read.
+/// The source for a backup that the storage already has. `put` then returns the existing snapshot
+/// without reading, so a read means that the snapshot was deleted in between.
 pub(crate) struct UnreadSource;
 
 impl SnapshotSource for UnreadSource {

@@ -31,7 +31,9 @@ struct State {
     read_calls: usize,
     /// The number of files that the storage has open.
     open_files: usize,
+    /// Whether the storage has read the whole source.
     ended: bool,
+    /// Whether the backup was given up, so that further calls fail.
     closed: bool,
 }
 
@@ -42,11 +44,12 @@ impl StallWatchdog {
         state.last_event_at = Some(Instant::now());
     }
 
-    /// Returns how long the storage has not taken data that was available.
+    /// Returns how long the storage has not taken data that was available. Returns `None` while it
+    /// waits for the source, before its first call, and after the end of the source.
     pub fn idle_time(&self) -> Option<Duration> {
         let state = self.0.lock();
-        let is_waiting =
-            state.ended || state.read_calls > 0 || state.open_files == 0 && state.next_calls > 0;
+        let waits_for_entry = state.open_files == 0 && state.next_calls > 0;
+        let is_waiting = state.ended || state.read_calls > 0 || waits_for_entry;
         state.last_event_at.filter(|_| !is_waiting).map(|since| since.elapsed())
     }
 
@@ -143,6 +146,8 @@ impl SnapshotSource for WatchedSource {
     }
 }
 
+/// Wraps `open` so that the opening and each read are counted. The file counts as open from the
+/// moment that the storage gets its entry.
 fn watched_opener(open: FileOpener, guard: OpenFileGuard) -> FileOpener {
     Box::new(move || {
         let inner = guard.0.read(open)?;
@@ -150,8 +155,8 @@ fn watched_opener(open: FileOpener, guard: OpenFileGuard) -> FileOpener {
     })
 }
 
-/// The order of the fields closes the file before it is counted as closed, as a source may wait for
-/// that.
+/// A file whose reads are counted. `inner` comes before `guard`, so that the file is closed before
+/// it is counted as closed, as a source may wait for that.
 struct WatchedFile {
     inner: Box<dyn Read + Send>,
     guard: OpenFileGuard,

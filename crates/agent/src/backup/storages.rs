@@ -24,6 +24,9 @@ impl Agent {
         Ok(self.config.storages.traffic())
     }
 
+    /// Reads what the snapshots say about themselves, and sorts them into backups and parts of the
+    /// WAL archive. A backup that cannot be read is listed with its error, while a damaged part is
+    /// left out. Snapshots with results of restore tests only add their verdicts to the backups.
     pub(crate) async fn describe_snapshots(
         &self,
         verb: DescribeSnapshots,
@@ -64,6 +67,8 @@ impl Agent {
         Ok((backups, wal_parts))
     }
 
+    /// Lists the objects that something other than Mainstay has deleted or overwritten. Returns
+    /// `None` if the storage keeps no versions.
     pub(crate) async fn find_deletions(
         &self,
         verb: FindDeletions,
@@ -73,6 +78,7 @@ impl Agent {
         versions.find_deletions(&verb.storage, verb.expected).await
     }
 
+    /// Makes the object versions of the time `verb.as_of` current again.
     pub(crate) async fn undelete_objects(
         &self,
         verb: UndeleteObjects,
