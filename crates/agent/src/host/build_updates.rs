@@ -25,6 +25,7 @@ const CHANNEL_LOCK_KEY: &str = "channel";
 const MAX_BUILDS_FROM_BACKUPS: usize = 16;
 
 impl Agent {
+    /// Searches the channel for a newer version of each build.
     pub(crate) async fn search_builds(
         &self,
         verb: SearchBuilds,
@@ -36,6 +37,8 @@ impl Agent {
         channel.search(&builds, verb.checks_packages).await
     }
 
+    /// Looks up a build that a backup needs and that this host does not know. It is remembered in
+    /// memory, so that it can be installed.
     pub(crate) async fn resolve_build(
         &self,
         verb: ResolveBuild,
@@ -53,6 +56,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Saves the control plane's list of builds, `verb.found`. Returns the builds from backups that
+    /// are installed and not in that list yet, so that the control plane can add them.
     pub(crate) async fn share_builds(
         &self,
         verb: ShareBuilds,

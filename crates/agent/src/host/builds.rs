@@ -97,6 +97,8 @@ impl Agent {
         })
     }
 
+    /// Returns how to install a build that is a vendor's `.tar.gz`, or `None` for one that consists
+    /// of packages.
     fn vendor_archive(&self, build: &Build) -> Result<Option<VendorArchive>> {
         match build.is_archive {
             true => self
@@ -117,6 +119,7 @@ impl Agent {
         Ok(self.build_entries())
     }
 
+    /// Returns the names of the builds, such as Java, that must be installed before this one.
     pub(crate) async fn list_missing_builds(
         &self,
         verb: ListMissingBuilds,
@@ -131,6 +134,8 @@ impl Agent {
             .collect())
     }
 
+    /// Fails unless this version of the engine is installed, or its missing builds can be installed
+    /// on this host.
     pub(crate) async fn check_engine(
         &self,
         verb: CheckEngine,
@@ -194,16 +199,18 @@ impl Agent {
         let installs = self.installs.clone();
         let owned_build = build.clone();
         let is_installed = self.installs.is_installed(&build);
-        let changed = if is_installed && if_installed == IfInstalled::Repair {
+        let changed_files = if is_installed && if_installed == IfInstalled::Repair {
             blocking(move || installs.differences(&owned_build)).await?.len()
         } else {
             0
         };
-        if is_installed && changed == 0 {
+        if is_installed && changed_files == 0 {
             return Ok(0);
         }
         let installed = self.install(&build, progress).await;
         self.engine_cache.invalidate();
+        // The files of a failed install are deleted. An archive that can never work is also deleted
+        // from the cache.
         if let Err(e) = &installed
             && !self.installs.is_installed(&build)
         {
@@ -216,9 +223,11 @@ impl Agent {
             })
             .await?;
         }
-        installed.map(|()| changed as u64)
+        installed.map(|()| changed_files as u64)
     }
 
+    /// Fetches and unpacks the build's packages, and marks the build as installed once it has
+    /// proved to run. The caller holds the lock of the builds.
     async fn install(&self, build: &Build, progress: &Progress) -> Result<()> {
         let archive = self.vendor_archive(build)?;
         let dirs = self.engine_dirs();
@@ -279,6 +288,7 @@ impl Agent {
             )
             .await?;
         }
+        // A library has no engine that could discover it.
         let Ok(engine) = self.engine(&build.name) else { return Ok(()) };
         let mut builds = self.installed_builds();
         builds.push(build.clone());
@@ -298,6 +308,8 @@ impl Agent {
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, message))
     }
 
+    /// Runs a program of the build. Any failure is reported as a build that does not run on this
+    /// host.
     async fn run_build_tool(&self, build: &Build, command: ToolCommand) -> Result<()> {
         let program =
             command.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -364,6 +376,8 @@ impl Agent {
         Ok(())
     }
 
+    /// Returns a build's description to another host. With `verb.install`, this host first makes
+    /// sure that it has all packages, so that it can send them.
     pub(crate) async fn provide_build(
         &self,
         verb: ProvideBuild,
@@ -382,6 +396,7 @@ impl Agent {
         Ok(build)
     }
 
+    /// Streams a package from the cache to another host.
     pub(crate) async fn send_package(
         &self,
         verb: SendPackage,
@@ -401,6 +416,7 @@ impl Agent {
         .await
     }
 
+    /// Returns one sentence for each installed file that differs from what was unpacked.
     pub(crate) async fn verify_build(
         &self,
         verb: VerifyBuild,
@@ -441,6 +457,7 @@ impl Agent {
         removed.map(|()| Done {})
     }
 
+    /// Writes one part of an uploaded file. After an error, the whole upload is deleted.
     pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &CallContext) -> Result<Done> {
         let file = self.installs.cache.upload_path(&verb.upload)?;
         let installs = self.installs.clone();
@@ -453,6 +470,8 @@ impl Agent {
         .await
     }
 
+    /// Moves the builds of a complete upload into the cache, and deletes the upload even if that
+    /// fails.
     pub(crate) async fn import_upload(
         &self,
         verb: ImportUpload,

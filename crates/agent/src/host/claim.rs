@@ -25,10 +25,12 @@ use mainstay_rpc::{
 
 impl Agent {
     /// Refuses a call from a control plane, or from the agent beside it, if that control plane was
-    /// replaced.
+    /// replaced. A claim that is higher than the known one is saved. `ShowClaim` is never refused,
+    /// so that a control plane can learn the highest claim.
     pub async fn check_claim(&self, call: &IncomingCall) -> Result<()> {
         if call.claim > self.claims.highest.get() {
             let _saving = self.claims.saving.lock().await;
+            // Another call may have raised the claim while this one waited for the lock.
             self.set_claim(call.claim.clone().max(self.claims.highest.get())).await;
         }
         let highest = self.claims.highest.get();
@@ -72,11 +74,13 @@ impl Agent {
             }
             self.stop_etcd().await?;
             for record in self.registry.all() {
-                // Nobody renews the lease of such a primary, and another node takes over.
+                // A primary with candidates for a failover is killed, as nobody renews its lease
+                // and one of them takes over.
                 if !self.failover.saved_state(&record.plan.id)?.candidates.is_empty() {
                     self.config.runtime.stop(&instance_id(&record.plan.id), StopMode::Kill).await?;
                 }
             }
+            // An empty table closes all tunnels to the other hosts.
             let context = CallContext {
                 generation: 0,
                 progress: Progress::default(),

@@ -1,4 +1,6 @@
-//! Describes the machine: addresses, installed engines, free ports.
+//! Answers the control plane's questions about this host: its resources, its engines and what they
+//! support, its free ports, and the nodes in the agent's records. Other modules look up an engine
+//! and its capabilities here.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -89,6 +91,8 @@ impl Agent {
         })
     }
 
+    /// Describes an engine for users: its versions and builds on this host, and what it supports.
+    /// The parameters are those of the newest installed version, or else of the default build.
     async fn engine_entry(
         &self,
         engine: &dyn Engine,
@@ -161,6 +165,8 @@ impl Agent {
         Ok(AccountNames { user: credentials.user, database: credentials.database })
     }
 
+    /// Fails if the backup, whose metadata is `verb.facts`, cannot be restored under these names.
+    /// Returns warnings about the settings.
     pub(crate) async fn check_restore_target(
         &self,
         verb: CheckRestoreTarget,
@@ -211,6 +217,8 @@ impl Agent {
             .next())
     }
 
+    /// Returns this host's nodes, and the highest generation that it has seen for a node or a
+    /// backup.
     pub(crate) async fn get_agent_records(
         &self,
         _: GetAgentRecords,
@@ -289,6 +297,7 @@ fn needs_quorum(engine: &dyn Engine) -> bool {
     engine.capabilities().multi_primary.is_some_and(|members| members.bootstrap().is_none())
 }
 
+/// Returns the properties that the control plane needs and that users do not see.
 fn engine_properties(engine: &dyn Engine) -> EngineProperties {
     let capabilities = engine.capabilities();
     let info = engine.info();
@@ -342,6 +351,8 @@ fn engine_properties(engine: &dyn Engine) -> EngineProperties {
     }
 }
 
+/// Returns the first free port from `requested` upward, and the process that uses `requested` if
+/// that port is taken.
 fn find_free_port(address: IpAddr, requested: u16) -> Result<FoundPort> {
     let mut holder = None;
     for port in requested..=requested.saturating_add(PORTS_TRIED) {

@@ -23,6 +23,9 @@ impl Agent {
     }
 }
 
+/// Fails if the path overlaps with the data directory (except below its `storages`), is outside the
+/// allowed `roots`, or overlaps with a directory that is `taken` by another project. Without
+/// `roots`, every location is allowed.
 fn validate_storage_path(request: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
     let path = resolve_links(&request.path);
     let shown = request.path.display();

@@ -39,6 +39,8 @@ enum DiskOccupant {
 }
 
 impl Agent {
+    /// Lists the file systems that have nodes, storages or the data directory, each once and with
+    /// what it holds. One that cannot be measured is left out.
     pub(crate) async fn list_disks(
         &self,
         verb: ListDisks,
@@ -106,6 +108,7 @@ impl Agent {
         self.config.data_dir.join("agent/reserve")
     }
 
+    /// Brings the reserve file to its full size, unless that would leave too little space free.
     pub(crate) async fn allocate_reserve(
         &self,
         _: AllocateReserve,
@@ -144,6 +147,7 @@ impl Agent {
         let file = self.reserve_file();
         let space =
             DiskSpace::from(&self.config.runtime.host_resources(&self.config.data_dir).await?);
+        // The second condition holds while less than the automatic share has been released.
         let may_release = is_requested
             || allocated_bytes(&file) + MAX_AUTOMATIC_RELEASE_BYTES
                 > reserve_size(space.total_bytes);
@@ -154,6 +158,7 @@ impl Agent {
     }
 }
 
+/// Returns the full size of the reserve: 1 % of the disk, within fixed limits.
 fn reserve_size(total_bytes: u64) -> u64 {
     (total_bytes / 100).clamp(MIN_RESERVE_BYTES, MAX_RESERVE_BYTES)
 }
@@ -166,6 +171,7 @@ fn mount_points(directories: Vec<(PathBuf, DiskOccupant)>) -> Vec<(PathBuf, Disk
         .collect()
 }
 
+/// Returns the topmost ancestor of the path that is on the same device.
 fn mount_point(path: &Path) -> Option<PathBuf> {
     let path = path.canonicalize().ok()?;
     let device = |p: &Path| p.metadata().map(|m| m.dev()).ok();
@@ -176,6 +182,7 @@ fn mount_point(path: &Path) -> Option<PathBuf> {
         .map(Path::to_path_buf)
 }
 
+/// Returns the disk space that the file takes. The kernel counts it in blocks of 512 bytes.
 fn allocated_bytes(file: &Path) -> u64 {
     file.metadata().map_or(0, |m| m.blocks() * 512)
 }

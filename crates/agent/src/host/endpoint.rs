@@ -100,6 +100,9 @@ impl GatewayControl for Gateway {
 }
 
 impl Agent {
+    /// Sets the cluster's firewall rules and its route. The gateway knows no engines, so the parts
+    /// that depend on the engine's protocol are filled in here, such as the bytes that refuse a
+    /// client.
     pub(crate) async fn set_route(&self, verb: SetRoute, _: &CallContext) -> Result<RouteStatus> {
         self.set_firewall_for_route(&verb.route).await;
         let engine = self.engine(&verb.engine).ok();
@@ -121,6 +124,7 @@ impl Agent {
             .and_then(|engine| engine.capabilities().sessions)
             .filter(|_| verb.route.nodes.is_empty());
         let protocol = sessions.map(|_| verb.engine.clone());
+        // A route without a pooled port stops the cluster's pooler, once the route is applied.
         let unpooled_cluster = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self
@@ -133,6 +137,7 @@ impl Agent {
                 ..verb.route
             })
             .await?;
+        // An older gateway accepts the route, but ignores its endpoints for single nodes.
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
             let replace = ActionKind::ReplaceGateway.action();
             let message = format!(
@@ -146,6 +151,8 @@ impl Agent {
         Ok(status)
     }
 
+    /// Returns the password verifiers with which the gateway repeats the logins of sessions that it
+    /// moves to a new primary. Returns `None` if the engine's sessions cannot move.
     pub(crate) async fn get_session_verifiers(
         &self,
         verb: GetSessionVerifiers,
@@ -180,6 +187,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<ConnectionReport> {
         let report = self.config.endpoint.connections(&verb.cluster).await;
+        // A gateway that does not know the request reports it as malformed.
         if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
             return report;
         }
@@ -200,6 +208,8 @@ impl Agent {
         self.config.endpoint.gateway_state().await
     }
 
+    /// Closes the cluster's connections that replaced gateway processes still hold. The gateway
+    /// gets all addresses of the cluster's nodes on this host.
     pub(crate) async fn end_old_connections(
         &self,
         verb: EndOldConnections,
@@ -231,6 +241,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Returns the states of the routes, or `None` if they still have the caller's digest.
     pub(crate) async fn poll_routes(
         &self,
         verb: PollRoutes,

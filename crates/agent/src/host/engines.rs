@@ -67,7 +67,9 @@ impl Agent {
                 .iter()
                 .filter(|b| paths().any(|path| path.starts_with(self.installs.home(b))))
                 .collect();
+            // The engine's own build comes first, then the builds of its libraries by name.
             used_builds.sort_by_key(|build| (build.name != name, &build.name));
+            // A package of the machine has the rank `None`, which is the lowest.
             let rank = used_builds
                 .first()
                 .filter(|engine_build| engine_build.name == name)
@@ -76,6 +78,7 @@ impl Agent {
                 build::pin_version(&installed.version, used_builds.iter().map(|build| &build.id));
             ranked.push((rank, InstalledEngine { version, ..installed }));
         }
+        // The engine lists its versions newest first, so only equal versions are sorted here.
         for same_version in ranked
             .chunk_by_mut(|(_, a), (_, b)| build::compare_versions(&a.version, &b.version).is_eq())
         {

@@ -1,7 +1,7 @@
 //! Protects the nodes' own ports with a firewall.
 //!
 //! Clients connect through the endpoint, which checks the allow list. But every process on this
-//! machine can also reach the nodes directly. With root rights, `run_nft` rules apply the allow
+//! machine can also reach the nodes directly. With root rights, nftables rules apply the allow
 //! list there too, with one table for each cluster. Without root rights, only the login protects a
 //! node.
 //!
@@ -91,6 +91,7 @@ impl Agent {
             return problems;
         }
         // If the tables cannot be listed, the attempt to set them reports the reason.
+        // `None` means that this host cannot use `nft` at all.
         let Some(present) =
             list_tables(&*self.config.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new()))
         else {
@@ -117,6 +118,8 @@ impl Agent {
         problems
     }
 
+    /// Replaces the cluster's table, or removes it if no rule is needed. The outcome is stored in
+    /// `firewall.table`, and a failure is logged only when it is new.
     async fn set_rules(&self, cluster: &ClusterId, firewall: &mut ClusterFirewall) {
         let name = table_name(&self.installation, cluster);
         let result = match self.script_for_cluster(&name, cluster, firewall).await {
@@ -136,6 +139,7 @@ impl Agent {
         firewall.table = state;
     }
 
+    /// Deletes the cluster's table, and returns its new state: `Unknown` if the deletion failed.
     async fn remove_table(&self, cluster: &ClusterId) -> TableState {
         let Err(e) = run_script(
             &*self.config.runtime,
@@ -165,7 +169,7 @@ impl Agent {
         self.remove_table(cluster).await;
     }
 
-    /// Returns the `run_nft` script for a cluster's table, or `None` if the cluster needs no table.
+    /// Returns the `nft` script for a cluster's table, or `None` if the cluster needs no table.
     async fn script_for_cluster(
         &self,
         table: &str,
@@ -190,6 +194,8 @@ impl Agent {
                 let address = SocketAddr::new(plan.address, plan.port);
                 self.extra_address(&plan.engine, &plan.id, address).is_some()
             });
+        // `ports` collects the ports to which the allow list applies, and `users` the OS users who
+        // may reach all ports anyway.
         let mut ports: Vec<(IpAddr, u16)> = vec![];
         let mut users = BTreeSet::new();
         for plan in plans {
@@ -215,6 +221,7 @@ impl Agent {
         );
         users.extend(Owner::for_user(self.config.engine_user.as_deref())?.map(|owner| owner.uid()));
         users.extend(
+            // The pooler runs as the owner of its directory.
             self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0),
         );
         ports.extend(remote.iter().map(|address| (address.ip(), address.port())));
@@ -229,7 +236,10 @@ impl Agent {
             pooler_addresses
                 .filter_map(|address| Some((address.host.parse::<IpAddr>().ok()?, address.port))),
         );
-        ports.retain(|_| !firewall.allow_list.is_empty());
+        // An empty allow list admits everybody, so only the private ports get rules.
+        if firewall.allow_list.is_empty() {
+            ports.clear();
+        }
         Ok(Some(rules_script(table, &ports, &private_ports, &users, &firewall.allow_list)))
     }
 
@@ -276,7 +286,7 @@ pub async fn free_all_ports(runtime: &dyn Runtime, data_dir: &Path) -> Result<()
     if script.is_empty() { Ok(()) } else { run_script(runtime, script).await }
 }
 
-/// Lists the tables in the kernel. Returns `None` if `run_nft` is missing or not permitted.
+/// Lists the tables in the kernel. Returns `None` if `nft` is missing or not permitted.
 async fn list_tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
     let Some(listed) =
         run_nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new())
@@ -309,6 +319,10 @@ fn removal_script(table: &str) -> String {
 /// Mainstay and the gateway connect from this address.
 const LOCAL_ADDRESS: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
+/// Returns the `nft` script that replaces a table. The chain `output` sends connections to `ports`
+/// to the chain `clients`, which accepts the `allowed` addresses and passes the rest to `node`.
+/// Connections to `private_ports` go directly to `node`, which accepts only `users`, and root from
+/// [`LOCAL_ADDRESS`].
 fn rules_script(
     table: &str,
     ports: &[(IpAddr, u16)],
@@ -362,6 +376,7 @@ fn rules_script(
     script + " }\n}\n"
 }
 
+/// Runs an `nft` script. It succeeds without any effect if `nft` is missing or not permitted.
 async fn run_script(runtime: &dyn Runtime, script: String) -> Result<()> {
     match run_nft(runtime, vec!["-f".into(), "-".into()], script).await? {
         Some(output) if output.status != 0 => {
@@ -371,7 +386,7 @@ async fn run_script(runtime: &dyn Runtime, script: String) -> Result<()> {
     }
 }
 
-/// Runs `run_nft`. Returns `None` if it is missing or not permitted.
+/// Runs `nft`. Returns `None` if it is missing or not permitted.
 async fn run_nft(
     runtime: &dyn Runtime,
     args: Vec<String>,

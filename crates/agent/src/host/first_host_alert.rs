@@ -38,6 +38,7 @@ const RESOLVE_DELAY_SECONDS: u32 = 5;
 const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 const SEND_ATTEMPTS: u32 = 120;
+/// The label under which the watch is encrypted on disk, as its channels have secrets.
 const CIPHER_CONTEXT: &str = "watch";
 
 impl Agent {
@@ -83,6 +84,8 @@ impl Agent {
         .map_err(|_| Error::integrity("it is not readable"))
     }
 
+    /// Tells the partner whether it need not send the alert: this host still hears the first host,
+    /// or has sent the alert itself.
     pub(crate) async fn is_first_host_alert_handled(
         &self,
         _: IsFirstHostAlertHandled,
@@ -106,11 +109,13 @@ impl Agent {
         let mut seconds_reachable = 0;
         loop {
             sleep(Duration::from_secs(1)).await;
+            // Note an alert that a channel has accepted, so that the partner does not repeat it.
             while let Some(sent) = sending.try_join_next() {
                 if is_alert_open && sent.unwrap_or(false) {
                     self.last_contact.record_alert_sent();
                 }
             }
+            // Decide whether the alert has to be raised or resolved in this second.
             let contact = self.last_contact.tick();
             let is_reachable =
                 contact.was_called && contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS;
@@ -132,6 +137,7 @@ impl Agent {
             if !is_alert_open && !self.should_alert(watch.as_ref(), contact).await {
                 continue;
             }
+            // Record the change, and then notify the channels.
             is_alert_open = !is_alert_open;
             let file = self.alert_file();
             let clock = self.config.clock;
@@ -150,6 +156,7 @@ impl Agent {
                 ..watch
             });
             let successor = (claim != claim_before).then_some(claim.machine.as_str());
+            // This aborts the messages about the previous state that were not sent yet.
             sending = JoinSet::new();
             let Some(watch) = watch else { continue };
             for channel in &watch.channels {
@@ -189,10 +196,9 @@ impl Agent {
             return false;
         }
         let Some(partner) = self.failover.peers.lock().get(partner).cloned() else { return true };
-        !matches!(
-            timeout(PARTNER_TIMEOUT, partner.call(&IsFirstHostAlertHandled {})).await,
-            Ok(Ok(true))
-        )
+        let answer = timeout(PARTNER_TIMEOUT, partner.call(&IsFirstHostAlertHandled {})).await;
+        let is_handled_by_partner = matches!(answer, Ok(Ok(true)));
+        !is_handled_by_partner
     }
 }
 

@@ -51,6 +51,7 @@ pub fn is_gateway(id: &InstanceId) -> bool {
     id.0.strip_prefix(FIRST_GATEWAY_ID).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
+/// The gateway processes of this host: the one that serves, and those that drain.
 pub struct GatewayProcesses {
     runtime: Arc<dyn Runtime>,
     program: PathBuf,
@@ -126,6 +127,8 @@ impl GatewayProcesses {
         }
     }
 
+    /// Reports whether the gateway is outdated and why, and which gateways still drain. A gateway
+    /// that is too old to hand over gives no description.
     pub(crate) async fn state(&self) -> Result<GatewayState> {
         let Some(serving) = self.client.describe().await? else {
             return Ok(GatewayState {
@@ -141,11 +144,14 @@ impl GatewayProcesses {
         })
     }
 
+    /// Replaces an outdated gateway, and closes the connections of all gateways that drain.
     pub(crate) async fn replace_now(&self) -> Result<()> {
         self.replace().await?;
         self.client.end_draining().await
     }
 
+    /// Closes the cluster's connections in gateways that drain. A gateway that is too old to hand
+    /// over is replaced instead, but only if that affects no other cluster.
     pub(crate) async fn end_old_connections(
         &self,
         cluster: &ClusterId,
@@ -175,12 +181,14 @@ impl GatewayProcesses {
         }))
     }
 
-    /// A gateway that was started from the installed file is never outdated, also if that file is
-    /// newer than this process.
+    /// Whether the gateway runs another program than both this process and the installed file. So a
+    /// gateway that was started from a file newer than this process is not outdated.
     fn is_outdated(&self, gateway: &Description) -> bool {
         gateway.program != ProgramId::own() && gateway.program != ProgramId::at(&self.program)
     }
 
+    /// Starts a gateway, unless one serves or is starting. Gateways that only drain are killed
+    /// first.
     async fn ensure_serving(&self) -> Result<()> {
         let mut newest = self.newest.lock().await;
         let running = self.running_gateways().await?;
@@ -226,6 +234,8 @@ impl GatewayProcesses {
         replaced
     }
 
+    /// Starts a new gateway, and waits until it has taken over. It is killed if that takes too
+    /// long.
     async fn start_successor(&self, id: &InstanceId) -> Result<()> {
         let env = BTreeMap::from([(REPLACES_GATEWAY.to_string(), "1".to_string())]);
         self.runtime.ensure_running(id, &InstanceSpec { env, ..self.spec() }).await?;
@@ -291,6 +301,8 @@ fn unused_id(running: &BTreeMap<InstanceId, i32>) -> InstanceId {
     id
 }
 
+/// Returns when a gateway has exited, or when events were missed, as one of them may have been such
+/// an exit.
 async fn wait_for_gateway_exit(events: &mut Receiver<InstanceEvent>) {
     loop {
         match events.recv().await {

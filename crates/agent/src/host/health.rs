@@ -68,7 +68,10 @@ impl Agent {
         })
     }
 
+    /// A host is healthy if its gateway answers and it is not cut off from the other hosts.
     async fn check_health(&self) -> Health {
+        // The two calls in this function serve as pings, so the content of their replies is
+        // ignored.
         timeout(RESPONSE_TIMEOUT, self.config.endpoint.is_outdated())
             .await
             .ok()
@@ -99,6 +102,7 @@ impl Agent {
     }
 }
 
+/// Answers each connection with the latest result. Connections beyond the limit are closed at once.
 async fn accept_connections(listener: TcpListener, health: watch::Receiver<Health>) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
@@ -109,6 +113,7 @@ async fn accept_connections(listener: TcpListener, health: watch::Receiver<Healt
         let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
         let health = *health.borrow();
         tokio::spawn(async move {
+            // The permit is held until the response is sent or has timed out.
             drop((timeout(RESPONSE_TIMEOUT, respond(stream, health)).await, permit))
         });
     }

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-/// The identity is created once and never changes.
+/// The identity of this data directory. It is created once and never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
     /// Distinguishes this data directory's nodes from all others.
@@ -51,6 +51,8 @@ fn pick_free_block() -> Result<Ipv4Addr> {
 /// table.
 fn listening_blocks() -> Vec<(u8, u8)> {
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
+    // The second column is `ADDRESS:PORT` in hexadecimal, with the address in the machine's byte
+    // order.
     let local_address = |line: &str| {
         u32::from_str_radix(line.split_whitespace().nth(1)?.split(':').next()?, 16).ok()
     };

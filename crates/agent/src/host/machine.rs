@@ -22,6 +22,8 @@ use std::collections::BTreeMap;
 const MAX_USABLE_TENTHS: u64 = 9;
 
 impl Agent {
+    /// Fails if the settings are invalid, or if this machine is too small for them. Only the needs
+    /// to which a changed setting contributes are checked.
     pub(crate) async fn check_settings(
         &self,
         verb: CheckSettings,
@@ -40,6 +42,7 @@ impl Agent {
             .map(|()| Done {})
     }
 
+    /// Returns a warning if the running node's data does not fit the plan's settings.
     pub(crate) async fn check_settings_fit(
         &self,
         verb: CheckSettingsFit,
@@ -49,6 +52,8 @@ impl Agent {
         self.engine(&verb.plan.engine)?.settings_warning(&node).await
     }
 
+    /// Fails unless the running node's data and settings fit into a node of this size, on disk and
+    /// in memory.
     pub(crate) async fn check_size(
         &self,
         CheckSize { plan, size }: CheckSize,
@@ -124,12 +129,15 @@ impl Agent {
         verb: ShowSettings,
         _: &CallContext,
     ) -> Result<BTreeMap<String, String>> {
+        // This fails if the node is not on this host.
         self.registry.get(&verb.plan.id)?;
         self.engine(&verb.plan.engine)?.current_settings(&self.node(&verb.plan).await?).await
     }
 }
 
+/// Returns the resources of one node: those of its size plan, or else an equal share of the host.
 fn resource_share(host: &HostResources, nodes: u32, plan: Option<&SizePlan>) -> ResourceShare {
+    // A single node gets only half of the host.
     let nodes = u64::from(nodes.max(2));
     match plan {
         Some(plan) => ResourceShare {

@@ -93,6 +93,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Stores the data with which this host can take over from the first host, or deletes it.
     pub(crate) async fn set_standby(&self, verb: SetStandby, _: &CallContext) -> Result<Done> {
         let file = self.config.data_dir.join(STANDBY_FILE);
         blocking(move || match verb.standby {
@@ -103,6 +104,9 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Replaces the gateway's tunnels, through which nodes on different hosts reach each other.
+    /// Then it updates the list of remote nodes and the firewall rules that depend on it. Returns
+    /// the tunnels that could not be set up, with the reason.
     pub(crate) async fn set_tunnels(
         &self,
         verb: SetTunnels,
@@ -119,6 +123,7 @@ impl Agent {
             .set_tunnels(&expanded.tunnels)
             .await
             .map(|problems| expanded.problems_by_node(problems));
+        // An older gateway refuses the request as malformed, or ignores a floating address.
         let needs_newer_gateway = match &result {
             Ok(_) => verb.tunnels.floating.is_some(),
             Err(e) => e.kind == ErrorKind::Malformed,

@@ -7,6 +7,7 @@ use nix::unistd::User;
 use rustix::fs::{Gid, Uid};
 use std::{os::unix::fs::MetadataExt, path::Path};
 
+/// An OS user with its main group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Owner {
     name: String,
@@ -73,6 +74,7 @@ impl Owner {
 
     fn can_enter(&self, dir: &Path) -> bool {
         let Ok(metadata) = dir.metadata() else { return false };
+        // The bit of the owner, of the group or of others applies, whichever matches first.
         let execute_bit = match (metadata.uid() == self.uid, metadata.gid() == self.gid) {
             (true, _) => 0o100,
             (_, true) => 0o010,

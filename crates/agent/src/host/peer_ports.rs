@@ -17,6 +17,7 @@ impl Agent {
             .unwrap_or(PeerPorts::NONE)
     }
 
+    /// Returns the addresses at which other nodes reach the node whose main address is `address`.
     pub(crate) fn peer_addresses(
         &self,
         engine: &str,
@@ -46,6 +47,7 @@ pub(super) struct ExpandedTunnels {
     pub tunnels: TunnelConfig,
     /// Maps each additional address to the main address of its node.
     main_addresses: BTreeMap<SocketAddr, SocketAddr>,
+    /// The nodes that need a port which another node has, by their main addresses.
     clashes: TunnelProblems,
 }
 

@@ -58,6 +58,8 @@ impl Agent {
         self.pooler(&verb.plan.engine)?.read_users(&self.node(&verb.plan).await?).await
     }
 
+    /// Starts the cluster's pooler, or reloads it if its configuration files have changed. The
+    /// gateway must listen on the pooled ports already.
     pub(crate) async fn ensure_pooler(
         &self,
         verb: EnsurePooler,
@@ -68,9 +70,9 @@ impl Agent {
         let runtime = &self.config.runtime;
         let _lock = self.locks.acquire(id.0.clone(), &context.progress).await?;
         let status = self.config.endpoint.route_statuses().await?.remove(verb.cluster.as_str());
-        if !status
-            .is_some_and(|status| status.listens.contains(&verb.pooling.route.pooler_upstream))
-        {
+        let has_pooled_port = status
+            .is_some_and(|status| status.listens.contains(&verb.pooling.route.pooler_upstream));
+        if !has_pooled_port {
             let replace = ActionKind::ReplaceGateway.action();
             let message = format!(
                 "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run {replace}"
@@ -83,13 +85,13 @@ impl Agent {
         let program = pooler.find_program(&self.config.engine_dirs)?;
         let mut files = pooler.config_files(&dir, &verb.pooling, verb.users.as_ref());
         let poolers_dir = self.config.data_dir.join("poolers");
-        let files = blocking(move || {
+        let finding_changed_files = blocking(move || {
             files.retain(|file| {
                 mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content)
             });
             create_dir_with_mode(&poolers_dir, 0o711).map(|()| files)
         });
-        let changed = files.await?;
+        let changed = finding_changed_files.await?;
         let is_running = runtime.inspect(&id).await?.state == InstanceState::Running;
         if is_running && changed.is_empty() {
             return Ok(Done {});
@@ -151,6 +153,8 @@ impl Agent {
         blocking(move || owner.take_ownership(&dir).map(|()| Some(owner.name().into()))).await
     }
 
+    /// Stops the cluster's pooler, and deletes its files and its OS user. Does nothing if there is
+    /// none.
     pub(crate) async fn remove_pooler(&self, cluster: &ClusterId) -> Result<()> {
         let id = pooler_id(cluster);
         let dir = self.pooler_dir(cluster);

@@ -33,6 +33,7 @@ pub(crate) const ALL_KINDS: [UserKind; 3] =
     [UserKind::Nodes, UserKind::Companion, UserKind::Pooler];
 /// The exit code of `useradd` when the range of system users is used up.
 const EXIT_NO_ID_LEFT: i32 = 4;
+/// The arguments with which `useradd` is tried again then.
 const FALLBACK_ID_RANGE: [&str; 4] =
     ["-KSYS_UID_MIN=50000", "-KSYS_UID_MAX=59999", "-KSYS_GID_MIN=50000", "-KSYS_GID_MAX=59999"];
 
@@ -120,7 +121,10 @@ impl Agent {
     /// Returns the sandbox for engines, or `None` as root. It hides parts of the home directory,
     /// which may hold the tokens of the command line.
     pub(crate) fn sandbox(&self) -> Option<Sandbox> {
-        let uid = Some(geteuid()).filter(|uid| !uid.is_root())?;
+        let uid = geteuid();
+        if uid.is_root() {
+            return None;
+        }
         let private = User::from_uid(uid)
             .into_iter()
             .flatten()
@@ -156,6 +160,7 @@ impl Agent {
         Ok(())
     }
 
+    /// Creates the OS users of the cluster's nodes and companions, and returns that of the nodes.
     pub(crate) async fn create_users(&self, plan: &NodePlan) -> Result<Owner> {
         if self.engine(&plan.engine)?.info().has_companion {
             self.create_user(&plan.cluster, UserKind::Companion).await?;
@@ -163,6 +168,7 @@ impl Agent {
         self.create_user(&plan.cluster, UserKind::Nodes).await
     }
 
+    /// Returns the cluster's user of this kind, and creates it if it does not exist.
     pub(crate) async fn create_user(&self, cluster: &ClusterId, kind: UserKind) -> Result<Owner> {
         let _lock = self.locks.acquire(format!("{cluster}/users"), &Progress::default()).await?;
         if let Some(owner) = self.cluster_user(cluster, kind) {
@@ -183,6 +189,8 @@ impl Agent {
             &comment,
             &name,
         ];
+        // Success is judged by whether the user exists afterwards, so the output is only for the
+        // error.
         let stderr = self.add_user(&args).await.unwrap_or_else(|e| e.message);
         let owner = Owner::find(&name).ok_or_else(|| creation_error(&name, &stderr))?;
         self.allow_user_in_firewall(cluster, &owner).await;

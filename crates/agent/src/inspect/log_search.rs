@@ -11,15 +11,20 @@ const PIECE_BYTES: u64 = 64 << 10;
 /// Receives each entry that matches.
 pub(super) type Sink<'a> = dyn FnMut(LogEntry) -> io::Result<()> + 'a;
 
+/// A search in a log. An entry is a line with which the server begins a message, and the lines that
+/// continue it.
 pub(super) struct Search<'a> {
+    /// The engine's log format. Without one, every line is an entry.
     format: Option<&'a dyn LogFormat>,
     filter: &'a LogFilter,
+    /// The search text in lower case. `None` matches every entry.
     needle: Option<Finder<'static>>,
     /// A longer line is truncated. The lines after this many bytes of an entry form an entry of
     /// their own.
     max_entry_bytes: usize,
 }
 
+/// An entry to which more lines may be added.
 #[derive(Default)]
 struct PartialLogEntry {
     entry: LogEntry,
@@ -55,6 +60,7 @@ impl<'a> Search<'a> {
                 return self.emit_if_matching(current, sink).map(|()| read);
             }
             let text = String::from_utf8_lossy(&piece);
+            // The later pieces of a long line are searched, but not kept.
             match is_within_line {
                 true => current.has_matched |= self.matches_text(&text),
                 false => self.add_line(&mut current, text.trim_end_matches(['\n', '\r']), sink)?,
@@ -64,6 +70,8 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Appends a line to `current`. If the line begins a new entry, or `current` is full, `current`
+    /// is first passed on and replaced.
     fn add_line(
         &self,
         current: &mut PartialLogEntry,
@@ -84,6 +92,7 @@ impl<'a> Search<'a> {
             }),
             LogLine::Continues(at) => {
                 current.entry.at = current.entry.at.or(at);
+                // A length of 0 means that no entry has begun yet.
                 let has_room = (1..self.max_entry_bytes).contains(&current.entry.text.len());
                 (!has_room).then(|| PartialLogEntry {
                     entry: LogEntry { text: String::new(), ..current.entry },
@@ -116,6 +125,7 @@ impl<'a> Search<'a> {
         self.emit_if_matching(PartialLogEntry { entry, ..PartialLogEntry::default() }, sink)
     }
 
+    /// Passes a complete entry to `sink` if it matches the filter.
     fn emit_if_matching(
         &self,
         PartialLogEntry { mut entry, is_continuation, mut has_matched }: PartialLogEntry,
@@ -131,6 +141,7 @@ impl<'a> Search<'a> {
         {
             return Ok(());
         }
+        // Only the redacted text is searched, so that a match reveals nothing about a hidden query.
         if let Some(format) = self.format.filter(|_| filter.hides_queries) {
             entry.text =
                 if is_continuation { REDACTED.into() } else { format.redact_queries(&entry.text) };

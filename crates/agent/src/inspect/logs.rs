@@ -35,15 +35,18 @@ const MAX_REPLY_BYTES: usize = 1 << 20;
 struct NodeLogs {
     engine: Arc<dyn Engine>,
     server: PathBuf,
+    /// `None` if the engine writes no separate file of slow queries.
     slow: Option<PathBuf>,
     /// The numbered entries of a slow log that the server keeps in memory.
     slow_in_memory: Vec<(u64, LogEntry)>,
 }
 
-/// The ends of the server log and the slow log at the time of an earlier reply.
+/// The ends of the server log and the slow log at the time of an earlier reply. Its text form is
+/// `SERVER-SLOW-MICROSECONDS`.
 #[derive(Clone, Copy)]
 struct Cursor {
     server: u64,
+    /// A byte offset, or for a slow log in memory the number of the next entry.
     slow: u64,
     at: Time,
 }
@@ -81,6 +84,8 @@ impl NewestEntries {
 }
 
 impl Agent {
+    /// Finds the node's log files, and fetches a slow log that the server keeps in memory. Fails if
+    /// the filter needs a log format that the engine lacks.
     async fn open_logs(&self, plan: &NodePlan, filter: &LogFilter) -> Result<NodeLogs> {
         self.registry.get(&plan.id)?;
         let engine = self.engine(&plan.engine)?.clone();
@@ -105,6 +110,8 @@ impl Agent {
             .ok(),
             None => None,
         };
+        // Without an answer the slow log is left out. If only slow entries are wanted, the server
+        // is asked again with a longer timeout, and an error counts.
         let slow_in_memory = match slow_in_memory {
             Some(Ok(entries)) => entries,
             _ if filter.only_slow
@@ -118,6 +125,8 @@ impl Agent {
         Ok(NodeLogs { engine, server: spec.log_file, slow: spec.slow_log_file, slow_in_memory })
     }
 
+    /// Returns the newest matching entries of the server log and the slow log, oldest first, with a
+    /// cursor from which the next call can continue.
     pub(crate) async fn search_logs(
         &self,
         verb: SearchLogs,
@@ -185,6 +194,8 @@ impl Agent {
 }
 
 impl NodeLogs {
+    /// Passes the slow log's entries after `cursor` to `sink`. Returns the value for the next
+    /// cursor's field `slow`.
     fn read_slow(
         &self,
         search: &Search<'_>,
@@ -197,10 +208,11 @@ impl NodeLogs {
         let first_unseen = cursor.map_or(0, |cursor| cursor.slow);
         let end = self.slow_in_memory.last().map_or(first_unseen, |(number, _)| number + 1);
         // The numbers begin again after a restart of the server.
+        let has_restarted = end < first_unseen;
         let mut unseen = self
             .slow_in_memory
             .iter()
-            .filter(|(number, _)| *number >= first_unseen || end < first_unseen);
+            .filter(|(number, _)| *number >= first_unseen || has_restarted);
         unseen
             .try_for_each(|(_, entry)| search.emit_entry_if_matching(entry.clone(), sink))
             .map(|()| end)
@@ -231,6 +243,7 @@ fn read_log(
         Some((_, since)) => read_from(&log.with_added_extension("1"), 0, &mut |entry| {
             if entry.at > Some(since) { sink(entry) } else { Ok(()) }
         })?,
+        // The rotated files are read first, from the oldest.
         None => {
             read_from(&log.with_added_extension("2"), 0, sink)?
                 + read_from(&log.with_added_extension("1"), 0, sink)?

@@ -23,6 +23,8 @@ impl Agent {
         })
     }
 
+    /// Returns a query with its figures in each interval of the period, or `None` if the node has
+    /// no record of it.
     pub(crate) async fn get_query_trend(
         &self,
         GetQueryTrend { plan, id, since, until }: GetQueryTrend,
@@ -33,6 +35,7 @@ impl Agent {
         let now = (self.config.clock)();
         let trend = self.samplers.trend(workload, &node, id, (since, until), now);
         let Some((mut query, points)) = with_timeout(&plan, trend).await? else { return Ok(None) };
+        // The history has only the beginning of a long query, so the server is asked for the rest.
         if query.query.as_ref().is_some_and(|text| text.ends_with('…'))
             && let Ok(analyzer) = self.query_analyzer(&plan)
         {

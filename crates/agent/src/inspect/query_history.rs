@@ -32,6 +32,7 @@ struct QueryTotals {
     rows: u64,
 }
 
+/// What the top queries did between two readings of the totals. It is one line of a day's file.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Interval {
     from: Time,
@@ -80,9 +81,8 @@ impl Totals {
     /// Returns the interval from these totals to `stats`. If a total has fallen, the server has
     /// forgotten the query and counts from zero.
     ///
-    /// Besides its top queries, the interval has up to as many queries from
-    /// `query_ids_stored_today`. Otherwise the trend of a query would end when the query becomes
-    /// fast.
+    /// Besides its top queries, the interval has up to as many queries whose IDs are in `followed`.
+    /// Otherwise the trend of a query would end when the query becomes fast.
     pub fn interval_until(
         &self,
         stats: Vec<QueryStats>,
@@ -115,6 +115,7 @@ impl Totals {
     }
 }
 
+/// The history of one node. Each file is named after its day, counted from 1970.
 pub(super) struct QueryHistoryFiles {
     dir: PathBuf,
     /// The current day, and the IDs of the queries whose text that day's file has.
@@ -150,6 +151,8 @@ impl QueryHistoryFiles {
         files.filter_map(|file| Some((file.file_name().to_str()?.parse().ok()?, file.path())))
     }
 
+    /// Appends an interval to the file of the day on which it ends. A query's text is left out if
+    /// it was written to that file before. The first call of a day deletes the expired files.
     pub fn append(&self, mut interval: Interval) -> Result<()> {
         let today = day_number(interval.to);
         let mut written = self.written.lock();
@@ -185,6 +188,7 @@ impl QueryHistoryFiles {
         (since, until): (Time, Time),
         latest: Option<Interval>,
     ) -> impl Iterator<Item = Interval> {
+        // An interval is in the file of the day on which it ends, so the next day is read too.
         let files = self
             .day_files()
             .filter(move |(file_day, _)| {
@@ -207,6 +211,7 @@ impl QueryHistoryFiles {
         let mut points = vec![];
         for Interval { from, to, queries } in self.intervals((since, until), latest) {
             // Only an interval that is not full has all queries that ran in it.
+            // In a full one, the calls and seconds of an absent query are unknown, not zero.
             let mut figures = (queries.len() < TOP_COUNT).then_some((0, 0.0));
             let is_in_period = to > since && from < until;
             if let Some(query) = queries.into_iter().find(|query| query.id == id) {
@@ -239,6 +244,7 @@ impl QueryHistoryFiles {
     ) -> Result<FoundQueries> {
         let mut sums = HashMap::<String, QueryStats>::new();
         let mut texts = HashMap::new();
+        // `covers` is the time from the start of the first counted interval to the end of the last.
         let mut covers = None;
         for Interval { from, to, mut queries } in self.intervals((since, until), latest) {
             texts.extend(

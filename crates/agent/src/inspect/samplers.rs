@@ -43,6 +43,7 @@ pub fn set_query_interval(interval: Duration) {
     QUERY_INTERVAL_SECONDS.store(interval.as_secs(), Ordering::Relaxed);
 }
 
+/// The samplers of all nodes of this host. Each stores its top queries below `dir`.
 pub(crate) struct Samplers {
     dir: PathBuf,
     nodes: Mutex<HashMap<NodeId, Arc<Sampler>>>,
@@ -58,10 +59,30 @@ struct Sampler {
 
 #[derive(Default)]
 struct LatestSample {
+    /// When a caller was last told to take a sample.
     started_at: Option<Time>,
+    /// The last reading of the server's counters, with its time.
     counters: Option<(Time, ActivityCounters)>,
     size_read_at: Option<Time>,
     rates: ActivityRates,
+}
+
+impl LatestSample {
+    /// Stores a reading of the counters, and adds their growth to the totals since the agent's
+    /// start. The rates are computed against the previous reading, unless that is stale.
+    fn record_counters(&mut self, counters: ActivityCounters, now: Time) {
+        let previous = self.counters.map_or(counters, |(_, previous)| previous);
+        let accumulated = self.rates.counters.unwrap_or_default().plus_growth(previous, counters);
+        let recent_reading = self
+            .counters
+            .replace((now, counters))
+            .filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
+        let rates = recent_reading
+            .and_then(|(at, before)| rates_between(before, counters, now.seconds_since(at)))
+            .unwrap_or_default();
+        let data_bytes = self.rates.data_bytes;
+        self.rates = ActivityRates { data_bytes, counters: Some(accumulated), ..rates };
+    }
 }
 
 /// Whether `seconds` have passed since `last`, or the clock was set back.
@@ -86,7 +107,8 @@ impl Samplers {
         self.nodes.lock().entry(node.clone()).or_insert_with(new).clone()
     }
 
-    /// Returns the latest rates, and whether the caller should [`sample`](Self::sample) now.
+    /// Returns the latest rates, and whether the caller should [`sample`](Self::sample) now. A
+    /// `true` counts as the start of a sample, so the next callers get `false` for one interval.
     pub fn rates(&self, node: &NodeId, now: Time) -> (ActivityRates, bool) {
         let sampler = self.get(node);
         let mut latest = sampler.latest.lock();
@@ -99,6 +121,7 @@ impl Samplers {
         (rates, should_sample)
     }
 
+    /// Starts a task that samples the node. A failure is only logged.
     pub fn sample(&self, engine: Arc<dyn Engine>, node: Node, clock: fn() -> Time) {
         let sampler = self.get(&node.plan.id);
         tokio::spawn(async move {
@@ -109,6 +132,8 @@ impl Samplers {
         });
     }
 
+    /// Returns the queries that took the most time in the period, including the time since the last
+    /// stored interval.
     pub async fn top_queries(
         &self,
         workload: &dyn WorkloadInspector,
@@ -124,6 +149,7 @@ impl Samplers {
         Ok(FoundQueries { needs_setting, ..blocking(move || history.top(period, latest)).await? })
     }
 
+    /// Returns the figures of the query `id` in the period, or `None` if there is no record of it.
     pub async fn trend(
         &self,
         workload: &dyn WorkloadInspector,
@@ -177,6 +203,7 @@ impl Sampler {
         }
     }
 
+    /// Reads the counters, and also the size of the data and the top queries if they are due.
     async fn sample(
         &self,
         workload: &dyn WorkloadInspector,
@@ -187,21 +214,7 @@ impl Sampler {
         let now = clock();
         let is_size_due = {
             let mut latest = self.latest.lock();
-            let previous = latest.counters.map_or(counters, |(_, previous)| previous);
-            let accumulated =
-                latest.rates.counters.unwrap_or_default().plus_growth(previous, counters);
-            let before = latest
-                .counters
-                .replace((now, counters))
-                .filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
-            let rates = before
-                .and_then(|(at, before)| rates_between(before, counters, now.seconds_since(at)))
-                .unwrap_or_default();
-            latest.rates = ActivityRates {
-                data_bytes: latest.rates.data_bytes,
-                counters: Some(accumulated),
-                ..rates
-            };
+            latest.record_counters(counters, now);
             is_due(latest.size_read_at, now, SIZE_INTERVAL_SECONDS)
         };
         if is_size_due {
@@ -213,6 +226,8 @@ impl Sampler {
         self.sample_queries(workload, node, now).await
     }
 
+    /// Stores the top queries since the last totals, if an interval has passed. The first call only
+    /// records the totals.
     async fn sample_queries(
         &self,
         workload: &dyn WorkloadInspector,

@@ -46,6 +46,7 @@ impl Agent {
             .collect())
     }
 
+    /// Lists the prepared (two-phase) transactions, oldest first.
     pub(crate) async fn list_prepared(
         &self,
         ListPrepared { plan }: ListPrepared,
@@ -59,6 +60,8 @@ impl Agent {
         Ok(self.health.with_ages(&plan.id, transactions))
     }
 
+    /// Cancels the session's query, or with `terminates` ends the session. Returns `false` if there
+    /// is no such session.
     pub(crate) async fn end_session(
         &self,
         EndSession { plan, session, terminates }: EndSession,
@@ -66,6 +69,7 @@ impl Agent {
     ) -> Result<bool> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
+        // The two idle states are the last in the order of `DbSessionState`.
         let is_idle = |listed: &DbSession| {
             listed.id == session && listed.state >= DbSessionState::IdleInTransaction
         };
