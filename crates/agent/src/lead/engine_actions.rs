@@ -73,6 +73,7 @@ impl Agent {
                 replicas,
             })
         };
+        // A recent session is used without a probe. An older one stays in `session` for now.
         if let Some((monitor, opened_at)) =
             session.take_if(|(_, opened_at)| opened_at.elapsed() < SESSION_LIFETIME)
         {
@@ -87,8 +88,11 @@ impl Agent {
                 Err(_) => {}
             }
         }
+        // Otherwise a probe, which is a new login, finds the engine's state.
         let probed = self.probe_node(&record.plan).await;
-        if let Some((monitor, _)) = session.as_ref().filter(|_| probed.slow) {
+        if probed.slow
+            && let Some((monitor, _)) = session.as_ref()
+        {
             // Logins are slow, so the session stays.
             return observe_through(monitor.as_ref()).await;
         }
@@ -108,16 +112,16 @@ impl Agent {
             }
             _ => Engine::Unknown,
         };
-        if let Some(synchronous) = self
-            .engine(&record.plan.engine)?
-            .capabilities()
-            .synchronous
-            .filter(|_| engine == Engine::Primary)
+        if let Some(synchronous) = self.engine(&record.plan.engine)?.capabilities().synchronous
+            && engine == Engine::Primary
         {
             let monitor =
                 with_timeout(synchronous.open_monitor(&self.node(&record.plan).await?)).await?;
-            return observe_through(session.insert((monitor, Instant::now())).0.as_ref()).await;
+            let (monitor, _) = &*session.insert((monitor, Instant::now()));
+            return observe_through(monitor.as_ref()).await;
         }
+        // Without a session, the positions of the replicas are unknown. An engine lists its
+        // replicas by name or by address.
         let is_connected = |node: &MemberNode| {
             probed.replicas.contains(&node.name)
                 || probed.replicas.contains(&node.address.to_string())
@@ -168,6 +172,7 @@ impl Agent {
         };
         with_timeout(async {
             loop {
+                // The position is final if two readings, a moment apart, are equal.
                 let before = position_if_cut_off().await;
                 tokio::time::sleep(Duration::from_millis(40)).await;
                 let Some(before) = before else { continue };

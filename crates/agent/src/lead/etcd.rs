@@ -24,6 +24,8 @@ use std::{
 const ETCD_INSTANCE_ID: &str = "etcd";
 
 impl Agent {
+    /// Finds the program of etcd: in the directories of unpacked packages, on the machine, or in a
+    /// build.
     pub(crate) fn etcd_program(&self) -> Option<PathBuf> {
         let unpacked = self.config.engine_dirs.iter().map(|dir| dir.join("usr/bin/etcd"));
         // Builds come last, oldest first, so that installing one for clusters does not change the
@@ -89,6 +91,9 @@ impl Agent {
         self.config.data_dir.join("agent/etcd")
     }
 
+    /// Builds the command line of this host's member. The data directory and the cluster's token
+    /// include the incarnation, a number that grows each time etcd is rebuilt, so that no old data
+    /// is used.
     fn etcd_spec(
         &self,
         Setup { own: own_host, coordination, .. }: &Setup,

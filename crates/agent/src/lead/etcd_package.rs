@@ -19,6 +19,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 const UPDATE_ATTEMPTS: u64 = 4;
 
 impl Agent {
+    /// Installs etcd with apt. If it is installed already, only its version is checked.
     pub(crate) async fn install_etcd(&self, _: InstallEtcd, context: &CallContext) -> Result<Done> {
         let _lock = self.locks.acquire("etcd-package".to_string(), &context.progress).await?;
         if let Some(program) = self.etcd_program() {
@@ -80,7 +81,7 @@ impl Agent {
         }
     }
 
-    /// Runs a command, and returns its output.
+    /// Runs a command as the agent's own user, and returns its output. `args` is split at spaces.
     async fn run_as_root(&self, program: &str, args: &str) -> Result<String> {
         let env = [
             ("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),

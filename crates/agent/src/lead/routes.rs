@@ -34,12 +34,14 @@ fn route_by_leader_key(
     let target_for = |targets: Vec<SocketAddress>| {
         if targets.is_empty() { RouteTarget::HoldAndCut } else { RouteTarget::To(targets) }
     };
+    // Until the key's node accepts writes, open sessions are closed and new ones wait.
     route.read_write.target = target_for(
         address(&key.node).filter(|_| key.phase == LeaderPhase::Open).into_iter().collect(),
     );
     if let Some(read_only) = &mut route.read_only
         && let RouteTarget::To(targets) = &read_only.target
     {
+        // Neither the primary nor one that it has replaced serves the read-only endpoint.
         let primaries: Vec<_> = key
             .replaced
             .iter()

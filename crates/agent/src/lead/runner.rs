@@ -7,8 +7,8 @@
 //! sealed: it is cut off from the old primary, so that its position is final. A promise is a
 //! replica's word to the primary that it will not take over for a while.
 //!
-//! The machine's field `kept` is its durable state, in which `led` is set while the node counts as
-//! the primary.
+//! The machine's field `durable` is the state that is saved on disk. Its field `led` is set while
+//! the node counts as the primary.
 
 use crate::{
     agent::Agent,
@@ -58,13 +58,15 @@ impl Agent {
             let mut session = None;
             let mut cpu_seconds = None;
             while let Some(members) = self.current_members(failover_node) {
-                let epoch = || {
+                let epoch_and_phase = || {
                     self.failover
                         .leadership(&failover_node.cluster)
                         .and_then(|leadership| leadership.seen)
                         .map(|known| (known.record.epoch, known.record.phase))
                 };
-                let before = epoch();
+                let before = epoch_and_phase();
+                // The hang detector needs the time since boot, and the response tracker an
+                // `Instant`.
                 let probed_at = boot_time();
                 let started_at = Instant::now();
                 let observation = self
@@ -91,7 +93,7 @@ impl Agent {
                 failover_node.update(|machine, now| machine.on_observation(observation, now));
                 // The pause ends early if the leader key changes or a probe is requested.
                 let _ = timeout(pause, async {
-                    while epoch() == before
+                    while epoch_and_phase() == before
                         && timeout(STEP_INTERVAL, failover_node.probe_now.notified()).await.is_err()
                     {
                     }
@@ -99,6 +101,8 @@ impl Agent {
                 .await;
             }
         };
+        // The steps run on the lease thread, so that other work of the agent cannot delay a
+        // renewal.
         let mut stepping = JoinSet::new();
         stepping.spawn_on(
             self.clone().run_steps(failover_node.clone(), Handle::current()),
@@ -147,7 +151,9 @@ impl Agent {
         }
     }
 
-    /// Saves the state machine's durable state, then sets the gates.
+    /// Saves the state machine's durable state, then sets the gates. These are the node's own gate,
+    /// and a closed one for each former primary that the node must not reach. An error of saving is
+    /// returned only after the gates were set.
     pub(crate) async fn save_and_set_gates(&self, failover_node: &FailoverNode) -> Result<()> {
         let mut applied = failover_node.applied.lock().await;
         let (durable, own_gate) = {
@@ -163,6 +169,7 @@ impl Agent {
         let plan = self.registry.get(&failover_node.id)?.plan;
         let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients
             != mainstay_drivers::engine::ClientRouting::ByRole;
+        // Returns the gate, and copies of it for the node's peer ports if replication uses those.
         let gates_of = |node: &NodeId, gate: LeaseGate| {
             let peer_addresses = self
                 .peer_addresses(&plan.engine, node, gate.address)
@@ -201,7 +208,8 @@ impl Agent {
         let are_gates_current = applied.gates.as_ref().is_some_and(|(set, set_at)| {
             *set == gates && (gates.is_empty() || boot_time() < set_at + GATE_RESEND_MS)
         });
-        if !are_gates_current && (saved.is_ok() || own_gate != OwnGate::Open) {
+        let may_set_gates = saved.is_ok() || own_gate != OwnGate::Open;
+        if !are_gates_current && may_set_gates {
             applied.gates = None;
             self.config.endpoint.set_gates(&failover_node.id, &gates).await?;
             applied.gates = Some((gates, boot_time()));
@@ -323,7 +331,8 @@ impl Agent {
         written
     }
 
-    /// Calls the agent of `node`'s host, or `perform_locally` if that is this host.
+    /// Calls the agent of `node`'s host, or `perform_locally` if that is this host. Returns `None`
+    /// if the call fails or times out, or if the node is not a member.
     async fn call_agent_of<V: mainstay_rpc::Verb>(
         &self,
         members: &ClusterMembers,
@@ -338,12 +347,16 @@ impl Agent {
         }
     }
 
+    /// Returns whether the node promises to join no takeover for one more lease.
     pub(crate) fn promise_to_defer_takeover(&self, verb: DeferTakeover) -> Result<bool> {
         Ok(self.failover.node(&verb.node).is_some_and(|failover_node| {
             failover_node.machine.lock().promise(verb.epoch, boot_time())
         }))
     }
 
+    /// Cuts a node of this host off from the old primary, and returns its answer for the election.
+    /// Returns `None` if the node is unknown, refuses to be sealed, or is being read by another
+    /// call.
     pub(crate) async fn seal_local_replica(
         &self,
         verb: SealReplica,

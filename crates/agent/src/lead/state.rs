@@ -27,6 +27,7 @@ pub(crate) struct Setup {
     /// The ID of this host.
     pub own: Option<HostId>,
     pub coordination: CoordinationConfig,
+    /// The login for the user's own etcd. `None` if there is no such etcd.
     pub login: Option<EtcdLogin>,
 }
 
@@ -67,7 +68,9 @@ pub(crate) struct FailoverNode {
 pub(crate) struct HostFailoverState {
     dir: PathBuf,
     pub setup: Mutex<Setup>,
+    /// The client of etcd. `None` while the setup has no members.
     pub etcd: Mutex<Option<Arc<Etcd>>>,
+    /// The clients of the other hosts' agents.
     pub peers: Mutex<BTreeMap<HostId, mainstay_rpc::AgentClient>>,
     pub clusters: Mutex<BTreeMap<ClusterId, ClusterLeadership>>,
     pub nodes: Mutex<BTreeMap<NodeId, Arc<FailoverNode>>>,
@@ -113,6 +116,7 @@ impl HostFailoverState {
         })
     }
 
+    /// Returns the runtime of the lease thread, or the current one until that thread has started.
     pub fn lease_runtime(&self) -> Handle {
         self.lease_runtime.lock().clone().unwrap_or_else(Handle::current)
     }
@@ -169,7 +173,8 @@ impl HostFailoverState {
     }
 
     /// Records that the node was fenced. It is started again only with other data, whatever the
-    /// leader key says.
+    /// leader key says. Without a running state machine, its gates and its saved state are deleted
+    /// instead.
     pub async fn mark_fenced(&self, node: &NodeId, endpoint: &dyn GatewayControl) -> Result<()> {
         if let Some(failover_node) = self.node(node) {
             failover_node.machine.lock().on_fenced();
@@ -186,6 +191,7 @@ impl HostFailoverState {
             Some(failover_node) => {
                 failover_node.machine.lock().may_run(mainstay_gateway::boot_time())
             }
+            // Until its state machine runs, a node that was the primary (`led`) has to wait.
             None => self.saved_state(node).is_ok_and(|saved| saved.led.is_none()),
         }
     }

@@ -5,8 +5,9 @@
 //! is a rule in the gateway, the proxy in front of the nodes: it lets connections to a node pass
 //! only until the primary's lease ends.
 //!
-//! A state machine's field `kept` is its durable state, in which `led` is set while the node counts
-//! as the primary.
+//! A state machine's field `durable` is the state that is saved on disk. Its field `led` is set
+//! while the node counts as the primary. A cluster's field `seen` is the latest value of its leader
+//! key that this host knows.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -37,6 +38,9 @@ impl Agent {
         self.failover.peers.lock().keys().cloned().collect()
     }
 
+    /// Saves the hosts and the etcd members of the installation, and starts or removes this host's
+    /// member. A higher incarnation resets all failover state. A lower one is refused if it has an
+    /// etcd.
     pub(crate) async fn set_coordination(
         &self,
         verb: SetCoordination,
@@ -55,6 +59,8 @@ impl Agent {
             );
             return Err(Error::conflict(ErrorCode::StaleGeneration, message).with_action(rebuild));
         }
+        // The incarnation never goes back. Within one, a request without a lease keeps the known
+        // lease.
         setup.coordination.incarnation =
             setup.coordination.incarnation.max(before.coordination.incarnation);
         if setup.coordination.incarnation == before.coordination.incarnation {
@@ -69,6 +75,7 @@ impl Agent {
                 self.remove_etcd().await?;
                 self.begin_incarnation(&verb.primaries).await?;
             } else if setup.coordination.removed != before.coordination.removed {
+                // The member is started again below, with the new list of revoked hosts.
                 self.stop_etcd().await?;
             }
             self.failover.save("setup", Some(setup.clone())).await?;
@@ -90,10 +97,9 @@ impl Agent {
         let locals: Vec<_> = self.failover.nodes.lock().values().cloned().collect();
         for failover_node in locals {
             let before = failover_node.machine.lock().durable.clone();
-            if let Some(leadership) = self
-                .failover
-                .leadership(&failover_node.cluster)
-                .filter(|_| before.led.is_some() && !primaries.contains(&failover_node.id))
+            let is_former_primary = before.led.is_some() && !primaries.contains(&failover_node.id);
+            if let Some(leadership) = self.failover.leadership(&failover_node.cluster)
+                && is_former_primary
             {
                 self.perform_engine_action(
                     &failover_node.id,
@@ -121,6 +127,8 @@ impl Agent {
         Ok(())
     }
 
+    /// Saves which nodes of a cluster take part in failover. With `verb.primary`, it then waits
+    /// until that node applies the replication mode.
     pub(crate) async fn set_members(&self, verb: SetMembers, _: &CallContext) -> Result<Done> {
         let guard = self.failover.cluster_lock.lock().await;
         let mut leadership = ClusterLeadership { members: verb.members, seen: None, route: None };
@@ -207,6 +215,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Asks all members of etcd for their health, and reports the first warning and the first
+    /// error.
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &CallContext) -> Result<EtcdHealth> {
         let names = self.failover.setup.lock().coordination.etcd_members();
         let etcd = self.failover.etcd.lock().clone();
@@ -260,6 +270,7 @@ impl Agent {
             let Some(record) = change(before.as_ref().map(|before| &before.record)) else {
                 return Ok(before);
             };
+            // The revision 0 stands for a key that does not exist yet.
             let revision =
                 etcd.replace(cluster, before.map_or(0, |before| before.revision), &record).await?;
             revision
@@ -279,6 +290,8 @@ impl Agent {
         result
     }
 
+    /// Writes a leader key with the node as the primary, in a new epoch. A key that exists and is
+    /// not paused stays as it is. Returns the key's value afterwards.
     pub(crate) async fn enable_failover(
         &self,
         verb: EnableFailover,
@@ -312,7 +325,8 @@ impl Agent {
     }
 
     /// Pauses failover. A key that is already paused is written again, so that no write that is
-    /// still under way can succeed.
+    /// still under way can succeed. The key stays as it is if another node has taken over. With
+    /// `verb.is_lost`, the role of primary becomes vacant in a new epoch.
     pub(crate) async fn pause_failover(
         &self,
         verb: PauseFailover,
@@ -331,7 +345,7 @@ impl Agent {
                 (key.epoch, LeaderPhase::Open)
             };
             let is_taking_over = is_running && key.phase == LeaderPhase::Held;
-            let may_pause = key.paused || key.last_primary == verb.node && !is_taking_over;
+            let may_pause = key.paused || (key.last_primary == verb.node && !is_taking_over);
             may_pause.then(|| LeaderRecord {
                 phase,
                 paused: true,
@@ -339,10 +353,9 @@ impl Agent {
             })
         };
         let value = self.change_leader_key(&verb.cluster, pause).await?;
-        if let Some(failover_node) = self
-            .failover
-            .node(&verb.node)
-            .filter(|_| value.as_ref().is_some_and(|value| value.record.paused))
+        let is_paused = value.as_ref().is_some_and(|value| value.record.paused);
+        if let Some(failover_node) = self.failover.node(&verb.node)
+            && is_paused
         {
             self.save_and_set_gates(&failover_node).await?;
         }

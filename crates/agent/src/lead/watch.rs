@@ -71,8 +71,11 @@ impl Agent {
     /// carry only what failover needs.
     pub(crate) fn connect_peers(&self) {
         let lease_runtime = self.failover.lease_runtime();
+        // The clients are created in the lease thread's runtime, so that their connections run
+        // there.
         let _entered = lease_runtime.enter();
         let Setup { own: own_host, coordination, login } = self.failover.setup.lock().clone();
+        // A host behind NAT reaches itself at its `listen` address.
         let address_of = |host| {
             coordination
                 .listen
@@ -98,6 +101,8 @@ impl Agent {
         });
     }
 
+    /// Reads the changed leader keys from etcd, and applies them. Never returns. Keys that could
+    /// not be applied are read again in the next round.
     async fn poll_leader_keys(self: Arc<Self>) {
         // All keys are read again for another etcd, and for clusters and nodes that are new on this
         // host.
@@ -109,6 +114,8 @@ impl Agent {
             let incarnation = self.failover.setup.lock().coordination.incarnation;
             let local_nodes: Vec<Arc<FailoverNode>> =
                 self.failover.nodes.lock().values().cloned().collect();
+            // The scope is what the keys were read for: the incarnation of etcd, the clusters, and
+            // the nodes.
             let scope = (
                 incarnation,
                 self.failover.clusters.lock().keys().cloned().collect(),
@@ -142,6 +149,8 @@ impl Agent {
         }
     }
 
+    /// Starts a state machine for each node of this host that is a member of a cluster and has
+    /// none. Never returns.
     async fn run_failover_machines(self: &Arc<Self>) {
         let mut running = JoinSet::new();
         loop {
@@ -176,6 +185,7 @@ impl Agent {
         Timing::with_lease(self.failover.setup.lock().coordination.lease_ms())
     }
 
+    /// Creates the node's state machine from its saved state, and registers it.
     fn add_failover_node(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<FailoverNode>> {
         let durable = self.failover.saved_state(node)?;
         let machine = FailoverMachine::new(

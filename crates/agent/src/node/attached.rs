@@ -11,7 +11,7 @@ use mainstay_model::{ActionKind, Error, ErrorCode, Result, backup::RestoreStep};
 use mainstay_rpc::verbs::{CheckAttached, Done, GetRestoreSteps};
 
 impl Agent {
-    /// Whether the node stands for an attached cluster.
+    /// Whether the node stands for an attached cluster. That depends only on its engine.
     pub(crate) fn is_external_cluster(&self, plan: &NodePlan) -> bool {
         self.attached_backups(&plan.engine).is_ok()
     }
@@ -26,6 +26,7 @@ impl Agent {
         })
     }
 
+    /// Fails unless the attached cluster could be backed up.
     pub(crate) async fn check_attached(
         &self,
         verb: CheckAttached,
@@ -37,6 +38,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Returns the manual steps that restore the backup whose metadata is `verb.facts`.
     pub(crate) async fn get_restore_steps(
         &self,
         verb: GetRestoreSteps,
@@ -48,6 +50,7 @@ impl Agent {
     /// Ends an interrupted backup before the node's files are deleted. A failure is only logged, so
     /// that a cluster that no longer exists can be removed too.
     pub(crate) async fn release_attached(&self, plan: &NodePlan) {
+        // For an attached cluster, the engine's `after_start` is what ends an interrupted backup.
         if let Err(e) =
             async { self.engine(&plan.engine)?.after_start(&self.node(plan).await?).await }.await
         {

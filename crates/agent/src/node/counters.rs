@@ -1,6 +1,6 @@
-//! Decides whether a starting server makes progress, which it does only if a counter passes its
-//! highest value. A server that tries the same thing again and again fills its log and uses the
-//! processor, but its other counters only return to where they were.
+//! Decides whether a starting server makes progress. It does only if one of its counters exceeds
+//! the highest value that was measured before. A server that retries the same step forever fills
+//! its log and uses the processor, but its other counters do not reach new highs.
 
 /// Smaller growth may be the noise of an idle server, such as its state files and its garbage.
 const MIN_GROWTH_BYTES: u64 = 16 << 20;
@@ -9,6 +9,7 @@ const MIN_GROWTH_BYTES: u64 = 16 << 20;
 /// server's state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StartupCounters {
+    /// The position in the WAL.
     pub position: Option<u64>,
     pub memory_bytes: Option<u64>,
     /// The bytes that were read and written, without the log.
@@ -36,6 +37,8 @@ impl StartupCounters {
     }
 }
 
+/// Raises `highest` to `current` if that is at least `min_growth` higher, and returns whether it
+/// did.
 fn raise(highest: &mut Option<u64>, current: Option<u64>, min_growth: u64) -> bool {
     let Some(current) = current else { return false };
     let highest = highest.get_or_insert(current);

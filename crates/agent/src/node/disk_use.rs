@@ -105,6 +105,8 @@ impl Agent {
         ])
     }
 
+    /// Frees disk space on the nodes as far as `verb.goal` allows. The report has what was lost,
+    /// the nodes that failed, and those whose disk is still almost full.
     pub(crate) async fn limit_disk_use(
         &self,
         verb: LimitDiskUse,
@@ -179,6 +181,8 @@ impl Agent {
             .unwrap_or_else(|_| Err(timed_out()))
     }
 
+    /// Lets a running server cancel a query or delete WAL. Returns what was lost although it was
+    /// still needed, or `None` if nothing was.
     async fn limit_server(
         &self,
         plan: &NodePlan,
@@ -187,8 +191,8 @@ impl Agent {
     ) -> Result<Option<ForcedCleanup>> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(None) };
         let space = self.disk_space(&plan.id).await?;
-        let is_needless =
-            space.total_bytes == 0 || policy.deletes_needed_wal && !space.is_almost_full();
+        let is_size_unknown = space.total_bytes == 0;
+        let is_needless = is_size_unknown || (policy.deletes_needed_wal && !space.is_almost_full());
         if is_needless || !self.is_running(&plan.id).await? {
             return Ok(None);
         }
@@ -286,6 +290,8 @@ impl Agent {
             .map_or(0, |limits| limits.wal_bytes(&self.volumes.node_paths(&plan.id)))
     }
 
+    /// Returns the size of the node's temporary files, including those that the server has deleted
+    /// but keeps open.
     async fn temporary_bytes(&self, plan: &NodePlan) -> Result<u64> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(0) };
         let paths = self.volumes.node_paths(&plan.id);

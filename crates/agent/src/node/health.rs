@@ -27,6 +27,7 @@ const MAX_CHECK_PAUSE: Duration = Duration::from_secs(300);
 /// A warning must end soon after its cause, even if the check is slow.
 const PAUSE_AFTER_WARNING: Duration = Duration::from_secs(30);
 
+/// The background checks of each node, with their latest results.
 #[derive(Default)]
 pub(crate) struct HealthResults(Mutex<HashMap<NodeId, Arc<ProcessChecks>>>);
 
@@ -34,10 +35,12 @@ pub(crate) struct HealthResults(Mutex<HashMap<NodeId, Arc<ProcessChecks>>>);
 struct ProcessChecks {
     pid: Option<i32>,
     report: PacedCheck<HealthReport>,
+    /// The sequence or auto-increment column that is closest to its limit, if there is one.
     sequences: PacedCheck<Vec<NodeLimit>>,
     sequence_cache: tokio::sync::Mutex<SequenceCache>,
     /// When each prepared transaction was first seen, by its name.
     first_seen: Mutex<HashMap<String, Instant>>,
+    /// The files of the server that were replaced since it started.
     replaced_files: ReplacedFiles,
 }
 
@@ -67,6 +70,7 @@ fn cleaned(prepared: PreparedTransaction) -> PreparedTransaction {
 }
 
 impl HealthResults {
+    /// Returns the checks of the node's process `pid`. Those of an earlier process are replaced.
     fn for_process(&self, node: &NodeId, pid: Option<i32>) -> Arc<ProcessChecks> {
         let mut processes = self.0.lock();
         if let Some(process) = processes.get(node).filter(|process| process.pid == pid) {
@@ -165,6 +169,7 @@ async fn check_health(
     })
 }
 
+/// Returns the fullest sequence as a list, which is empty if there is none.
 async fn check_sequences(
     process: Arc<ProcessChecks>,
     engine: Arc<dyn Engine>,

@@ -33,6 +33,7 @@ const BOOT_GRACE: Duration = Duration::from_secs(20);
 /// A replica that started within this many seconds may not have replayed all of its files.
 const REPLAY_SECONDS: f64 = 60.0;
 
+/// The result of comparing a primary's files with its replicas.
 enum StartVerdict {
     Start,
     /// No replica that answered is ahead of the primary, but a host is silent.
@@ -78,6 +79,8 @@ impl Agent {
         if has_new_data || self.is_running(id).await? {
             return Ok(());
         }
+        // While a host is silent, an earlier hold stays. Without one, a primary that did not end
+        // cleanly waits for that host during the grace period, and then starts.
         let hold = loop {
             match with_heartbeat(
                 &context.progress,
@@ -107,15 +110,16 @@ impl Agent {
         })
     }
 
+    /// Compares the node's files with its replicas on all hosts. A node that is not a primary, or
+    /// that cannot have replicas, may always start.
     async fn compare_with_replicas(&self, record: &Record) -> StartVerdict {
         let plan = &record.plan;
         let failover =
             self.engine(&plan.engine).ok().and_then(|engine| engine.capabilities().failover);
         let hosts = self.other_hosts(plan);
         let is_alone = hosts.is_empty() && self.registry.ids_of(&plan.cluster).len() == 1;
-        let Some(failover) =
-            failover.filter(|_| record.initialised && plan.peers.is_none() && !is_alone)
-        else {
+        let may_have_replicas = record.initialised && plan.peers.is_none() && !is_alone;
+        let (Some(failover), true) = (failover, may_have_replicas) else {
             return StartVerdict::Start;
         };
         let Some(NodeDiskState { role: NodeRole::Primary, data }) =
@@ -123,6 +127,8 @@ impl Agent {
         else {
             return StartVerdict::Start;
         };
+        // Stopped replicas count too once the primary is held back, so that stopping a replica does
+        // not lift the hold.
         let with_stopped = record.held_back.is_some();
         let stopped_by = record.stop.map(|stop| stop.generation);
         let request = GetReplicaPositions {
@@ -143,7 +149,9 @@ impl Agent {
             // no file.
             replicas.retain(|replica| replica.running.is_none());
         }
-        if let Some(history) = record.history.as_ref().filter(|_| data == DataOnDisk::Snapshot) {
+        if data == DataOnDisk::Snapshot
+            && let Some(history) = &record.history
+        {
             // A replica of an earlier process has nothing that was written since, however new its
             // data looks.
             replicas.retain(|replica| {
@@ -151,12 +159,10 @@ impl Agent {
             });
         }
         let has_crashed_before_stop = record.stop.is_some_and(|stop| !stop.was_running);
-        let ahead = furthest_ahead(
-            &data,
-            &replicas,
-            with_stopped || has_crashed_before_stop,
-            |end, replica| failover.missing_bytes(end, replica),
-        );
+        let replicas_ran_longer = with_stopped || has_crashed_before_stop;
+        let ahead = furthest_ahead(&data, &replicas, replicas_ran_longer, |end, replica| {
+            failover.missing_bytes(end, replica)
+        });
         match ahead.first() {
             Some(first) => StartVerdict::Hold(HeldBackPrimary {
                 replicas: ahead.iter().map(|replica| replica.node.clone()).collect(),
@@ -186,6 +192,8 @@ impl Agent {
             .ok()?
     }
 
+    /// Returns the other hosts that have nodes of the cluster. It is empty while this host has no
+    /// ID.
     fn other_hosts(&self, plan: &NodePlan) -> BTreeSet<HostId> {
         let members = self
             .failover
@@ -205,6 +213,7 @@ impl Agent {
         request: &GetReplicaPositions,
     ) -> Option<Vec<ReplicaPositions>> {
         let Some(peer) = self.dial_peer(host) else { return Some(vec![]) };
+        // This cheap call serves as a ping, so that a silent host does not cost the long timeout.
         timeout(HOST_TIMEOUT, peer.call(&IsFirstHostAlertHandled {})).await.ok()?.ok()?;
         timeout(READ_TIMEOUT, peer.call(request)).await.ok()?.ok()
     }
@@ -217,6 +226,8 @@ impl Agent {
         Ok(self.local_replicas(&verb).await)
     }
 
+    /// Returns the positions of the cluster's replicas on this host. A stopped one counts only if
+    /// the request asks for it, or if it was stopped together with the primary.
     async fn local_replicas(&self, request: &GetReplicaPositions) -> Vec<ReplicaPositions> {
         let others =
             self.registry.ids_of(&request.cluster).into_iter().filter(|id| *id != request.primary);
@@ -239,7 +250,8 @@ impl Agent {
             .collect()
     }
 
-    /// Returns `None` if the node is not a replica, or has no data.
+    /// Returns a replica's position according to its server and to its files. Returns `None` if the
+    /// node is not a replica, or has no data.
     async fn replica_positions(&self, plan: &NodePlan) -> Option<ReplicaPositions> {
         let observation = self.probe_node(plan).await;
         if observation.role == Some(NodeRole::Primary) {
@@ -261,6 +273,7 @@ impl Agent {
             .capabilities()
             .failover
             .is_some_and(|failover| failover.compares_files());
+        // The files are read only if the server's own position is not enough.
         let files = if has_replayed && !compares_files {
             None
         } else {
@@ -271,6 +284,8 @@ impl Agent {
             Some(DataOnDisk::Nothing) | None if running.is_none() => return None,
             _ => None,
         };
+        // Some engines count more than writes in the position that they report. For them, the
+        // position of the files is used instead.
         let running =
             running.map(|position| stored.clone().filter(|_| compares_files).unwrap_or(position));
         Some(ReplicaPositions { node: plan.id.clone(), name: plan.name.clone(), running, stored })
@@ -287,18 +302,21 @@ fn is_known_to_lack_writes(record: &Record, data: &DataOnDisk) -> bool {
     }
 }
 
+/// Whether the node was running when it was stopped on purpose, and is not held back.
 fn ended_cleanly(record: &Record) -> bool {
     record.held_back.is_none() && record.stop.is_some_and(|stop| stop.was_running)
 }
 
 /// Returns the replicas that are furthest ahead of the primary, or none if none is ahead.
-/// `missing_bytes` is the engine's comparison.
+/// `missing_bytes` is the engine's comparison. `replicas_ran_longer` says that the replicas may
+/// have been running after the primary had ended.
 fn furthest_ahead<'a>(
     primary: &DataOnDisk,
     replicas: &'a [ReplicaPositions],
     replicas_ran_longer: bool,
     missing_bytes: impl Fn(&WalEnd, &WalPosition) -> u64,
 ) -> Vec<&'a ReplicaPositions> {
+    // The advantage ranks a replica. It is `None` for one that is not ahead of the primary.
     let advantage = |replica: &ReplicaPositions| {
         let positions = replica.running.iter().chain(&replica.stored);
         match primary {

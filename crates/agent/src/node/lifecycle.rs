@@ -3,7 +3,8 @@
 //!
 //! A generation is a number that the control plane sends with each call, and that grows with each
 //! operation. A plan is the node's whole configuration. A fenced node is a former primary, which is
-//! never started again with its data.
+//! never started again with its data. A plan has `peers` only in a multi-primary cluster, and
+//! `shard` only in a sharded one.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -83,6 +84,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Creates and starts the first node of a new cluster, with its accounts.
     pub(crate) async fn bootstrap_node(
         &self,
         verb: BootstrapNode,
@@ -113,6 +115,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Copies the data of `upstream` unless the node has data, and starts the node. For a replica
+    /// it waits until that has caught up.
     pub(crate) async fn join_node(&self, verb: JoinNode, context: &CallContext) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
         let id = &verb.plan.id;
@@ -174,8 +178,8 @@ impl Agent {
         // and no earlier.
         let may_resume =
             verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&observation);
-        if let Some(failover) =
-            self.engine(&verb.plan.engine)?.capabilities().failover.filter(|_| may_resume)
+        if let Some(failover) = self.engine(&verb.plan.engine)?.capabilities().failover
+            && may_resume
         {
             failover.resume_writes(&node).await?;
         }
@@ -217,6 +221,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Cancels the node's running work, records that it must stay stopped, and stops it.
     pub(crate) async fn stop_node(&self, verb: StopNode, context: &CallContext) -> Result<Done> {
         self.cancel_work(&verb.node, verb.node.as_str(), context)?;
         let _lock = self.lock_node_by_id(&verb.node, context).await?;
@@ -234,6 +239,7 @@ impl Agent {
                 }),
                 DesiredRunState::Stopped => record.stop,
             };
+            // A server that waits for other members ignores a request to stop, so it is killed.
             let is_waiting = Box::pin(self.waits_for_members(&record.plan)).await;
             self.registry.put(Record { wanted: DesiredRunState::Stopped, stop, ..record }).await?;
             if is_waiting {
@@ -318,8 +324,8 @@ impl Agent {
         }
     }
 
-    /// The fence is recorded first, so that nothing starts the node again even if this call is
-    /// interrupted.
+    /// Kills the node, and keeps it from starting with its data. The fence is recorded first, so
+    /// that it holds even if this call is interrupted.
     pub(crate) async fn fence_node(&self, verb: FenceNode, context: &CallContext) -> Result<Done> {
         self.cancel_work(&verb.node, verb.node.as_str(), context)?;
         let _lock = self.lock_node_by_id(&verb.node, context).await?;
@@ -348,6 +354,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Stops the node and deletes everything of it. Its record is deleted after its files, so that
+    /// an interrupted call can be repeated.
     pub(crate) async fn remove_node(
         &self,
         verb: RemoveNode,
@@ -393,6 +401,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Makes the primary forget the node `verb.leaving`.
     pub(crate) async fn remove_member(
         &self,
         verb: RemoveMember,
@@ -458,6 +467,7 @@ impl Agent {
         Ok(())
     }
 
+    /// Like [`Agent::lock_node`], for a call without a plan. The node need not exist.
     pub(crate) async fn lock_node_by_id(
         &self,
         node: &NodeId,
@@ -474,6 +484,7 @@ impl Agent {
     /// Creates the first record of a node. If the agent's records were lost, an existing directory
     /// with this node's identity is used with its data.
     fn first_record(&self, plan: &NodePlan, if_unknown: IfUnknown) -> Result<Record> {
+        // `None` means that the node has no directory.
         let has_data = match self.volumes.root(&plan.id)? {
             Some(_) => Some(
                 self.volumes.verified_root(plan)?.dir_state(DATA_DIR_NAME)?
@@ -559,6 +570,8 @@ impl Agent {
         self.start_as(node, context, StartMode::Normal, is_done).await
     }
 
+    /// Like [`Agent::start_until`], with a start mode. Refuses a node that is fenced or held back,
+    /// or that another primary may have replaced. Records the role that the node starts in.
     pub(crate) async fn start_as(
         &self,
         node: &Node,
@@ -629,7 +642,7 @@ impl Agent {
     }
 }
 
-/// The data of a fenced node must not be served again.
+/// Fails if the node is fenced, as its data must not be served again.
 fn require_not_fenced(record: &Record) -> Result<()> {
     if !record.fenced {
         return Ok(());
@@ -650,7 +663,7 @@ fn is_primary(observation: &NodeObservation) -> bool {
     is_ready(observation) && observation.role == Some(NodeRole::Primary)
 }
 
-/// Refuses an outdated call that changes nothing. Such a call may also come without a generation.
+/// Fails if the call is outdated. It is for calls that change nothing, which may lack a generation.
 pub(crate) fn require_current_generation_if_given(record: &Record, generation: i64) -> Result<()> {
     if generation == NO_GENERATION {
         Ok(())

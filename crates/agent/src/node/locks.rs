@@ -17,6 +17,7 @@ pub(crate) struct Locks(Mutex<HashMap<String, LockEntry>>);
 #[derive(Default)]
 struct LockEntry {
     lock: Weak<tokio::sync::Mutex<()>>,
+    /// The progress of the call that holds the lock, through which that call can be cancelled.
     holder: Option<Progress>,
 }
 
@@ -51,6 +52,7 @@ impl Locks {
         }
     }
 
+    /// Returns the mutex of `key`. Locks that nobody holds or waits for are forgotten here.
     fn mutex_for(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut entries = self.entries();
         entries.retain(|_, e| e.lock.strong_count() > 0);

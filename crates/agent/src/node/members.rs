@@ -1,5 +1,8 @@
 //! Performs the verbs for nodes of multi-primary clusters: bootstrapping a cluster, joining it, and
 //! checking that a node may stop.
+//!
+//! Only the plan of such a node has `peers`. An engine's `bootstrap()` is `None` if its nodes vote:
+//! they then find the newest data by themselves after all of them were down.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -25,6 +28,7 @@ use mainstay_rpc::verbs::{
 };
 
 impl Agent {
+    /// Starts the cluster again from this node's data, after all its nodes were down.
     pub(crate) async fn rebootstrap_cluster(
         &self,
         verb: RebootstrapCluster,
@@ -77,6 +81,8 @@ impl Agent {
         bootstrap.last_position(&node).await
     }
 
+    /// Fails if the cluster would lose its majority or data without this node. It may wait until
+    /// the other nodes have the node's data.
     pub(crate) async fn check_can_stop(
         &self,
         verb: CheckCanStop,
@@ -85,6 +91,7 @@ impl Agent {
         let observation = self.probe_node(&verb.plan).await;
         let peers = verb.plan.peers.as_deref().unwrap_or_default();
         if affects_quorum(&verb.plan.name, &observation, verb.purpose)? {
+            // For a member, `replicas` lists the other members that it sees.
             let missing: Vec<&str> = peers
                 .iter()
                 .map(|peer| &*peer.name)
@@ -102,6 +109,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Describes the data that only the node `verb.absent` has. Returns `None` if there is none.
     pub(crate) async fn find_sole_copies(
         &self,
         verb: FindSoleCopies,
@@ -111,6 +119,7 @@ impl Agent {
         self.multi_primary(&node)?.sole_copies(&node, &verb.absent).await
     }
 
+    /// Moves the node's data to the other nodes. Does nothing if the node does not serve.
     pub(crate) async fn evacuate_node(
         &self,
         verb: EvacuateNode,
@@ -140,6 +149,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Moves the scheduled jobs of `verb.leaving` to this node.
     pub(crate) async fn take_over_jobs(&self, verb: TakeOverJobs, _: &CallContext) -> Result<Done> {
         let node = self.running_node(&verb.plan).await?;
         self.multi_primary(&node)?.take_over_jobs(&node, &verb.leaving).await?;
@@ -213,14 +223,16 @@ fn affects_quorum(node: &str, observation: &NodeObservation, purpose: StopReason
 
 /// Fails if the other nodes would have no majority. A cluster of one or two nodes may restart
 /// anyway, as it cannot do so without an interruption. For a removal, the control plane has counted
-/// the nodes that stay.
+/// the nodes that stay. `nodes` counts all nodes, and `missing` names the other nodes that are
+/// down.
 fn require_remaining_majority(
     node: &str,
     nodes: usize,
     missing: &[&str],
     purpose: StopReason,
 ) -> Result<()> {
-    let keeps_majority = (nodes - 1 - missing.len()) * 2 > nodes;
+    let remaining = nodes - 1 - missing.len();
+    let keeps_majority = remaining * 2 > nodes;
     let advice = match purpose {
         _ if keeps_majority => return Ok(()),
         StopReason::Removal | StopReason::Move => return Ok(()),

@@ -1,4 +1,9 @@
 //! Fills the database of a cluster from one that runs elsewhere, or from a dump that was uploaded.
+//!
+//! The database that runs elsewhere is the `source` of a request; `None` stands for the dump. A
+//! live migration follows the source's changes until the cutover, through replication objects that
+//! are called `name`. `before` is the source's original state, which is needed to make it writable
+//! again. `mark` is made when the source's writes are stopped, and reveals any later write.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -37,6 +42,8 @@ impl Agent {
         engine.capabilities().migration.ok_or_else(unsupported)
     }
 
+    /// Runs the engine's checks before a migration. Without a source, it also checks that a dump
+    /// was uploaded.
     pub(crate) async fn check_migration(
         &self,
         verb: CheckMigration,
@@ -67,6 +74,7 @@ impl Agent {
         Ok(preflight)
     }
 
+    /// Makes the source read-only, and returns the mark.
     pub(crate) async fn stop_source_writes(
         &self,
         verb: StopSourceWrites,
@@ -90,6 +98,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Copies the source or the dump. Returns one sentence for each thing that was left out.
     pub(crate) async fn copy_source(
         &self,
         verb: CopySource,
@@ -113,6 +122,7 @@ impl Agent {
         }
     }
 
+    /// Runs `work`, and drops it with an error when the disk gets too full.
     async fn stop_on_full_disk<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let disk_full = async {
             loop {
@@ -171,6 +181,8 @@ impl Agent {
         .await
     }
 
+    /// Fails if the data differs, or if the source was written to since the mark. The reply also
+    /// has the command that makes the source writable again.
     pub(crate) async fn compare_source(
         &self,
         verb: CompareSource,
@@ -195,8 +207,8 @@ impl Agent {
         })
     }
 
-    /// This verb is not cancellable by dropping its work, as the engine has to stop what it has
-    /// started.
+    /// Moves the messages out of the source into the cluster. A cancellation does not drop this
+    /// work, as the engine has to stop what it has started.
     pub(crate) async fn drain_source(
         &self,
         verb: DrainSource,
@@ -214,6 +226,7 @@ impl Agent {
         self.migrator(engine)?.live().ok_or_else(unsupported)
     }
 
+    /// Starts a live migration. Returns one sentence for each thing that was left out.
     pub(crate) async fn follow_source(
         &self,
         verb: FollowSource,
@@ -232,6 +245,8 @@ impl Agent {
         .await
     }
 
+    /// Returns the lag behind the source in bytes. Fails if the disk is too full, as the cluster
+    /// keeps receiving changes between calls.
     pub(crate) async fn get_source_lag(&self, verb: GetSourceLag, _: &CallContext) -> Result<u64> {
         let node = self.node(&verb.plan).await?;
         self.require_free_space_for_copy().await?;
@@ -262,6 +277,7 @@ impl Agent {
         .await
     }
 
+    /// Stops the source's writes, applies its last changes, and returns the mark.
     pub(crate) async fn cut_over_source(
         &self,
         verb: CutOverSource,
@@ -274,6 +290,7 @@ impl Agent {
             .await
     }
 
+    /// Stops following the source, which need not be reachable.
     pub(crate) async fn detach_source(
         &self,
         verb: DetachSource,
@@ -285,6 +302,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Deletes what the live migration has left at the source.
     pub(crate) async fn clean_source(
         &self,
         verb: CleanSource,

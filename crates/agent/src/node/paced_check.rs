@@ -11,6 +11,8 @@ const PAUSE_FACTOR: u32 = 250;
 const MAX_PAUSE: Duration = Duration::from_secs(6 * 3600);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The schedule and the last result of one check. Nothing runs unless [`PacedCheck::latest`] is
+/// called.
 pub(super) struct PacedCheck<T> {
     min_pause: Duration,
     state: Arc<Mutex<State<T>>>,
@@ -21,6 +23,7 @@ struct State<T> {
     /// The time of the next check, or `None` while a check runs.
     next_check: Option<Instant>,
     last_duration: Duration,
+    /// Whether the last check failed.
     has_failed: bool,
 }
 
@@ -30,7 +33,8 @@ impl<T> State<T> {
     /// single failure keeps the last result.
     fn record(&mut self, result: Option<T>, duration: Duration) -> Duration {
         let has_failed = result.is_none();
-        if !has_failed || self.has_failed {
+        let has_failed_before = self.has_failed;
+        if !has_failed || has_failed_before {
             self.result = result;
         }
         self.has_failed = has_failed;
@@ -77,6 +81,7 @@ impl<T: Clone + Send + 'static> PacedCheck<T> {
     }
 }
 
+/// Runs the check, records its result, and schedules the next one.
 async fn run_check<T>(
     state: Arc<Mutex<State<T>>>,
     min_pause: Duration,
@@ -88,6 +93,7 @@ async fn run_check<T>(
         .await
         .unwrap_or_else(|_| Err(Error::timed_out("the server did not answer in time")));
     let mut state = state.lock();
+    // Only the second failure in a row, which drops the last result, is a warning.
     match &result {
         Err(e) if state.has_failed && state.result.is_some() => {
             tracing::warn!("a health check of {node_name} fails: {e}")

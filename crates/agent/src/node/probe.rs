@@ -1,4 +1,5 @@
-//! Reads the state of nodes. These calls need no generation.
+//! Reads the state, the resource usage and the logs of nodes. These calls change no node, so they
+//! take no lock and are never refused as outdated.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -45,6 +46,8 @@ impl Agent {
         Ok(futures::future::join_all(probes).await.into_iter().collect())
     }
 
+    /// Probes the nodes with their cached plans. Returns `None` if the cache lacks a plan, so that
+    /// the caller sends all plans.
     pub(crate) async fn poll_nodes(
         &self,
         verb: PollNodes,
@@ -71,6 +74,8 @@ impl Agent {
         }
     }
 
+    /// Builds the observation of a node from its record and its process, and from a probe of the
+    /// engine if the process runs.
     async fn observe(&self, plan: &NodePlan) -> Result<NodeObservation> {
         let now = (self.config.clock)();
         let Some(record) = self.registry.find(&plan.id)? else {
@@ -94,6 +99,7 @@ impl Agent {
         };
         let is_data_lost = loss.is_some();
         let is_unverified = self.has_unverified_data(plan).await?;
+        // The order matters: a hold, and then a loss of data, explain best why no process runs.
         let observation = match instance.state {
             InstanceState::Stopped | InstanceState::Crashed { .. }
                 if let Some(hold) = record.held_back.clone() =>
@@ -155,6 +161,8 @@ impl Agent {
         instance: &InstanceStatus,
     ) -> bool {
         let revision = engine.capabilities().server.map_or(0, |server| server.service_revision());
+        // An engine raises its revision when it starts servers differently. Early versions did not
+        // record it, and also used no sandbox.
         let is_outdated = match record.service_revision {
             Some(started_with) => started_with < revision,
             None => revision > 0 || (node.isolation.sandbox.is_some() && !instance.is_sandboxed),
@@ -238,7 +246,8 @@ impl Agent {
         })
     }
 
-    /// This verb is fast enough to be called every few seconds, as it searches no directory.
+    /// Measures the resource usage of the nodes and the host. This is fast enough to be called
+    /// every few seconds, as it searches no directory.
     pub(crate) async fn measure_nodes(
         &self,
         verb: MeasureNodes,
@@ -265,6 +274,8 @@ impl Agent {
         })
     }
 
+    /// Measures one node. The rates are those of the last sample; the next sample is started in the
+    /// background if it is due.
     async fn measure_node(&self, node: &NodeId) -> Result<NodeMeasurement> {
         let record = self.registry.get(node)?;
         let usage = self.config.runtime.usage(&instance_id(node)).await?;

@@ -43,6 +43,7 @@ pub(crate) struct AwaitedInstance<'a> {
     pub node: &'a Node,
     pub instance: InstanceId,
     pub log_file: &'a Path,
+    /// How long the engine may show no progress, if that is longer than the agent's own limit.
     pub ready_within: Duration,
     pub progress: &'a Progress,
     /// Whether this is a first attempt with new settings. Then a process that ends is not
@@ -95,15 +96,17 @@ impl Agent {
         with_heartbeat(awaited.progress, &action, self.poll_until(awaited, is_done)).await
     }
 
+    /// The loop of [`Agent::wait_until`]. Fails if the process ends, the call is cancelled, or no
+    /// counter has risen for too long.
     async fn poll_until(
         &self,
         awaited: &AwaitedInstance<'_>,
         is_done: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
         let engine = self.engine(&awaited.node.plan.engine)?;
-        let multi_primary = engine.capabilities().multi_primary.filter(|_| {
-            awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served
-        });
+        let is_member =
+            awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served;
+        let multi_primary = if is_member { engine.capabilities().multi_primary } else { None };
         let stall_timeout = self.config.stall.max(awaited.ready_within);
         let started_at = Instant::now();
         let mut highest = StartupCounters::default();
@@ -121,13 +124,9 @@ impl Agent {
                 return Err(cancelled());
             }
             if measured_at.elapsed() >= MEASURE_INTERVAL.min(stall_timeout / 8) {
-                let counters = self
-                    .measure_progress(
-                        awaited,
-                        &observation,
-                        progressed_at.elapsed() > stall_timeout / 2,
-                    )
-                    .await;
+                // The costly measurement is made only once the other counters have stood still.
+                let is_thorough = progressed_at.elapsed() > stall_timeout / 2;
+                let counters = self.measure_progress(awaited, &observation, is_thorough).await;
                 measured_at = Instant::now();
                 if highest.advance(&counters) {
                     progressed_at = measured_at;
@@ -139,8 +138,8 @@ impl Agent {
                 multi_primary.admit_member(awaited.node).await?;
             }
             sleep(pause).await;
-            pause =
-                (pause * 3 / 2).min((started_at.elapsed() / 20).clamp(2 * FIRST_PAUSE, MAX_PAUSE));
+            let longest_pause = (started_at.elapsed() / 20).clamp(2 * FIRST_PAUSE, MAX_PAUSE);
+            pause = (pause * 3 / 2).min(longest_pause);
         }
     }
 
@@ -163,6 +162,7 @@ impl Agent {
         observation
     }
 
+    /// Fails if the instance has stopped or crashed. For a trial, a restart counts as a crash.
     async fn require_running(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let name = &awaited.node.plan.name;
         let instance = self.config.runtime.inspect(&awaited.instance).await?;
@@ -193,6 +193,7 @@ impl Agent {
     /// the probe.
     async fn require_own_listener(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let plan = &awaited.node.plan;
+        // An isolated instance does not use the node's address.
         if awaited.instance != instance_id(&plan.id) {
             return Ok(());
         }
@@ -288,6 +289,7 @@ impl Agent {
         }
     }
 
+    /// Whether the start may depend on other nodes, as for a replica or a member with peers.
     fn may_wait_for_others(&self, node: &Node, observation: &NodeObservation) -> bool {
         let has_peers = node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         let was_replica = self

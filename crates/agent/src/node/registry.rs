@@ -44,6 +44,7 @@ pub(crate) struct Record {
     /// Whether `data` contains a complete database. After that, an empty directory is an error and
     /// is never initialized again.
     pub initialised: bool,
+    /// Whether the node should run. Only a node that should is started again after a crash.
     pub wanted: DesiredRunState,
     /// The role after the last change.
     pub role: Option<NodeRole>,
@@ -123,6 +124,7 @@ impl Record {
     }
 }
 
+/// The records of all nodes of this host. They are read from disk once, and then kept in memory.
 pub(crate) struct Registry {
     dir: PathBuf,
     sealer: Arc<dyn SecretCipher>,
@@ -175,6 +177,7 @@ impl Registry {
         self.find(id)?.ok_or_else(|| Error::not_found("node", id.as_str()))
     }
 
+    /// Returns all records, without those that are damaged.
     pub fn all(&self) -> Vec<Record> {
         self.nodes.lock().records.values().cloned().collect()
     }

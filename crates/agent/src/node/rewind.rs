@@ -35,6 +35,7 @@ use mainstay_rpc::verbs::{
 use std::{io, path::Path};
 
 impl Agent {
+    /// Grants or revokes the access to this primary that another node needs for its rewind.
     pub(crate) async fn allow_rewind(
         &self,
         verb: AllowRewind,
@@ -52,6 +53,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Rewinds the old data, and makes the result the node's data. A rewind that fails for good is
+    /// not an error: the reply then has the method `Copy`, which asks for a full copy.
     pub(crate) async fn rewind_node(
         &self,
         verb: RewindNode,
@@ -91,6 +94,7 @@ impl Agent {
         self.record_rebuild(&verb.plan, rebuild).await
     }
 
+    /// Checks the old data, plans the rewind, and applies it in the directory `work`.
     async fn rewind_files(
         &self,
         verb: &RewindNode,
@@ -129,6 +133,8 @@ impl Agent {
         plan.apply(&old_node, &old_node.paths.root.join(&verb.work), &verb.upstream, progress).await
     }
 
+    /// Starts the rewound node and checks its data. If that fails, the node is stopped and the
+    /// reply asks for a full copy.
     pub(crate) async fn start_rewound(
         &self,
         verb: StartRewound,
@@ -182,6 +188,7 @@ impl Agent {
         .await
     }
 
+    /// Reads the next pages of a rewound node. Returns `None` if its data is verified already.
     pub(crate) async fn scan_pages(
         &self,
         verb: ScanPages,
@@ -220,6 +227,7 @@ impl Agent {
         blocking(move || Ok(files::exists(mark))).await
     }
 
+    /// Saves the result, and returns it. With the method `Copy`, the node counts as having no data.
     async fn record_rebuild(
         &self,
         plan: &NodePlan,

@@ -44,6 +44,7 @@ impl Agent {
         self.configure(self.engine(&verb.plan.engine)?.as_ref(), &node).await
     }
 
+    /// Sets the node's CPU and memory limits.
     pub(crate) async fn limit_node(&self, verb: LimitNode, _: &CallContext) -> Result<Done> {
         self.registry.get(&verb.node)?;
         self.config.runtime.set_limits(&instance_id(&verb.node), verb.limits).await?;
@@ -93,6 +94,7 @@ impl Agent {
         Ok(service)
     }
 
+    /// Starts the process with the settings of `node`, unless it runs, and waits until it is ready.
     async fn launch(
         &self,
         engine: &dyn Engine,
@@ -135,7 +137,9 @@ impl Agent {
         let configured = engine.configure(node).await?;
         let mut applied = node.plan.tuning();
         let previous = self.registry.get(&node.plan.id)?.runs_with;
-        if let Some(previous) = previous.filter(|_| configured == ConfigureOutcome::RestartNeeded) {
+        if configured == ConfigureOutcome::RestartNeeded
+            && let Some(previous) = previous
+        {
             applied = without_restart_settings(engine, node, &previous);
             engine
                 .configure(&Node { plan: node.plan.with_tuning(&applied), ..node.clone() })

@@ -1,4 +1,7 @@
 //! Performs the verbs for nodes of sharded clusters: joining, changing roles, and moving slots.
+//!
+//! Every key belongs to a hash slot, and every slot to one shard. A conversion turns an unsharded
+//! cluster into a sharded one.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -58,6 +61,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Closes the primary to clients, and prepares its data so that it can start as a shard.
     pub(crate) async fn prepare_conversion(
         &self,
         verb: PrepareConversion,
@@ -89,6 +93,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Introduces the node to the other nodes of its cluster.
     pub(crate) async fn meet_nodes(&self, verb: MeetNodes, context: &CallContext) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let sharding = self.sharding(&verb.plan)?;
@@ -97,8 +102,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// This verb needs no generation, as a node's address is not used again while other nodes
-    /// remember it.
+    /// Makes a running node forget the nodes that leave. An outdated call does no harm, as a node's
+    /// address is not used again while other nodes remember it.
     pub(crate) async fn forget_nodes(&self, verb: ForgetNodes, _: &CallContext) -> Result<Done> {
         if self.is_running(&verb.plan.id).await? {
             self.sharding(&verb.plan)?.forget(&self.node(&verb.plan).await?, &verb.leaving).await?;
@@ -106,6 +111,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Promotes the replica to the primary of its shard, with `force` even if that loses writes.
     pub(crate) async fn take_over_shard(
         &self,
         verb: TakeOverShard,
@@ -122,6 +128,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Returns the slots of other shards that the primary is importing or has keys of.
     pub(crate) async fn list_incoming_slots(
         &self,
         verb: ListIncomingSlots,
@@ -141,6 +148,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Restores the settings that a move of slots has changed.
     pub(crate) async fn end_move(&self, verb: EndMove, _: &CallContext) -> Result<Done> {
         let sharding = self.sharding(&verb.plan)?;
         let node = self.running_node(&verb.plan).await?;
@@ -148,6 +156,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Finds the keys that are so large that moving them blocks clients.
     pub(crate) async fn find_large_keys(
         &self,
         verb: FindLargeKeys,
@@ -158,6 +167,7 @@ impl Agent {
         sharding.large_keys(&node, &verb.slots).await
     }
 
+    /// Ends the primary's unfinished moves of slots.
     pub(crate) async fn close_slots(
         &self,
         verb: CloseSlots,

@@ -22,11 +22,14 @@ pub(crate) enum ProbeTimeout {
     Silent,
 }
 
+/// Remembers how each node has answered its probes.
 #[derive(Default, Clone)]
 pub(crate) struct ResponseTracker(Arc<Mutex<HashMap<NodeId, ResponseTimes>>>);
 
 #[derive(Default, Clone, Copy)]
 struct ResponseTimes {
+    /// When the last probe that ended in time found the node ready. `None` if it found another
+    /// state.
     last_answer_at: Option<Instant>,
     /// When the last late answer came, and how long it took.
     late_answer: Option<(Instant, Duration)>,
@@ -35,6 +38,7 @@ struct ResponseTimes {
 }
 
 impl ResponseTimes {
+    /// Returns how long the last late answer took, as long as that answer counts.
     fn recent_delay(self) -> Option<Duration> {
         self.late_answer
             .filter(|(at, took)| at.elapsed() < LATE_ANSWER_LIFETIME + 2 * *took)

@@ -19,13 +19,15 @@ use mainstay_rpc::verbs::{
 use std::time::Duration;
 
 impl Agent {
-    /// This verb changes no data, so it takes no lock.
+    /// Does work in advance that shortens the stop of writes, such as a checkpoint. It changes no
+    /// data, so it takes no lock.
     pub(crate) async fn prepare_stop(&self, verb: PrepareStop, _: &CallContext) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
         self.failover_control(&node)?.prepare_stop(&node).await?;
         Ok(Done {})
     }
 
+    /// Stops the primary from accepting writes, and returns its last position.
     pub(crate) async fn stop_writes(
         &self,
         verb: StopWrites,
@@ -43,6 +45,7 @@ impl Agent {
         Ok(stopped)
     }
 
+    /// Undoes [`Agent::stop_writes`], and starts the node if that has stopped it.
     pub(crate) async fn resume_writes(
         &self,
         verb: ResumeWrites,
@@ -55,7 +58,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// This verb changes nothing, so it takes no lock. Only outdated calls are refused.
+    /// Waits until the replica has reached the position. This changes nothing, so it takes no lock,
+    /// and only outdated calls are refused.
     pub(crate) async fn wait_for_position(
         &self,
         verb: WaitForPosition,
@@ -73,7 +77,8 @@ impl Agent {
     }
 
     /// Copies the remaining WAL of the lost primary. That node must be fenced, so that nothing
-    /// writes to its WAL any more.
+    /// writes to its WAL any more. Returns `None` unless it is a fenced node of this host and has
+    /// usable WAL.
     pub(crate) async fn salvage_wal(
         &self,
         verb: SalvageWal,

@@ -13,6 +13,8 @@ use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::mpsc;
 
 impl Agent {
+    /// Connects to the node, and serves a terminal until it is closed. Meanwhile the other two
+    /// verbs reach it by the ID `verb.console`.
     pub(crate) async fn open_console(
         &self,
         verb: OpenConsole,
@@ -64,6 +66,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Queues a line of input, and does not wait until it has run.
     pub(crate) async fn send_console_line(
         &self,
         verb: SendConsoleLine,
@@ -81,6 +84,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Cancels the running statement in the server, and makes the session skip the rest of its
+    /// line.
     pub(crate) async fn interrupt_console(
         &self,
         verb: InterruptConsole,

@@ -14,14 +14,17 @@ use mainstay_rpc::verbs::{
 };
 
 impl Agent {
-    /// Temporary nodes, such as those of restore tests, are members of no cluster and are left out.
+    /// Lists this host's nodes that are members of a cluster. Temporary nodes, such as those of
+    /// restore tests, are not.
     pub(crate) async fn list_hosted_nodes(
         &self,
         _: ListHostedNodes,
         _: &CallContext,
     ) -> Result<Vec<HostedNode>> {
         let hosted = |Record { plan, .. }| {
-            self.failover.leadership(&plan.cluster)?.members.nodes.get(&plan.id)?;
+            if !self.failover.leadership(&plan.cluster)?.members.nodes.contains_key(&plan.id) {
+                return None;
+            }
             let has_own_failover = plan.peers.is_some() || plan.shard.is_some();
             let address = (plan.address, plan.port).into();
             Some(HostedNode {
@@ -35,6 +38,8 @@ impl Agent {
         Ok(self.registry.all().into_iter().filter_map(hosted).collect())
     }
 
+    /// Starts a node for this host's command line, unless it runs, and returns its address and
+    /// login.
     pub(crate) async fn start_node_locally(
         &self,
         verb: StartNodeLocally,
@@ -60,6 +65,9 @@ impl Agent {
         })
     }
 
+    /// Starts a node that has complete data and is not fenced. On a retired host, whose control
+    /// plane was replaced, the endpoint is closed first. On any other host, the node must be one
+    /// that should run and that no other primary may have replaced.
     async fn start_unmanaged(&self, record: &Record, context: &CallContext) -> Result<()> {
         let plan = &record.plan;
         let refuse = |code, reason: &str| {
@@ -92,6 +100,7 @@ impl Agent {
                 "another node may have become the primary; `mainstay status` shows which one",
             );
         }
+        // The command line has no generation, so the node's own is used.
         let context = CallContext {
             generation: record.generation,
             progress: context.progress.clone(),

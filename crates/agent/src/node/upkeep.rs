@@ -22,6 +22,7 @@ pub(crate) struct MaintenanceResults(Arc<Mutex<HashMap<NodeId, MaintenanceState>
 
 #[derive(Default, Clone)]
 struct MaintenanceState {
+    /// The server process that these results are about.
     pid: Option<i32>,
     /// The time of the next check, or `None` while a check runs.
     next_check: Option<Instant>,
@@ -30,6 +31,7 @@ struct MaintenanceState {
     /// The time of the last maintenance. It is tracked separately, as every probe starts a check
     /// while collations have changed.
     maintained_at: Option<Instant>,
+    /// The collations whose sorting rules have changed. `None` until a check has succeeded.
     changed_collations: Option<Vec<String>>,
 }
 
@@ -39,7 +41,9 @@ impl MaintenanceResults {
         self.0.lock().remove(node);
     }
 
-    /// Returns the last result for the server process `pid`. Starts a check if one is due.
+    /// Returns the changed collations that the last check of the server process `pid` found, or
+    /// `None` if they are unknown or the engine has no maintenance. If a check is due, it is
+    /// started here, together with the engine's repair or maintenance.
     pub(crate) async fn changed_collations(
         &self,
         engine: &Arc<dyn Engine>,
@@ -56,7 +60,8 @@ impl MaintenanceResults {
                 next_check: Some(Instant::now()),
                 ..MaintenanceState::default()
             });
-            // A replica's result is out of date as soon as its primary was reindexed.
+            // While collations have changed, every probe checks again: a replica's result is out of
+            // date as soon as its primary was reindexed.
             let has_changed =
                 state.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
             let is_due = state.next_check.is_some_and(|time| has_changed || time <= Instant::now());
@@ -76,6 +81,8 @@ impl MaintenanceResults {
         self.0.lock().get(&node.plan.id)?.changed_collations.clone()
     }
 
+    /// Runs the one-time repair or, after it, the regular maintenance. Then it checks the
+    /// collations, and stores the results unless the server has restarted meanwhile.
     async fn check(self, engine: Arc<dyn Engine>, node: Node, mut state: MaintenanceState) {
         let Some(maintenance) = engine.capabilities().maintenance else { return };
         let name = &node.plan.name;
@@ -91,6 +98,8 @@ impl MaintenanceResults {
                 Err(_) => tracing::warn!("{name} could not be maintained in time"),
             }
         } else if !state.is_repaired {
+            // The repair is tried again after a transient error or a timeout, and given up after
+            // any other error.
             match timeout(TASK_TIMEOUT, maintenance.repair(&node)).await {
                 Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is repaired later: {e}"),
                 Ok(Err(e)) => {

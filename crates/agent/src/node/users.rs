@@ -1,4 +1,5 @@
-//! Manages database users, databases and replication slots.
+//! Manages database users, databases and replication slots. Each verb passes its work on to the
+//! engine. Accounts are all logins in a node's plan, including those of Mainstay and of replicas.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -47,6 +48,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Closes the node's own port to clients, until [`Agent::ensure_accounts`] is called.
     pub(crate) async fn refuse_clients(
         &self,
         verb: RefuseClients,
@@ -69,6 +71,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Fails unless the user can be changed in place. Returns the side effects.
     pub(crate) async fn check_user_change(
         &self,
         CheckUserChange { plan, before, after }: CheckUserChange,
@@ -77,6 +80,8 @@ impl Agent {
         self.users(&plan)?.check_change(&self.running_node(&plan).await?, &before, &after).await
     }
 
+    /// Returns the name of the login that the user needs for a second password, or `None` if one
+    /// login can have both.
     pub(crate) async fn name_second_login(
         &self,
         NameSecondLogin { plan, name }: NameSecondLogin,
@@ -85,6 +90,7 @@ impl Agent {
         self.users(&plan)?.second_login(&self.running_node(&plan).await?, &name).await
     }
 
+    /// Fails if deleting the user would break something. Returns the side effects.
     pub(crate) async fn check_user_removal(
         &self,
         CheckUserRemoval { plan, name }: CheckUserRemoval,
@@ -93,6 +99,7 @@ impl Agent {
         self.users(&plan)?.check_removal(&self.running_node(&plan).await?, &name).await
     }
 
+    /// Creates, changes or deletes the user on the primary, so that it matches the plan.
     pub(crate) async fn apply_user(
         &self,
         ApplyUser { plan, name }: ApplyUser,
@@ -103,6 +110,7 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Applies the part of a user that is not replicated, such as access rules, to this node.
     pub(crate) async fn enforce_user(
         &self,
         EnforceUser { plan, name }: EnforceUser,
@@ -123,7 +131,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// The lock keeps the node from becoming a replica meanwhile.
+    /// Grants replication users the rights that earlier versions did not grant. The lock keeps the
+    /// node from becoming a replica meanwhile.
     pub(crate) async fn update_replication_rights(
         &self,
         verb: UpdateReplicationRights,
@@ -166,6 +175,7 @@ impl Agent {
         self.databases(&plan)?.check_name(&name).map(|()| Done {})
     }
 
+    /// Creates the database if `wanted`, and otherwise deletes it.
     pub(crate) async fn set_database(
         &self,
         SetDatabase { plan, name, wanted }: SetDatabase,
@@ -196,7 +206,8 @@ impl Agent {
         self.slots(&plan)?.list(&self.running_node(&plan).await?).await
     }
 
-    /// The lock keeps the node from becoming a replica meanwhile.
+    /// Marks the primary's slots so that they survive a promotion, and lists them, even if the
+    /// marking fails or times out. The lock keeps the node from becoming a replica meanwhile.
     pub(crate) async fn enable_slot_failover(
         &self,
         EnableSlotFailover { plan }: EnableSlotFailover,
@@ -217,6 +228,7 @@ impl Agent {
         slots.list(&node).await
     }
 
+    /// Lists the slots that this replica has synced from its primary.
     pub(crate) async fn list_synced_slots(
         &self,
         ListSyncedSlots { plan }: ListSyncedSlots,

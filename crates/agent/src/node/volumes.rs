@@ -89,6 +89,8 @@ struct Identity {
     installation: String,
 }
 
+/// The directories of this host's nodes. `installation` is the ID that their identity files must
+/// have.
 #[derive(Debug, Clone)]
 pub(crate) struct Volumes {
     data_dir: PathBuf,
@@ -204,6 +206,7 @@ impl Volumes {
             owner.require_access(&self.sockets_root)?;
         }
         let root = self.ensure_root(plan, owner, initialised)?;
+        // If `run` has another owner, the node's OS user has changed.
         if let Some(owner) = owner.filter(|owner| {
             files::exists(root.path.join("run")) && !owner.owns(&root.path.join("run"))
         }) {
@@ -273,6 +276,9 @@ impl Volumes {
         remove_tree(&paths.sockets)
     }
 
+    /// Opens the node's root, and creates it and its identity file for a new node. Fails if the
+    /// root belongs to another node, has data without an identity, or is incomplete although the
+    /// node is `initialised`.
     fn ensure_root(
         &self,
         plan: &NodePlan,
@@ -389,6 +395,8 @@ impl Volumes {
         .with_code(ErrorCode::ForeignDirectory)
     }
 
+    /// Creates the directory for an instance's Unix sockets. Fails if their paths would be too
+    /// long.
     fn prepare_sockets(&self, dir: &Path, owner: Option<&Owner>) -> Result<()> {
         let bytes = dir.as_os_str().len() + 1 + MAX_SOCKET_NAME_BYTES;
         if bytes > MAX_SOCKET_PATH_BYTES {
@@ -444,6 +452,7 @@ impl Volumes {
     }
 }
 
+/// The prefix of the name that a directory has in `tmp` while it is deleted.
 const REMOVED_PREFIX: &str = "removed-";
 
 /// Whether [`Root::discard`] gave this name. `tmp` may have been a directory of the user before.
@@ -522,6 +531,8 @@ impl Root {
         remove_tree(&self.trash_dir.join(trash_name))
     }
 
+    /// Returns `None` if there is no identity file. The engine's user could replace that file, so
+    /// the read follows no link, does not block on a pipe, and is limited in size.
     fn read_identity(&self) -> Result<Option<Identity>> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let fd = match rustix::fs::openat(&self.fd, IDENTITY_FILE, flags, Mode::empty()) {

@@ -18,6 +18,7 @@ pub(super) async fn send(streams: &CallStreams, output: &ConsoleOutput) -> Resul
     streams.send_chunk(serde_json::to_vec(output).map_err(Error::internal)?).await
 }
 
+/// The sink for the output of one statement, with what is left of its limits.
 pub(super) struct Output {
     streams: CallStreams,
     /// Whether the output is sent without limits.
@@ -30,6 +31,7 @@ pub(super) struct Output {
     rows_sent: u64,
     rows_seen: u64,
     truncated: bool,
+    /// Whether the engine has reported that the statement is done.
     pub(super) succeeded: bool,
 }
 
@@ -55,6 +57,7 @@ impl Output {
         self.rows_seen += rows.len() as u64;
         let mut accepted = Vec::new();
         for row in rows {
+            // A missing value counts as the four bytes of `NULL`, and each value has a separator.
             let bytes: usize =
                 row.iter().map(|value| value.as_ref().map_or(4, String::len) + 1).sum();
             if self.truncated || self.rows_left == 0 || bytes > self.bytes_left {
@@ -69,6 +72,8 @@ impl Output {
         accepted
     }
 
+    /// Returns the text if all of it may still be sent. After one text was dropped, all later ones
+    /// are.
     fn text_within_limit(&mut self, text: String) -> Option<String> {
         if self.truncated || text.len() > self.bytes_left {
             self.truncated = true;
@@ -78,6 +83,7 @@ impl Output {
         Some(text)
     }
 
+    /// Sends the raw output that was collected so far, if there is any.
     async fn send_data(&mut self) -> Result<()> {
         match std::mem::take(&mut self.data) {
             bytes if bytes.is_empty() => Ok(()),

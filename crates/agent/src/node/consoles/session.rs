@@ -60,6 +60,7 @@ impl Default for Limits {
 
 /// An event that arrives while no statement runs.
 enum Event {
+    /// A line of input, or `None` if no more lines can come.
     Line(Option<String>),
     Interrupted,
     /// The engine sent a message by itself, or closed the connection.
@@ -154,6 +155,8 @@ impl Session<'_> {
         ended
     }
 
+    /// Adds the line to the input, and runs the statements that it completes. After a failure or an
+    /// interrupt, the remaining ones are skipped. Returns `None` if the session continues.
     async fn run_statements(&mut self, line: &str) -> Option<ConsoleEnded> {
         let parsed = if line.len() > MAX_STATEMENT_BYTES {
             Err(line_too_long())
@@ -171,18 +174,16 @@ impl Session<'_> {
                     .map(|_| ended_normally());
             }
         };
-        let interrupts = self.interrupts.count.load(Ordering::Acquire);
+        let interrupts_before = self.interrupts.count.load(Ordering::Acquire);
         let count = statements.len();
         for (index, statement) in statements.iter().enumerate() {
             let result = self.run(statement).await;
+            let was_interrupted =
+                self.interrupts.count.load(Ordering::Acquire) != interrupts_before;
+            let rest = count - index - 1;
             match result {
                 Err(ended) => return Some(ended),
-                Ok(has_succeeded)
-                    if index + 1 < count
-                        && (!has_succeeded
-                            || self.interrupts.count.load(Ordering::Acquire) != interrupts) =>
-                {
-                    let rest = count - index - 1;
+                Ok(has_succeeded) if rest > 0 && (!has_succeeded || was_interrupted) => {
                     let text = format!(
                         "{rest} more of this line {} not run",
                         if rest == 1 { "was" } else { "were" }
@@ -229,7 +230,8 @@ impl Session<'_> {
         }
     }
 
-    /// Runs a statement. Cancels it when it takes too long or the client is gone.
+    /// Runs a statement. Cancels it when it takes too long or the client is gone. Returns its
+    /// result, and why it was cancelled, if it was.
     async fn run_with_timeout(
         &mut self,
         statement: &str,
@@ -247,6 +249,8 @@ impl Session<'_> {
                 () = client.closed(), if cancelled.is_none() => Cancelled::ClientGone,
                 () = &mut limit => Cancelled::TooLong,
             };
+            // The timer has expired for the second time: the statement has ignored its
+            // cancellation.
             if cancelled.is_some() {
                 return (Err(Error::timed_out("the statement could not be cancelled")), cancelled);
             }
@@ -256,6 +260,8 @@ impl Session<'_> {
         }
     }
 
+    /// Returns why the session ends after an error of its connection. A client that is gone or has
+    /// quit is a normal end.
     fn connection_ended(&self, e: &Error) -> ConsoleEnded {
         match e.code {
             ErrorCode::ReaderGone | ErrorCode::ConsoleQuit => ended_normally(),
