@@ -32,8 +32,11 @@ use tokio::sync::mpsc;
 /// A message from the barrier to a member.
 #[derive(Serialize, Deserialize)]
 enum BarrierCommand {
+    /// Stop writes for at most this long.
     Hold(Duration),
+    /// Confirm that writes are still stopped.
     Confirm,
+    /// Allow writes again. This command gets no answer.
     Release,
     /// The result of what the member waits for: first the opening of the barrier, then the whole
     /// group.
@@ -103,6 +106,8 @@ impl WriteHold for MemberProxy {
 }
 
 impl Agent {
+    /// Runs on the first host. It adds a proxy for the calling member to the barrier, and passes
+    /// messages both ways until the call's input ends.
     pub(crate) async fn join_barrier(
         &self,
         verb: JoinBarrier,
@@ -116,6 +121,7 @@ impl Agent {
             answers: Arc::new(answers.into()),
         };
         let member = self.barriers.join(&verb.barrier, Arc::new(proxy.clone()), &context.progress);
+        // Each wait blocks, so it runs in a task of its own, which sends the result to the member.
         let spawn_wait = |wait_for: fn(&dyn BarrierMember) -> Result<()>| {
             let member = member.clone();
             let commands = proxy.commands.clone();
@@ -161,6 +167,7 @@ pub(crate) struct RemoteMember {
 }
 
 impl RemoteMember {
+    /// Joins the barrier on the first host, and starts the task that performs its commands.
     pub async fn join(
         first_host: &mainstay_rpc::AgentClient,
         barrier: &GroupBarrier,
@@ -179,6 +186,7 @@ impl RemoteMember {
         Ok(RemoteMember { reports, outcomes: Mutex::new(outcomes), progress: progress.clone() })
     }
 
+    /// Blocks until the first host reports the end of the current wait.
     fn wait(&self) -> Result<()> {
         while !self.progress.is_cancelled() {
             match self.outcomes.lock().recv_timeout(CANCEL_POLL_INTERVAL) {
@@ -190,6 +198,8 @@ impl RemoteMember {
     }
 }
 
+/// Performs the barrier's commands on this host until their stream ends, and then allows writes
+/// again. `reports` is weak, so that dropping the [`RemoteMember`] closes the call's input.
 async fn follow_commands(
     mut commands: ChunkStream,
     writers: Arc<dyn Writers>,

@@ -83,6 +83,8 @@ enum RelayedEntryKind {
 }
 
 impl Frame {
+    /// Encodes the frame as one message: in binary if it has bytes of a file, and otherwise as
+    /// JSON.
     pub fn write(&self) -> io::Result<Vec<u8>> {
         match self {
             Frame::Bytes(file, bytes) => Ok(bytes_frame(*file, bytes)),
@@ -90,6 +92,8 @@ impl Frame {
         }
     }
 
+    /// Decodes a message. JSON never begins with one of the two tags, so the first byte tells the
+    /// formats apart.
     pub fn read(message: &[u8]) -> io::Result<Frame> {
         let plain = message
             .strip_prefix(&[TAG_COMPRESSED])
@@ -121,6 +125,7 @@ pub(crate) fn compressing(send: Sender, is_supported: bool) -> Sender {
     Arc::new(move |message| send(compress(message)?))
 }
 
+/// Compresses a frame of bytes if that makes it shorter. Other messages are returned as they are.
 pub(crate) fn compress(message: Vec<u8>) -> io::Result<Vec<u8>> {
     if message.first() != Some(&TAG_BYTES) {
         return Ok(message);
@@ -188,6 +193,7 @@ enum RelayEvent {
 /// The source that [`send_source`] reads on another host.
 pub(crate) struct RelayedSource {
     events: Receiver<RelayEvent>,
+    /// Set once the source has ended without an error.
     metadata: Option<BackupMetadata>,
     base: Option<String>,
     expected_bytes: Option<u64>,
@@ -207,6 +213,7 @@ impl RelayedSource {
         std::thread::spawn(move || {
             let mut file = None;
             let _ = receive_frames(next_message, &event_sender, &mut file, &progress);
+            // A file that is still open at the end was cut off.
             file.inspect(|pipe| pipe.end(Err(&link_broken())));
         });
         RelayedSource { events, metadata: None, base, expected_bytes }
@@ -302,10 +309,12 @@ impl RelaySink {
         RelaySink { send, file_count: AtomicU32::new(0), skipped: HashSet::new() }
     }
 
+    /// Makes the sink leave out these paths.
     pub fn except(self, skipped: Vec<PathBuf>) -> RelaySink {
         RelaySink { skipped: skipped.into_iter().collect(), ..self }
     }
 
+    /// Sends an entry, and returns the number that the frames of its content must have.
     fn send_entry(&self, entry: &SnapshotEntry) -> io::Result<u32> {
         let number = self.file_count.fetch_add(1, Ordering::Relaxed);
         (self.send)(Frame::RestoredEntry(number, entry.clone()).write()?).map(|()| number)

@@ -38,12 +38,14 @@ use tokio::sync::mpsc;
 /// The storages of the first host, reached through this client.
 pub struct RemoteStorages(pub AgentClient);
 
+/// Returns the error for work that is never forwarded to the first host.
 fn first_host_only<T>() -> Result<T> {
     Err(Error::internal("only the first host does that in a storage"))
 }
 
 #[async_trait]
 impl Storages for RemoteStorages {
+    /// Returns none, as a joined host opens no storage itself.
     fn kinds(&self) -> Vec<&'static str> {
         vec![]
     }
@@ -54,7 +56,9 @@ impl Storages for RemoteStorages {
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let first_host = self.0.clone();
+        // In a request for a joined host, the control plane has replaced the key by a ticket.
         let ticket = repository.keys.own.clone();
+        // `opened` is a placeholder here, as this value only makes the call that gets the real one.
         let unopened = RemoteStorage {
             first_host,
             ticket,
@@ -73,9 +77,12 @@ impl Storages for RemoteStorages {
     }
 }
 
+/// A repository that the first host has opened for this host.
 struct RemoteStorage {
     first_host: AgentClient,
+    /// The encrypted permit for the repository, which only the first host can read.
     ticket: Secret,
+    /// What the storage and the first host support.
     opened: OpenReply,
     /// The bytes that the first host has transferred to or from the storage.
     storage_bytes: AtomicU64,
@@ -105,11 +112,15 @@ impl RemoteStorage {
         self.read_reply(self.start_call(request, None, &progress).await?, drop, &progress).await
     }
 
+    /// Returns the chunker with which the storage cuts files, or `None` if this host cannot
+    /// deduplicate for it and has to send all bytes.
     fn chunker(&self) -> Option<Chunker> {
         let OpenReply::Compressed { chunk_rule: Some(rule), .. } = self.opened else { return None };
         Chunker::new(rule.min, rule.average, rule.max, rule.polynomial)
     }
 
+    /// Returns a sender for the call's input. It counts the bytes, and compresses them if the first
+    /// host supports that.
     fn sender(&self, frames: mpsc::Sender<Vec<u8>>) -> Sender {
         let sent_bytes = self.sent_bytes.clone();
         let send: Sender = Arc::new(move |message| {
@@ -141,6 +152,7 @@ impl RemoteStorage {
     }
 }
 
+/// Writes the files that the first host streams to `sink`.
 async fn write_all(
     mut chunks: ChunkStream,
     sink: Arc<dyn SnapshotSink>,
@@ -153,6 +165,8 @@ async fn write_all(
     .await
 }
 
+/// Waits for the next chunk of a reply. Returns `None` at its end, and fails if the work is
+/// cancelled.
 pub(crate) async fn next_chunk(
     chunks: &mut ChunkStream,
     progress: &Progress,
@@ -231,6 +245,7 @@ impl Storage for RemoteStorage {
         progress: &Progress,
     ) -> Result<()> {
         let json = serde_json::to_vec(&selection).map_err(Error::internal)?;
+        // The channel has room for the whole selection, so it is filled before the call starts.
         let (parts, input) = mpsc::channel(json.len().div_ceil(CHUNK_BYTES));
         json.chunks(CHUNK_BYTES)
             .try_for_each(|part| parts.try_send(part.to_vec()))
@@ -278,6 +293,7 @@ impl Storage for RemoteStorage {
         self.storage_bytes.load(Ordering::Relaxed) + self.sent_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns none, as only the first host knows where the storage is.
     fn manual_commands(&self, _: &str, _: &str, _: &str) -> Vec<String> {
         vec![]
     }

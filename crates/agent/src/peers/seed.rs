@@ -81,6 +81,7 @@ impl Agent {
             let send = compressing(blocking_sender(&context.streams), verb.compress);
             blocking(move || Ok(send_source(source, &send)?)).await
         };
+        // This never ends. It only cancels the work when the caller is gone.
         let abandoned = async {
             context.streams.closed().await;
             context.progress.cancel();
@@ -136,6 +137,8 @@ impl Agent {
         self.dial_peer(host).ok_or_else(|| unknown_host(node))
     }
 
+    /// Returns the means by which an engine fetches files from its peers on other hosts. Returns
+    /// `None` unless the node is in a multi-primary cluster that spans hosts.
     pub(crate) fn remote_files(&self, plan: &NodePlan) -> Option<Arc<dyn RemoteFiles>> {
         let peers = plan.peers.as_ref().filter(|_| !plan.remote_nodes.is_empty())?.iter();
         let hosts = peers
@@ -180,6 +183,8 @@ impl RemoteFiles for PeerFileFetcher {
 /// reply.
 pub(crate) type RemoteError = Arc<Mutex<Option<Error>>>;
 
+/// Starts the stream of a node's files from another host. If reading the source fails, the second
+/// value may have the cause.
 pub(crate) async fn stream_from_peer(
     peer: &mainstay_rpc::AgentClient,
     verb: &StreamNodeData,
@@ -200,6 +205,7 @@ pub(crate) async fn stream_from_peer(
     Ok((RelayedSource::new(messages, None, None, progress), remote_error))
 }
 
+/// Writes the files that another host streams to `sink`, and returns their metadata.
 async fn copy_from_peer(
     peer: &mainstay_rpc::AgentClient,
     verb: &StreamNodeData,
@@ -213,6 +219,8 @@ async fn copy_from_peer(
         .map_err(|e| remote_error.lock().take().unwrap_or(e))
 }
 
+/// Writes all entries of the source to the sink. A file that the sink does not want is still read,
+/// as the stream has to move past it.
 fn write_source(
     mut source: impl SnapshotSource,
     sink: &dyn SnapshotSink,

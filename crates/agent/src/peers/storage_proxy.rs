@@ -30,6 +30,8 @@ use std::{sync::Arc, time::Duration};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Agent {
+    /// Performs one storage call for `host`, and streams its result. A valid ticket allows all
+    /// reads; storing and deleting need the ticket's rights.
     pub(crate) async fn use_repository(
         &self,
         host: &HostId,
@@ -110,6 +112,7 @@ impl Agent {
                 }
             }
         };
+        // This never ends. It only cancels the work when the caller is gone.
         let cancel_on_disconnect = async {
             context.streams.closed().await;
             context.progress.cancel();
@@ -122,6 +125,7 @@ impl Agent {
         result.map(|()| Done {})
     }
 
+    /// Returns the ticket's content. Fails if it was made for another host or has expired.
     fn decrypt_ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
         let decrypted = self
             .config
@@ -176,6 +180,7 @@ impl Replies<'_> {
     }
 }
 
+/// Returns the backup that the other host sends in the call's input, as a source for the storage.
 fn receive_source(
     base: Option<String>,
     expected_bytes: Option<u64>,
@@ -197,6 +202,7 @@ fn receive_source(
     }
 }
 
+/// Reads from the call's input which parts of a snapshot are wanted, and sends those.
 async fn get_selection(storage: &dyn Storage, snapshot: &str, context: &CallContext) -> Result<()> {
     /// This is enough if every second chunk of several terabytes differs.
     const MAX_SELECTION_BYTES: usize = 1 << 30;

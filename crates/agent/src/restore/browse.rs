@@ -41,6 +41,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
+        // The node's lock is needed only to check the call and save the plan.
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let wait = Wait::new(Duration::from_secs(verb.seconds), POLL_INTERVAL);
@@ -59,6 +60,8 @@ impl Agent {
         ended.map(|()| Done {})
     }
 
+    /// Starts the isolated instance, and returns when `wait` has expired. Fails earlier if the
+    /// instance ends or the call is cancelled.
     async fn keep_open(
         &self,
         plan: &NodePlan,
@@ -79,6 +82,8 @@ impl Agent {
         Ok(())
     }
 
+    /// Returns the isolated instance as a node. Fails unless the backup is restored and its
+    /// instance runs.
     async fn opened_node(&self, plan: &NodePlan, label: &Label) -> Result<Node> {
         // The instance also runs while the restore is checked, so the marker has to be ready too.
         let is_restored = self.markers.get(&plan.id, label)?.is_some_and(|m| m.is_ready());
@@ -111,6 +116,7 @@ impl Agent {
         Ok(BackupContents { partial: self.is_opened_in_part(&verb.plan, &verb.label)?, ..contents })
     }
 
+    /// Whether only the files of one table or database were restored.
     fn is_opened_in_part(&self, plan: &NodePlan, label: &str) -> Result<bool> {
         let marker = self.markers.get(&plan.id, &Label::parse(label)?)?;
         Ok(marker.is_some_and(

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 /// The time limit of one query.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit of a query that is run only to see whether the engine accepts it.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many lines of the log are searched.
 const MAX_SEARCHED_LOG_LINES: usize = 10_000;

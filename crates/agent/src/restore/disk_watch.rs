@@ -51,8 +51,8 @@ impl RestorePurpose {
 
     /// Returns the bytes that must stay free, for work that begins with this `space`.
     fn min_free_bytes(self, space: DiskSpace, has_running_nodes: bool) -> u64 {
-        // This is more than the margin, as the work continues for a moment after the limit is
-        // reached.
+        // The margin is the free space that running databases need. The limit is above it, as the
+        // work continues for a moment after the limit is reached.
         let above_margin = space.margin() + space.margin() / 4;
         // A disk that is almost full already must not rule out a recovery.
         let quarter_of_free = space.free_bytes / 4;

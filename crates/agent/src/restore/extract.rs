@@ -41,6 +41,8 @@ impl Agent {
         engine.capabilities().extract.ok_or_else(unsupported)
     }
 
+    /// Fails if the target cannot accept the table, keys or database `verb.part`. Returns its
+    /// number of rows, if the backup's metadata has that.
     pub(crate) async fn check_extract(
         &self,
         verb: CheckExtract,
@@ -51,12 +53,15 @@ impl Agent {
         extractor.check(&target, &verb.facts, &verb.part).await
     }
 
+    /// Starts the restored backup in isolation, and copies `verb.part` to the target under a
+    /// temporary name.
     pub(crate) async fn copy_extract(
         &self,
         verb: CopyExtract,
         context: &CallContext,
     ) -> Result<CopiedItem> {
         let label = Label::parse(&verb.label)?;
+        // The node's lock is needed only to check the call and save the plan.
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         if !self.markers.get(&verb.plan.id, &label)?.is_some_and(|m| m.is_ready()) {
@@ -121,6 +126,8 @@ impl Agent {
         Ok(node)
     }
 
+    /// Publishes, withdraws or finishes what [`Agent::copy_extract`] has copied, as `verb.placing`
+    /// says.
     pub(crate) async fn apply_extract_action(
         &self,
         verb: ApplyExtractAction,

@@ -15,6 +15,8 @@ use mainstay_rpc::verbs::StagedData;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// How far the work on a directory has come. A restore goes through the first four stages. The last
+/// two belong to the files that are kept when a running node is cloned for a copy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub(crate) enum Stage {
@@ -29,7 +31,7 @@ pub(crate) enum Stage {
     Ready { reply: Box<StagedData> },
     /// The directory has the files that a copy started from, and never replaces any data.
     Unverified { cloned: Box<ClonedData> },
-    /// The files that a copy started from were verified, with this result.
+    /// The files that a copy started from were verified. `damage` is `None` if they are good.
     Verified { damage: Option<String> },
 }
 
@@ -51,6 +53,7 @@ impl Marker {
     }
 }
 
+/// The directory of the markers. Each is a file `NODE.LABEL.json`.
 pub(crate) struct Markers(PathBuf);
 
 impl Markers {

@@ -1,4 +1,6 @@
 //! Checks an upgrade to another minor version, and raises the cluster's feature level after it.
+//! The feature level is the version whose features and formats the cluster may use. Raising it
+//! cannot be undone.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -26,7 +28,7 @@ impl Agent {
         let (old_major, old_minor) = &old;
         let (new_major, new_minor) = &new;
         let is_minor = old_major == new_major && old_minor < new_minor;
-        let Some(upgrades) = engine.capabilities().minor_upgrades.filter(|_| is_minor) else {
+        let (Some(upgrades), true) = (engine.capabilities().minor_upgrades, is_minor) else {
             return Ok(None);
         };
         let node = self.running_node(&NodePlan { version: to.into(), ..plan.clone() }).await?;
@@ -39,6 +41,8 @@ impl Agent {
         }))
     }
 
+    /// Describes what raising the feature level would change. Returns `None` if there is nothing to
+    /// raise.
     pub(crate) async fn check_feature_level(
         &self,
         verb: CheckFeatureLevel,

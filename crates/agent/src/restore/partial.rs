@@ -66,12 +66,15 @@ struct PartialRestore<'a> {
 }
 
 enum PartialAttempt {
+    /// The attempt has succeeded, or has shown that a full restore is needed.
     Ended(RestoredFiles),
     /// The server needed these files, which were omitted.
     Missed(BTreeSet<PathBuf>),
 }
 
 impl Agent {
+    /// Tries a partial restore. Unless it succeeds, its files are deleted, and the reply `Full`
+    /// asks the caller for a full restore.
     pub(crate) async fn stage_partial_restore(
         &self,
         verb: StagePartialRestore,
@@ -79,6 +82,7 @@ impl Agent {
     ) -> Result<RestoredFiles> {
         let plan = &verb.restore.plan;
         let label = Label::parse(&verb.restore.label)?;
+        // The node's lock is needed only to check the call and save the plan.
         drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.acquire(staging_lock_key(&plan.id), &context.progress).await?;
         match self.finished_restore(&verb.restore, &label)? {
@@ -102,6 +106,7 @@ impl Agent {
         Ok(outcome)
     }
 
+    /// Lists the backup's files, and makes up to [`MAX_ATTEMPTS`] attempts.
     async fn restore_subset(
         &self,
         verb: &StagePartialRestore,
@@ -141,6 +146,8 @@ impl Agent {
         Ok(RestoredFiles::full("the files that are needed could not be determined"))
     }
 
+    /// Fetches the files that the engine chooses and those that an earlier attempt `missed`, and
+    /// recovers from them. If the server misses none, the directory is marked as ready.
     async fn attempt_partial(
         &self,
         partial: &PartialRestore<'_>,
@@ -219,6 +226,7 @@ impl Agent {
         }
     }
 
+    /// Fetches exactly the `wanted` files, and all directories.
     async fn fetch_files(
         &self,
         partial: &PartialRestore<'_>,
@@ -236,7 +244,8 @@ impl Agent {
                 .restored_path(snapshot_path)
                 .filter(|path| !skipped.contains(path))
         };
-        let largest = partial
+        // The storage need not even send the largest of the skipped files. The sink drops the rest.
+        let largest_skipped = partial
             .snapshot_paths
             .iter()
             .filter(|path| map_path(path).is_none())
@@ -251,7 +260,12 @@ impl Agent {
         );
         let result = partial
             .storage
-            .get_except(&staged.verb.snapshot, largest, sink.clone(), &staged.context.progress)
+            .get_except(
+                &staged.verb.snapshot,
+                largest_skipped,
+                sink.clone(),
+                &staged.context.progress,
+            )
             .await;
         match sink.refusal() {
             Some(entry) => {
@@ -262,7 +276,8 @@ impl Agent {
     }
 
     /// Recovers with the checks of every restore. Then it starts the server again, without
-    /// placeholders, and returns the files that the server misses.
+    /// placeholders, and returns the files that the server misses. A placeholder stands in for an
+    /// omitted file while the server recovers.
     async fn recover_partial(
         &self,
         partial: &PartialRestore<'_>,

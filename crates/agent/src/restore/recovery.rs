@@ -344,6 +344,7 @@ impl Agent {
         Ok(discovered)
     }
 
+    /// Fails unless the key `own` alone opens the repository.
     pub(crate) async fn check_key(&self, verb: CheckKey, _: &CallContext) -> Result<Done> {
         if let Some(keys) = self.open_repository(&verb.repository).await?.keys() {
             keys.try_key(&verb.repository.keys.own).await?;
@@ -351,6 +352,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Returns the key export that users must keep besides a key, or `None` if the storage needs
+    /// none. With `verb.of_log`, it is that of the WAL archive.
     pub(crate) async fn export_key(
         &self,
         verb: ExportKey,

@@ -1,5 +1,9 @@
 //! Receives a deduplicated source on the first host. It answers offers from the index of the
 //! running backup, and passes the chunks on to the storage.
+//!
+//! An offer lists the hashes of a batch of chunks, and its answer says which of them the storage
+//! lacks. The sender then sends the batch as records, with the content of only those chunks. The
+//! module `wire` defines these messages.
 
 use super::wire::{NEXT_CHUNK, OFFER_FRAME, RECORDS_FRAME, WANTED_FRAME, read_record};
 use crate::peers::relay::{Frame, ONLY_FILE, RelayedSource, Sender, bytes_frame};
@@ -24,10 +28,13 @@ const MAX_REMEMBERED: usize = 200_000;
 /// The source that `send_new_chunks` reads on another host.
 pub(crate) struct ReceivedChunks {
     received: RelayedSource,
+    /// Passes the storage's chunk index to the receiving thread, which waits for it. It is `None`
+    /// once it was used, or once reading has begun.
     index_sender: Option<mpsc::Sender<Arc<dyn ChunkIndex>>>,
 }
 
 impl ReceivedChunks {
+    /// `next_message` blocks for the sender's next message, and `answer` sends a message back.
     pub fn new(
         next_message: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
         answer: Sender,
@@ -95,10 +102,13 @@ struct Records<F> {
     /// The chunks that were requested. The storage gets the content of each before any later
     /// mention of it.
     wanted: HashSet<ChunkId>,
+    /// The received bytes of records that were not read yet.
     unread: VecDeque<u8>,
 }
 
 impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
+    /// Returns the next frame for the relay. The record [`NEXT_CHUNK`] becomes a frame with the
+    /// header of the next offered chunk.
     fn next_frame(&mut self) -> io::Result<Vec<u8>> {
         let record = read_record(self)?;
         if record != NEXT_CHUNK {
@@ -109,6 +119,7 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
         Ok(bytes_frame(ONLY_FILE, &header.to_bytes()))
     }
 
+    /// Asks for each chunk of the offer that is neither stored nor requested already.
     fn answer_offer(&mut self, mut offer: &[u8]) -> io::Result<()> {
         let mut answer = vec![];
         while let Some(header) = ChunkHeader::read(&mut offer)? {

@@ -1,5 +1,8 @@
 //! Sends a deduplicated source from the node's host. One thread reads the source, one cuts and
 //! offers its chunks, and one sends the chunks that are wanted.
+//!
+//! An offer lists the hashes of a batch of chunks. The first host answers with one byte for each
+//! chunk, which is zero if it has that chunk already.
 
 use super::wire::{NEXT_CHUNK, OFFER_FRAME, RECORDS_FRAME, write_record};
 use crate::{
@@ -28,14 +31,17 @@ const BATCH_ITEMS: usize = 4096;
 /// first host.
 const MAX_BATCH_AGE: Duration = Duration::from_secs(1);
 
+/// A frame of the relay that has no file content, or a chunk of a file.
 enum OutgoingItem {
     Frame(Vec<u8>),
     Chunk(Vec<u8>),
 }
 
+/// The items that are offered and sent together.
 #[derive(Default)]
 struct Batch {
     items: Vec<OutgoingItem>,
+    /// The encoded headers of the batch's chunks.
     offer: Vec<u8>,
     bytes: usize,
 }
@@ -82,6 +88,8 @@ fn ended_error() -> io::Error {
     io::Error::other("the backup has ended")
 }
 
+/// Encodes a batch as records. `wanted` is the answer to its offer, and decides which chunks are
+/// sent with their content.
 fn encode_records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut wanted = wanted.into_iter();
     let mut records = vec![];
@@ -140,7 +148,10 @@ impl Cutter {
         self.add(OutgoingItem::Frame(frame))
     }
 
+    /// Adds bytes of the current file, and moves each complete chunk into the batch.
     fn cut(&mut self, bytes: &[u8]) -> io::Result<()> {
+        // The earlier bytes are known to have no boundary. That helps only the search for the first
+        // chunk, so `take` resets the count.
         let mut searched = self.uncut.len();
         self.uncut.extend_from_slice(bytes);
         let mut start = 0;
@@ -154,6 +165,7 @@ impl Cutter {
         Ok(())
     }
 
+    /// Adds an item to the batch, and offers the batch if it is full.
     fn add(&mut self, item: OutgoingItem) -> io::Result<()> {
         if let OutgoingItem::Chunk(content) = &item {
             let id = digest(&SHA256, content).as_ref().try_into().map_err(io::Error::other)?;
@@ -170,6 +182,7 @@ impl Cutter {
         }
     }
 
+    /// Sends the batch's offer, and passes the batch on to the thread that waits for the answer.
     fn offer(&mut self) -> io::Result<()> {
         let batch = std::mem::take(&mut self.batch);
         if !batch.offer.is_empty() {

@@ -3,6 +3,9 @@
 //! Restored data is staged: it is written to a directory next to the node's data, which a label
 //! names. A marker file records how far the restore has come. An isolated instance is a temporary
 //! server on that directory, which clients cannot reach.
+//!
+//! A clone shares the disk blocks of its original (a reflink), so the tables are not read here. A
+//! second set of clones is kept in the directory `unverified`, which `VerifyClone` reads later.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -41,6 +44,8 @@ use std::{
 };
 
 impl Agent {
+    /// Stages a clone of the running node `source` for a new copy. A repeated call returns the
+    /// result of the first.
     pub(crate) async fn stage_clone(
         &self,
         verb: StageClone,
@@ -59,6 +64,7 @@ impl Agent {
         }
         let label = Label::parse(&restore.label)?;
         let unverified_label = Label::parse(UNVERIFIED_LABEL)?;
+        // The node's lock is needed only to check the call and save the plan.
         drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.acquire(staging_lock_key(&plan.id), &context.progress).await?;
         if let Some(reply) = self.finished_restore(&restore, &label)? {
@@ -72,6 +78,8 @@ impl Agent {
         self.watch_disk(&plan.id, RestorePurpose::Additional, &context.progress, work).await
     }
 
+    /// Clones the files, recovers them in an isolated instance with the checks of every restore,
+    /// and marks the directory as ready.
     async fn clone_and_check(
         &self,
         staged: &StagedRestore<'_>,
@@ -140,6 +148,8 @@ impl Agent {
         Ok(move |snapshot_path: &Path| engine.capabilities().backups?.restored_path(snapshot_path))
     }
 
+    /// Lets the engine clone the files of `source` into `sink`. `reference` is the metadata of the
+    /// backup that the files are verified against later.
     async fn clone_source(
         &self,
         staged: &StagedRestore<'_>,
@@ -167,6 +177,7 @@ impl Agent {
         label: &Label,
         mut cloned: ClonedData,
     ) -> Result<()> {
+        // This describes the second directory, for its marker and its sink. No server runs on it.
         let unverified = StagedRestore {
             verb: staged.verb,
             label,

@@ -45,7 +45,8 @@ const MAX_NAMED_FILES: usize = 5;
 type ChunkList = (PathBuf, Vec<ChunkChecksum>);
 
 impl Agent {
-    /// Returns a description of the damage, or `None` if the files are good.
+    /// Verifies the files that the copy started from, and deletes them. Returns a description of
+    /// the damage, or `None` if the files are good.
     pub(crate) async fn verify_clone(
         &self,
         verb: VerifyClone,
@@ -111,6 +112,8 @@ impl Agent {
     ) -> Result<Verifier> {
         let storage = self.open_repository(&reference.repository).await?;
         let settled_before = reference.began_at.plus_seconds(-MTIME_RESOLUTION_SECONDS);
+        // A file is unchanged if it has the size and time that it had in the backup, and was last
+        // written before the backup began.
         let mut entries = storage.entries(&reference.snapshot).await?;
         entries.retain(|old| {
             verifier.unread.get(&old.path).is_some_and(|(_, new)| {
@@ -139,11 +142,13 @@ impl Agent {
     }
 }
 
+/// The state of one verification: the files that are left, and the damage found so far.
 struct Verifier {
     engine: Arc<dyn Engine>,
     root: PathBuf,
     cloned: ClonedData,
-    /// The keys are the paths in a backup, and each value begins with the path below `root`.
+    /// The files that are left, by their paths in a backup. Each has its path below `root` and its
+    /// entry.
     unread: BTreeMap<PathBuf, (PathBuf, SnapshotEntry)>,
     /// The first problem of each damaged file.
     damage: Vec<String>,
@@ -151,7 +156,9 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Verifies one file. Without `chunks`, only the pages are checked.
+    /// Verifies one file. Without `chunks`, only the pages are checked. With `is_unchanged`, all
+    /// chunks are compared with the backup; otherwise only those that the engine knows to be
+    /// unchanged.
     fn verify(
         &mut self,
         snapshot_path: &Path,
@@ -165,6 +172,7 @@ impl Verifier {
         Ok(())
     }
 
+    /// Reads a file, and describes the first damage in it. Returns `None` if there is none.
     fn first_problem(
         &self,
         path: &Path,
@@ -191,6 +199,7 @@ impl Verifier {
                 Err(e) if Errno::from_io_error(&e) != Some(Errno::IO) => {
                     return Err(error_at(&full_path, e));
                 }
+                // An I/O error or a short read counts as damage.
                 _ => return Ok(Some(format!("cannot be read after byte {offset}"))),
             };
             if let Some(page) = clones.find_damaged_page(&self.cloned, path, offset, bytes) {
@@ -240,6 +249,7 @@ impl SnapshotSink for ChunkLists {
     }
 }
 
+/// Collects the checksums of one file, which the storage sends in place of its content.
 struct ChunkListSink {
     snapshot_path: PathBuf,
     bytes: Vec<u8>,

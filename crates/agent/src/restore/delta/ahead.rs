@@ -40,12 +40,16 @@ use tokio::time::Instant;
 type ComparedFiles = BTreeMap<PathBuf, ComparedFile>;
 
 impl Agent {
+    /// Compares the node's files with the backup, and keeps the result in memory for the restore
+    /// that follows. It succeeds without a result if the node has no data, or if no file for the
+    /// fetched chunks can be created.
     pub(crate) async fn compare_ahead(
         &self,
         verb: CompareAhead,
         context: &CallContext,
     ) -> Result<Done> {
         let CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes } = verb;
+        // The node's lock is needed only to check the call and save the plan.
         drop(self.lock_node(&plan, context, IfUnknown::Refuse).await?);
         let _staging_lock =
             self.locks.acquire(staging_lock_key(&plan.id), &context.progress).await?;
@@ -120,6 +124,7 @@ async fn compare_and_fetch(
     };
     let results = for_each_chunk_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
     let mut files = BTreeMap::new();
+    // `wanted` has the ranges to fetch of each file, and `slots` their place in the chunk store.
     let mut wanted = BTreeMap::new();
     let mut slots: BTreeMap<PathBuf, Range<u64>> = BTreeMap::new();
     for (snapshot_path, (compared, Reservation { ranges, slot })) in results {
@@ -144,7 +149,8 @@ async fn compare_and_fetch(
 }
 
 /// Compares one file. A file that is being written is compared too, as what differs now will differ
-/// after the stop.
+/// after the stop. Returns the result, or `None` if the file has to be compared again, and the
+/// space that was reserved for its differing chunks.
 fn compare_file(
     comparer: &Comparer,
     snapshot_path: &Path,
@@ -158,6 +164,7 @@ fn compare_file(
     let stamp = Stamp::before_reading(&path, stamp::now(), has_buffered_writes);
     let reader = DirectReader::open(&path).ok().filter(|_| stamp != Some(Stamp::Missing));
     let scan = reader.map(|reader| comparer.scan(file, chunks, reader)).transpose()?;
+    // The result is certain if the whole file was read, or if the file does not exist.
     let is_known = match &scan {
         Some(scan) => scan.unreadable_from.is_none(),
         None => stamp == Some(Stamp::Missing),

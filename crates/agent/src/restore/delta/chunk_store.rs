@@ -24,6 +24,7 @@ pub(super) struct ChunkStore {
     index: Mutex<Index>,
 }
 
+/// The offset of each chunk in the store's file, by its SHA-256, and the end of the reserved space.
 #[derive(Default)]
 struct Index {
     offsets: HashMap<[u8; 32], u64>,
@@ -120,6 +121,7 @@ pub(super) fn chunks_in(
     found
 }
 
+/// Appends a range, and joins it with the last one if they touch.
 fn push_range(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
     match ranges.last_mut() {
         Some(last) if last.end == range.start => last.end = range.end,

@@ -15,6 +15,8 @@ use std::{io, ops::Range, sync::Arc};
 /// How much is read at once, unless one chunk is larger.
 pub(super) const READ_BYTES: usize = 1 << 20;
 
+/// Compares the files of a directory with a backup. `hooks` are the engine's checks of file
+/// content, if it has any.
 pub(super) struct Comparer {
     pub layout: Layout,
     pub hooks: Option<Arc<dyn RestoreHooks>>,
@@ -28,7 +30,8 @@ pub(super) struct Scan {
 }
 
 impl Comparer {
-    /// Returns the ranges that differ. If there are none, the engine has checked the whole file.
+    /// Returns the ranges that differ. If there are none, the engine has checked the whole file. A
+    /// file is truncated where it cannot be read, so that the rest is written anew.
     pub fn differences(
         &self,
         file: &LayoutFile,
@@ -55,6 +58,8 @@ impl Comparer {
         let mut differing: Vec<Range<u64>> = vec![];
         let mut offset = 0;
         let largest = chunks.iter().map(|chunk| chunk.size as usize).fold(1, usize::max);
+        // A group is read and hashed at once. It has at most `LANES` chunks, and fits into
+        // `READ_BYTES` unless it has only one.
         for group in chunks.chunks((READ_BYTES / largest).clamp(1, LANES)) {
             self.advance(total_size(group))?;
             let bytes: &[u8] = match reader.read(offset..offset + total_size(group)) {
@@ -107,6 +112,7 @@ impl Comparer {
         }
     }
 
+    /// Adds to the progress, and fails if the work was cancelled.
     pub fn advance(&self, bytes: u64) -> Result<()> {
         self.progress.add(bytes);
         if self.progress.is_cancelled() { Err(cancelled()) } else { Ok(()) }
@@ -129,6 +135,7 @@ fn total_size(chunks: &[ChunkChecksum]) -> u64 {
 
 /// Returns for each chunk whether it is equal to its part of `bytes`.
 fn equal_chunks(chunks: &[ChunkChecksum], mut bytes: &[u8]) -> Vec<bool> {
+    // Exactly `LANES` chunks of equal size can be hashed in parallel, which is faster.
     let fills_lanes = chunks.len() == LANES
         && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
     if fills_lanes && let Some(hashes) = digests(bytes) {
@@ -142,6 +149,7 @@ fn equal_chunks(chunks: &[ChunkChecksum], mut bytes: &[u8]) -> Vec<bool> {
     chunks.iter().map(is_next_equal).collect()
 }
 
+/// A sink that drops its bytes, as only the engine's check in front of it needs them.
 struct Discard;
 
 impl FileSink for Discard {

@@ -23,6 +23,7 @@ const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct ComparedFile {
     /// The absolute path of the file.
     pub path: PathBuf,
+    /// The file's metadata from before it was read, which changes with every write.
     pub stamp: Stamp,
     /// The hash of the list of chunks that the file was compared with. A replica is restored from a
     /// newer backup, in which the file may have another list.
@@ -41,6 +42,7 @@ pub(crate) struct Comparison {
     pub(super) is_replica: bool,
     /// The compared files, by their paths in the snapshot.
     pub(super) files: BTreeMap<PathBuf, ComparedFile>,
+    /// The differing chunks that were fetched already.
     pub(super) chunks: Arc<ChunkStore>,
     /// The watch on the clock, which was started before the first stamp was read.
     pub(super) clock: ClockWatch,
@@ -68,6 +70,7 @@ pub(super) fn list_hash(chunks: &[ChunkChecksum]) -> [u8; 32] {
 pub(crate) struct Comparisons(Arc<Mutex<BTreeMap<NodeId, Comparison>>>);
 
 impl Comparisons {
+    /// Stores the node's comparison, and deletes it after [`LIFETIME`] unless it was used.
     pub(super) fn insert(&self, node: NodeId, comparison: Comparison) {
         self.0.lock().insert(node, comparison);
         let comparisons = Arc::downgrade(&self.0);
@@ -80,7 +83,8 @@ impl Comparisons {
     }
 
     /// Returns the comparison without the files that have changed since. Call it after the node has
-    /// stopped and before its files are moved, which changes their stamps.
+    /// stopped and before its files are moved, which changes their stamps. Returns `None` if there
+    /// is none for this version and role.
     pub(super) async fn take(
         &self,
         plan: &NodePlan,

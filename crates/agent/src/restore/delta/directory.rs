@@ -33,6 +33,7 @@ use std::{
 /// How many files' chunk lists may wait to be compared.
 const LISTS_AHEAD: usize = 64;
 
+/// The result of comparing all files, which says what is left to fetch and to check.
 pub(super) struct Differences {
     comparer: Arc<Comparer>,
     /// The ranges that are still to be fetched, by the file's path in the snapshot.
@@ -42,10 +43,13 @@ pub(super) struct Differences {
     /// Whether the storage has checksums of chunks. If not, it sends everything, and the files are
     /// compared while they arrive.
     has_checksums: bool,
+    /// The differing bytes that were fetched while the node still served.
     prefetched_bytes: u64,
+    /// The size of the files that need not be read again, thanks to `ahead`.
     compared_ahead_bytes: u64,
 }
 
+/// The result of comparing one file. `missing` has the ranges that are still to be fetched.
 struct FileDifferences {
     missing: Vec<Range<u64>>,
     is_checked: bool,
@@ -153,6 +157,7 @@ impl Differences {
         .await
     }
 
+    /// Returns the sink that writes the fetched bytes of one file to their places.
     fn patch(
         &self,
         snapshot_path: &Path,
@@ -169,6 +174,8 @@ impl Differences {
     }
 }
 
+/// Finds what differs in one file, from `ahead` if that has compared it with the same chunks.
+/// Differing chunks that were prefetched are written to the file here.
 fn compare_file(
     comparer: &Comparer,
     snapshot_path: &Path,
@@ -265,6 +272,7 @@ impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink f
     }
 }
 
+/// Collects the checksums of one file, which the storage sends in place of its content.
 struct ChunkListSink {
     snapshot_path: PathBuf,
     bytes: Vec<u8>,

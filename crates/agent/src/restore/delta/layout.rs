@@ -27,10 +27,12 @@ pub(super) struct LayoutFile {
     pub size: u64,
 }
 
+/// The files and directories that `root` must have.
 pub(super) struct Layout {
     pub root: PathBuf,
     /// The files, by their paths in the snapshot.
     pub files: BTreeMap<PathBuf, LayoutFile>,
+    /// The paths of the same files relative to `root`.
     file_paths: BTreeSet<PathBuf>,
     directories: BTreeSet<PathBuf>,
 }
@@ -106,6 +108,7 @@ impl Layout {
         in_parallel(self.files.values(), progress, ensure).map(drop)
     }
 
+    /// Deletes everything below `directory` that is not in the layout, and all links.
     fn prune(&self, directory: &Path) -> io::Result<()> {
         for entry in files::read_dir(self.root.join(directory))? {
             let entry = entry?;
@@ -122,6 +125,8 @@ impl Layout {
         Ok(())
     }
 
+    /// Creates the file if it is missing, clones its content from `basis` if possible, and cuts it
+    /// to the size that it has in the snapshot.
     fn ensure_file(
         &self,
         placed: &LayoutFile,
@@ -137,6 +142,7 @@ impl Layout {
         let original = original.filter(|original| {
             original.metadata().is_ok_and(|metadata| is_unshared_file(&metadata))
         });
+        // A failed clone only means that more is fetched, unless the disk is full.
         if let Some(Err(e @ (Errno::NOSPC | Errno::DQUOT))) =
             original.map(|original| rustix::fs::ioctl_ficlone(&file, original))
         {
@@ -145,6 +151,7 @@ impl Layout {
         if file.metadata()?.len() > placed.size { file.set_len(placed.size) } else { Ok(()) }
     }
 
+    /// Opens or creates the file. Fails unless it is a plain file without another hard link.
     pub fn open_for_writing(&self, placed: &LayoutFile) -> io::Result<File> {
         let file = files::open_or_create(self.root.join(&placed.path))?;
         if is_unshared_file(&file.metadata()?) {

@@ -15,6 +15,7 @@ use mainstay_rpc::verbs::{Done, ReserveWal, RestoreReplica};
 use std::sync::Arc;
 
 impl Agent {
+    /// Makes the primary retain its WAL for this stopped replica from now on.
     pub(crate) async fn reserve_wal(
         &self,
         verb: ReserveWal,
@@ -27,6 +28,8 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Makes the stopped replica's files equal to a backup of its primary, and fetches only what
+    /// differs. The node counts as having no data until all files are checked and synced.
     pub(crate) async fn restore_replica(
         &self,
         verb: RestoreReplica,
@@ -39,11 +42,17 @@ impl Agent {
         let root = self.stopped_root(plan).await?;
         let storage = self.open_repository(repository).await?;
         let (_, metadata) = storage.metadata(snapshot).await?;
-        let ahead = self.comparisons.take(plan, true).await?;
+        // `ahead` is the comparison that `CompareAhead` made while the node still served, if any.
+        let is_replica = true;
+        let ahead = self.comparisons.take(plan, is_replica).await?;
         self.failover.mark_data_replaced(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
+        // The files move to a new `data`, so that incremental backups do not take them for the old
+        // data.
         blocking(move || move_data(&root, DATA_DIR_NAME)).await?;
         let node = self.prepared_node(plan).await?;
+        // The directory is opened before the first write, so that its sync reports every failed
+        // write.
         let directory = files::open(&node.paths.data)?;
         let hooks = match &ahead {
             Some(ahead) => ahead.hooks.clone(),

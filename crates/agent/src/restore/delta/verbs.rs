@@ -44,6 +44,8 @@ use std::{
 const MOVING_DIR: &str = "moving";
 
 impl Agent {
+    /// Reports which kinds of delta restore the engine and the disk support. Given a backup's
+    /// metadata in `verb.facts`, it fails if the node's version cannot read that backup.
     pub(crate) async fn check_delta(
         &self,
         verb: CheckDelta,
@@ -91,6 +93,8 @@ impl Agent {
         .await
     }
 
+    /// Stages a restore that begins with the files of `verb.basis`. It begins with no files if the
+    /// engine cannot compare them, or if only some hash slots are restored.
     pub(crate) async fn restore_delta(
         &self,
         verb: RestoreDelta,
@@ -114,6 +118,8 @@ impl Agent {
         }
     }
 
+    /// Moves the stopped node's data to the staging directory, and restores over it. The node's
+    /// lock is held only for the move.
     async fn overwrite(
         &self,
         verb: &StageRestore,
@@ -127,7 +133,9 @@ impl Agent {
         let root = self.stopped_root(&verb.plan).await?;
         self.remove_isolated_instance(&isolated_instance_id(&verb.plan.id, &label), StopMode::Kill)
             .await?;
-        let ahead = self.comparisons.take(&verb.plan, false).await?;
+        // `ahead` is the comparison that `CompareAhead` made while the node still served, if any.
+        let is_replica = false;
+        let ahead = self.comparisons.take(&verb.plan, is_replica).await?;
         // The marker comes first: a directory without one would count as complete.
         self.save_stage_marker(&self.begin_staging(verb, &label, context).await?, Stage::Fetching)
             .await?;
