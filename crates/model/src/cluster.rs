@@ -188,6 +188,17 @@ impl Cluster {
         Some(SocketAddress { host: self.read_write.host.clone(), port })
     }
 
+    /// Every address at which the gateway accepts clients of this cluster.
+    pub fn endpoints(&self) -> Vec<SocketAddress> {
+        let pooled = self.setup.pooling.iter().map(|pooling| &pooling.route.listen);
+        let stored = [&self.read_write]
+            .into_iter()
+            .chain(&self.read_only)
+            .chain(pooled)
+            .chain(self.setup.node_endpoints.values());
+        stored.cloned().chain(self.extra_endpoint()).collect()
+    }
+
     /// The upgrade to another minor version that is not final. `None` also while the cluster
     /// returns to the version from before that upgrade.
     pub fn pending_upgrade(&self) -> Option<&PendingUpgrade> {

@@ -296,15 +296,8 @@ async fn resolve_source_address(
     port: u16,
     options: &BTreeMap<String, String>,
 ) -> Result<IpAddr> {
-    let cluster = &target.cluster;
-    let extra = cluster.extra_endpoint();
-    let addresses = target
-        .nodes
-        .iter()
-        .map(|n| &n.address)
-        .chain([&cluster.read_write])
-        .chain(&extra)
-        .chain(&cluster.read_only);
+    let nodes = target.nodes.iter().map(|n| n.address.clone());
+    let addresses = nodes.chain(target.cluster.endpoints());
     let of_target = addresses.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port)));
     let policy = EgressPolicy::new(own.iter().copied().chain(of_target).collect());
     let resolved = policy.resolve("host", host, port).await?;

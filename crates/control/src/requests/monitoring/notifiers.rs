@@ -206,11 +206,7 @@ async fn own_addresses(app: &App) -> Result<Vec<SocketAddr>> {
     let mut conn = app.store.read().await?;
     for cluster in store::clusters::all_alive(&mut conn).await? {
         let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
-        let extra = cluster.extra_endpoint();
-        let all = std::iter::once(&cluster.read_write)
-            .chain(&cluster.read_only)
-            .chain(&extra)
-            .chain(nodes.iter().map(|n| &n.address));
+        let all = cluster.endpoints().into_iter().chain(nodes.into_iter().map(|n| n.address));
         own.extend(all.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port))));
     }
     Ok(own)
