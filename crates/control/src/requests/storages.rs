@@ -591,15 +591,17 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let filter =
         store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };
-    let stored_backups =
-        store::backups::list(&mut tx, &filter, &store::Paging::default()).await?.items;
+    let page = store::backups::list(&mut tx, &filter, &store::Paging::default()).await?;
+    let stored_backups = page.items;
     if !stored_backups.is_empty() {
         let named: Vec<String> = stored_backups
             .iter()
             .take(MAX_NAMED_BACKUPS)
             .map(|b| format!("{} ({})", b.id, b.cluster_name))
             .collect();
-        let more = if stored_backups.len() > MAX_NAMED_BACKUPS {
+        let more = if page.next.is_some() {
+            " and many more".to_string()
+        } else if stored_backups.len() > MAX_NAMED_BACKUPS {
             format!(" and {} more", stored_backups.len() - MAX_NAMED_BACKUPS)
         } else {
             String::new()
