@@ -97,6 +97,8 @@ pub(crate) async fn delete_repositories(
     Ok(())
 }
 
+/// Deletes these snapshots and frees their space. Does nothing if `repository` is `None`, which
+/// means that the storage was removed from Mainstay.
 async fn delete(
     cx: &StepContext<App>,
     storage: &StorageId,
@@ -115,7 +117,8 @@ async fn delete(
 }
 
 /// Deletes what an unfinished backup has already published in a storage. A storage that cannot be
-/// listed is skipped, unless it has confirmed the backup (`stored`).
+/// listed is skipped, unless it has confirmed the backup (`stored`). A missing repository is never
+/// an error.
 pub(crate) async fn delete_unfinished(
     cx: &StepContext<App>,
     backup: &Backup,

@@ -1,6 +1,10 @@
 //! Archives the last WAL before data is replaced, a cluster is stopped, or archiving is turned off,
 //! so that the recovery window has the last writes. The regular archiving runs only every few
 //! seconds, and not at all while a cluster is restored or upgraded.
+//!
+//! The work has two parts. First the primary's WAL is received into the spool, the local directory
+//! in which WAL waits for its upload. Then it is uploaded to each storage as a part, which is a
+//! range of WAL in one snapshot.
 
 use crate::{
     App,
@@ -33,10 +37,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 const LIMIT: Duration = Duration::from_secs(10);
 /// The time limit for an off-site storage that the cluster uses by default.
 const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
+/// The time between two checks of a WAL receiver that is behind.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the
-/// replaced data is kept anyway.
+/// Archives the last WAL of a cluster whose clients are paused, then stops all its nodes. A failure
+/// to archive is only logged, because the replaced data is kept anyway.
 pub(crate) async fn archive_and_stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     if let Err(e) = archive(&cx.app, topology, Instant::now() + LIMIT).await {
         tracing::warn!(
@@ -90,7 +95,7 @@ pub(crate) async fn archive_before_release(app: &App, topology: &Topology) -> Re
     Ok(())
 }
 
-/// Waits for a receiver that is behind.
+/// Like [`receive`], but tries again for up to [`LIMIT`] while the WAL receiver is behind.
 async fn receive_all(app: &App, cluster: &Cluster) -> Result<Option<WalEnd>> {
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -121,7 +126,8 @@ async fn receive(app: &App, cluster: &Cluster, deadline: Instant) -> Result<Opti
     Ok(Some(WalEnd { chain, position: status.position, until }))
 }
 
-/// Stores the WAL in all storages that are not known to fail.
+/// Uploads the WAL up to `end` to all storages at once, except those whose last upload failed. A
+/// default off-site storage gets at most `offsite_limit` of the time until `deadline`.
 async fn store_end(
     app: &App,
     topology: &Topology,
@@ -136,7 +142,8 @@ async fn store_end(
     let is_healthy = |storage: &&StorageId| {
         archive.storages.get(*storage).is_none_or(|place| place.last_error.is_none())
     };
-    let end = End { app, topology, line: &end.chain, position: &end.position, until: end.until };
+    let uploader =
+        Uploader { app, topology, chain: &end.chain, position: &end.position, until: end.until };
     let offsite =
         cluster_storages::load_offsite_ids(&mut *app.store.read().await?, cluster).await?;
     let deadline_of = |storage| {
@@ -150,7 +157,7 @@ async fn store_end(
         .storages
         .iter()
         .filter(is_healthy)
-        .map(|storage| end.store_alone(storage, deadline_of(storage)));
+        .map(|storage| uploader.store_exclusively(storage, deadline_of(storage)));
     futures::future::join_all(stored).await.into_iter().collect()
 }
 
@@ -158,49 +165,58 @@ fn timeout_error() -> Error {
     Error::timed_out("the last WAL was not archived in time")
 }
 
-/// The end of a cluster's WAL.
-struct End<'a> {
+/// Uploads a cluster's WAL up to its end. The last three fields are those of [`WalEnd`].
+struct Uploader<'a> {
     app: &'a App,
     topology: &'a Topology,
-    line: &'a WalChain,
+    chain: &'a WalChain,
     position: &'a WalPosition,
     until: Time,
 }
 
-/// Gives the storage back to the regular archiving, also if the step is cancelled.
-struct Turn<'a>(&'a End<'a>, &'a StorageId);
+/// Gives the storage back to the regular archiving when dropped, also if the step is cancelled.
+struct UploadGuard<'a> {
+    uploader: &'a Uploader<'a>,
+    storage: &'a StorageId,
+}
 
-impl Drop for Turn<'_> {
+impl Drop for UploadGuard<'_> {
     fn drop(&mut self) {
-        self.0.app.wal_uploads.end(&self.0.topology.cluster.id, self.1);
+        self.uploader.app.wal_uploads.end(&self.uploader.topology.cluster.id, self.storage);
     }
 }
 
-impl End<'_> {
+impl Uploader<'_> {
     /// Stores the end of the WAL, after waiting for a regular upload that may still be running.
-    async fn store_alone(&self, storage: &StorageId, deadline: Instant) -> Result<()> {
+    async fn store_exclusively(&self, storage: &StorageId, deadline: Instant) -> Result<()> {
         let storing = async {
             while !self.app.wal_uploads.try_begin(&self.topology.cluster.id, storage) {
                 sleep(Duration::from_millis(20)).await;
             }
-            let _turn = Turn(self, storage);
+            let _guard = UploadGuard { uploader: self, storage };
             self.store(storage).await
         };
         timeout_at(deadline, storing).await.map_err(|_| timeout_error())?
     }
 
+    /// Uploads the WAL that the storage lacks, and records that the storage has all writes up to
+    /// `self.until`.
     async fn store(&self, storage: &StorageId) -> Result<()> {
         let parts = self.app.wal_parts(&self.topology.cluster.id).await?;
         let last = parts
             .into_iter()
-            .filter(|part| part.storage == *storage && part.chain_id == self.line.id)
+            .filter(|part| part.storage == *storage && part.chain_id == self.chain.id)
             .max_by_key(|part| (part.to, part.until));
-        let needs_time = needs_idle_uploads(self.app, &self.topology.cluster, storage).await?;
+        let must_upload = needs_idle_uploads(self.app, &self.topology.cluster, storage).await?;
+        // `end` is the new end of the archive, if WAL was added to it.
         let (part, end) = match last {
-            // A part has at least one piece.
-            Some(last) if last.to >= self.position.bytes && needs_time => {
-                (self.upload(storage, last.to.saturating_sub(1)).await?.0, None)
+            // There is no new WAL, but the storage itself must get the new time `until`. A part
+            // cannot be empty, so the upload begins one byte before the end.
+            Some(last) if last.to >= self.position.bytes && must_upload => {
+                let (part, _) = self.upload(storage, last.to.saturating_sub(1)).await?;
+                (part, None)
             }
+            // There is no new WAL, so only the record of the last part gets the new time.
             Some(last) if last.to >= self.position.bytes => {
                 (WalPart { until: self.until.max(last.until), ..last }, None)
             }
@@ -221,6 +237,8 @@ impl End<'_> {
         store::commit(tx).await
     }
 
+    /// Uploads the WAL from the position `from` as one part. Returns the part, which is not
+    /// recorded yet, and the position at which it ends.
     async fn upload(&self, storage: &StorageId, from: u64) -> Result<(WalPart, WalPosition)> {
         let cluster = &self.topology.cluster;
         let id = BackupId::new();
@@ -229,12 +247,12 @@ impl End<'_> {
             cluster: cluster.id.clone(),
             cluster_name: cluster.name.to_string(),
             kind: WAL_KIND.into(),
-            description: format!("WAL archive, line {}", self.line.id),
+            description: format!("WAL archive, line {}", self.chain.id),
             created_at: self.app.now(),
         };
         let verb = StoreWalPart {
             plan: self.topology.primary_plan()?,
-            chain: self.line.id.clone(),
+            chain: self.chain.id.clone(),
             repository: repositories::repository(self.app, cluster, storage).await?,
             label,
             from,
@@ -244,6 +262,6 @@ impl End<'_> {
         };
         let stored = self.app.agent.on(self.topology.primary()?.host.as_ref()).call(&verb).await?;
         let end = stored.to.clone();
-        Ok((wal_archiver::new_part(self.app, cluster, self.line, storage, &id, stored), end))
+        Ok((wal_archiver::new_part(self.app, cluster, self.chain, storage, &id, stored), end))
     }
 }

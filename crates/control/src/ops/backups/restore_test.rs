@@ -26,7 +26,7 @@ use mainstay_model::{
     shard::ShardMetadata,
 };
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
-use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions as Asked, StageRestore};
+use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions, StageRestore};
 use mainstay_store as store;
 use mainstay_store::Paging;
 use serde::{Deserialize, Serialize};
@@ -37,12 +37,15 @@ pub struct State {
     pub backup: BackupId,
     /// The temporary node.
     pub node: NodeId,
+    /// How long the restore and its checks took.
     pub seconds: Option<f64>,
     pub checks: Vec<Check>,
-    /// The point in time to restore to.
+    /// The point in time to restore to. `None` restores the backup without replaying the WAL
+    /// archive.
     #[serde(default)]
     pub until: Option<Time>,
-    /// The storage to read from. Each storage gets its turn.
+    /// The ID and name of the storage to read from. If it is `None`, the first step chooses one, so
+    /// that successive tests read different copies.
     #[serde(default)]
     pub storage: Option<(StorageId, String)>,
 }
@@ -190,8 +193,9 @@ pub(crate) async fn record_refused_restore(
     blame_damaged_copy(tx, backup).await
 }
 
-/// The damage of the copy that was read may have been recorded before the failure was. Another copy
-/// then keeps the backup usable.
+/// Clears the backup's failed restore test if it read a copy that is already known to be damaged,
+/// and the backup has a good copy, which keeps it usable. This is needed because the damage may
+/// have been recorded before the failure was.
 async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
     if !backup.copies.iter().any(|copy| copy.is_good()) {
         return Ok(());
@@ -202,8 +206,9 @@ async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
     backups::update(tx, &backup).await
 }
 
-/// A restore from this storage passed all checks. If the backup had failed before, the damage is in
-/// the copies that were read then.
+/// Records that a restore from this storage passed all checks. This changes only a backup that had
+/// failed: it becomes usable again, and the copies that the failed tests read are marked as
+/// damaged.
 pub(crate) async fn record_good_restore(
     tx: &mut Tx,
     id: &BackupId,
@@ -278,6 +283,8 @@ async fn mark_dependents_suspicious(tx: &mut Tx, failed: &Backup) -> Result<()> 
     Ok(())
 }
 
+/// Restores the backup into the temporary node, and puts the checks and the duration into `state`.
+/// Fails if a check has failed.
 async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let backup = backups::get(&cx.app, &state.backup).await?;
     let history = store::restore_test_results::list(
@@ -303,8 +310,8 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let assertions =
         store::assertions::of_cluster(&mut *cx.app.store.read().await?, &backup.cluster).await?;
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
-    let (restore_test, label) =
-        (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
+    let restore_test = Some(RestoreTestOptions { assertions: assertions.clone() });
+    let label = "drill".to_string();
     let replay = restore_tests::plan_wal_replay(&cx.app, &backup, storage, state.until).await?;
     let verb = StageRestore {
         plan,
@@ -354,6 +361,7 @@ pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
     mainstay_model::backup::ensure_checks_passed(checks)?;
     match checks.iter().find(|c| c.name.starts_with(assertion::CHECK_PREFIX) && !c.ok) {
         None => Ok(()),
+        // The assertion has not failed, so it could not run.
         Some(open) => {
             let reason = open.detail.trim_start_matches("not checked: ");
             Err(Error::failed(
@@ -398,9 +406,13 @@ pub(crate) fn temporary_node(
     }
 }
 
+/// Records in the backup that it has passed the test.
 async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
-    if let Some((storage, _)) = state.storage.as_ref().filter(|_| backup.may_have_intact_copy()) {
+    // If the backup had failed before, the damage is in the copies that were read then.
+    if let Some((storage, _)) = &state.storage
+        && backup.may_have_intact_copy()
+    {
         fail_other_copies(tx, &mut backup, storage).await?;
     }
     backup.restore_test =
@@ -411,7 +423,8 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
     backups::update(tx, &backup).await
 }
 
-/// Results of assertions that were removed since the last test are dropped.
+/// Replaces the backup's checks by those of this test that have the same name. All earlier results
+/// of assertions are dropped, as an assertion may have been removed since the last test.
 fn put_checks(backup: &mut Backup, state: &State) {
     let is_assertion_check = |c: &Check| {
         c.name.starts_with(assertion::CHECK_PREFIX) || c.name == assertion::SKIPPED_CHECK
@@ -422,7 +435,7 @@ fn put_checks(backup: &mut Backup, state: &State) {
     backup.checks.extend(state.checks.iter().cloned());
 }
 
-/// Adds the result to the history.
+/// Adds the result to the cluster's history of restore tests. A stuck operation has no result yet.
 async fn add_to_history(
     cx: &StepContext<App>,
     tx: &mut Tx,

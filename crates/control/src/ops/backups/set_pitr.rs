@@ -22,11 +22,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// `None` disables it.
+    /// The new setting. `None` disables point-in-time recovery (PITR).
     pub keeping: Option<PitrConfig>,
+    /// The previous setting, for an undo.
     pub before: Option<PitrConfig>,
-    /// Whether it was disabled before.
+    /// Whether this operation has enabled PITR that was disabled. Only then is a base backup made.
     pub began: bool,
+    /// The base backup, once it is made.
     pub base: Option<BackupId>,
     /// Storages in which the base backup may fail.
     #[serde(default)]
@@ -130,6 +132,8 @@ async fn record(
     Ok(before)
 }
 
+/// Starts or stops WAL archiving on the nodes. Does nothing if PITR is disabled both before and
+/// after the operation.
 async fn apply(cx: &StepContext<App>, state: &State, is_enabled: bool) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     if is_enabled {

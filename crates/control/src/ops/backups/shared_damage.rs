@@ -48,6 +48,8 @@ pub(crate) async fn find_repaired(
     .await
 }
 
+/// Runs the scrub, and returns the snapshots whose health has changed, except those of `backup`
+/// itself. The scrub is skipped if it would read no other snapshot.
 async fn check(
     cx: &StepContext<App>,
     backup: &Backup,
@@ -63,7 +65,7 @@ async fn check(
             .filter(|snapshot| snapshot.backup != backup.id)
             .collect()),
         Err(e) if e.code == ErrorCode::Cancelled => Err(e),
-        // The storage did not answer the question, so everything keeps its state.
+        // The storage could not be checked, so all snapshots keep their recorded state.
         Err(e) => {
             tracing::warn!(
                 "could not find out which other backups of {} use the same data: {e}",

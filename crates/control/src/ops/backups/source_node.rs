@@ -18,7 +18,9 @@ use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until the primary runs, or until waiting is no longer worth it. Returns its latest state.
+/// Waits until the primary runs, and returns its latest state. Also returns if the primary has no
+/// data, the cluster should not run, the operation is cancelled, or the primary's state has not
+/// changed for too long.
 pub async fn wait_for_primary(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -42,6 +44,8 @@ pub async fn wait_for_primary(
             changed_at = Instant::now();
         }
         let start_timeout = cx.app.options.node_start_timeout;
+        // A starting server may be recovering its data, so it gets much more time than one that is
+        // down.
         let timeout = if observation.state == EngineState::Starting {
             start_timeout * 5
         } else {
@@ -62,7 +66,8 @@ pub async fn wait_for_primary(
     }
 }
 
-/// The running, verified replica with the most data.
+/// Returns the running, verified replica with the most data. Replicas that have a phase, such as
+/// being added or removed, are left out.
 pub fn best_replica(app: &App, topology: &Topology) -> Option<NodeId> {
     let running =
         topology.replicas().filter(|n| n.phase.is_none()).map(|n| (n, app.observed(&n.id)));

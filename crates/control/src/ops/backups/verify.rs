@@ -29,8 +29,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub backup: BackupId,
-    /// The result for each copy: the bytes read, or the error.
+    /// The result for each copy: its storage, the bytes read or the error, and the time of the
+    /// read.
     pub results: Vec<(StorageId, Result<u64, Error>, Time)>,
+    /// How often the step `read_back` has run.
     #[serde(default)]
     pub tries: u32,
     /// The storages whose copies are verified; empty means all. In a listed storage, the cluster's
@@ -47,6 +49,7 @@ impl State {
         State { backup: backup.clone(), results: vec![], tries: 0, only, siblings: vec![] }
     }
 
+    /// Whether this copy is to be verified.
     fn asks_for(&self, copy: &StoredCopy) -> bool {
         self.only.is_empty() || self.only.contains(&copy.storage)
     }
@@ -96,6 +99,8 @@ impl Operation for Verify {
     }
 }
 
+/// Reads the copies, and collects the results in `state`. Fails with a transient error of a
+/// storage, so that the step is retried, until it has run [`TRIES`] times.
 async fn read_back(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let backup = backups::get(&cx.app, &state.backup).await?;
     state.tries += 1;
@@ -127,10 +132,14 @@ async fn read_back(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     }
     let transient_error =
         state.results.iter().filter_map(|(_, r, _)| r.as_ref().err()).find(|e| e.is_transient());
-    transient_error.filter(|_| state.tries < TRIES).map_or(Ok(()), |e| Err(e.clone()))
+    match transient_error {
+        Some(e) if state.tries < TRIES => Err(e.clone()),
+        _ => Ok(()),
+    }
 }
 
-/// Damaged or repaired data affects all backups that use it.
+/// Finds the other backups that share data with a copy that was found damaged or repaired, and puts
+/// their new health into `state.siblings`.
 async fn check_siblings(cx: &StepContext<App>, backup: &Backup, state: &mut State) -> Result<()> {
     state.siblings.clear();
     for (storage, result, _) in &state.results {
@@ -147,6 +156,7 @@ async fn check_siblings(cx: &StepContext<App>, backup: &Backup, state: &mut Stat
     Ok(())
 }
 
+/// Reads one copy, and returns the number of bytes read.
 async fn verify_copy(
     cx: &StepContext<App>,
     backup: &Backup,
@@ -184,7 +194,8 @@ async fn scrub(
         .map_or(Ok(scrubbed.bytes), |reason| Err(Error::integrity(reason)))
 }
 
-/// The storage was removed from Mainstay, which says nothing about the copy in it.
+/// Turns the `NotFound` of a storage that was removed from Mainstay into another error, so that it
+/// does not count as damage of the copy.
 fn explain_removed_storage(copy: &StoredCopy, e: Error) -> Error {
     match e.kind {
         ErrorKind::NotFound => Error::conflict(
@@ -195,10 +206,14 @@ fn explain_removed_storage(copy: &StoredCopy, e: Error) -> Error {
     }
 }
 
+/// Whether the result shows that the copy is good or damaged, and not only that it could not be
+/// read.
 fn is_conclusive(result: &Result<u64, Error>) -> bool {
     result.as_ref().err().is_none_or(shared_damage::means_damage)
 }
 
+/// Saves the results in the backup and its copies, in the other affected backups, and in the health
+/// of the storages.
 async fn record(tx: &mut Tx, state: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
     let storages: Vec<&str> = backup
@@ -207,6 +222,8 @@ async fn record(tx: &mut Tx, state: &State) -> Result<()> {
         .filter(|c| state.asks_for(c))
         .map(|c| c.storage_name.as_str())
         .collect();
+    // The results replace the earlier `verify` checks: all of them, or with `state.only` those of
+    // the listed storages.
     let is_unaffected = |c: &&Check| {
         c.name != "verify"
             || !state.only.is_empty()
@@ -296,6 +313,8 @@ async fn record_scrubs(tx: &mut Tx, state: &State, backup: &Backup) -> Result<()
     Ok(())
 }
 
+/// Fails if a copy is damaged or could not be read, or if there was no copy. Damage is reported
+/// first.
 fn conclude(state: &State) -> Result<()> {
     if state.results.is_empty() {
         return Err(Error::conflict(ErrorCode::NoCopy, "the backup has no stored copy to verify"));

@@ -22,8 +22,11 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
+    /// The storage as it is now. It keeps the old repositories, under another name.
     pub old: StorageId,
+    /// The ID of the storage that takes over the name and gets the new backups.
     pub new: StorageId,
+    /// The number of the new set of repositories, which is one more than the old one.
     pub edition: u32,
     /// How many clusters continue in new repositories.
     pub clusters: u64,
@@ -103,7 +106,8 @@ async fn check_storage(cx: &StepContext<App>, state: &State) -> Result<()> {
     }
 }
 
-/// An error if the key was already changed, or if the storage is not encrypted.
+/// Checks that the storage's key can be changed. Fails if it was already changed, if the storage is
+/// not writable or not encrypted, or if the name for the old storage is taken.
 pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
     storages::require_writable(row)?;
     if row.kind == mainstay_drivers::storage::REFLINK_KIND {
@@ -145,23 +149,24 @@ pub(crate) async fn switch(
 ) -> Result<u64> {
     let row = store::storages::get(tx, old).await?;
     may(tx, &row).await?;
-    let before =
+    let old_row =
         StorageRow { name: old_name(&row)?, followed_by: Some(new.clone()), ..row.clone() };
-    store::storages::update(tx, &before).await?;
-    let after = StorageRow {
+    store::storages::update(tx, &old_row).await?;
+    let new_row = StorageRow {
         id: new.clone(),
         edition: row.edition + 1,
         created_at: app.now(),
         ..row.clone()
     };
-    store::storages::insert(tx, &after).await?;
+    store::storages::insert(tx, &new_row).await?;
     if let Some(secret) =
         store::secrets::get(tx, app.store.sealer(), old.as_str(), CREDENTIALS_SECRET).await?
     {
         store::secrets::put(tx, app.store.sealer(), new.as_str(), CREDENTIALS_SECRET, &secret)
             .await?;
     }
-    rename_copies(tx, old, &before).await?;
+    rename_copies(tx, old, &old_row).await?;
+    // The clusters' lists of storages, the schedules and the WAL archives move to the new storage.
     crate::services::backups::cluster_storages::substitute(tx, old, new).await?;
     let mut affected = std::collections::BTreeSet::new();
     for mut schedule in store::schedules::of_storage(tx, &row.project, old).await? {
@@ -188,7 +193,7 @@ pub(crate) async fn switch(
     Ok(affected.len() as u64)
 }
 
-/// Copies repeat the name of their storage.
+/// Writes the old storage's new name into the backups' copies, which repeat it.
 async fn rename_copies(tx: &mut Tx, old: &StorageId, row: &StorageRow) -> Result<()> {
     let filter = BackupFilter { storage: Some(old.clone()), ..BackupFilter::default() };
     let mut paging = Paging::new(Some(500), None)?;
@@ -207,8 +212,8 @@ async fn rename_copies(tx: &mut Tx, old: &StorageId, row: &StorageRow) -> Result
     }
 }
 
-/// The new storage, before it is saved. Its repositories do not exist yet, and the old ones may be
-/// lost.
+/// Describes the new storage for the agent, before it is saved. It counts as holding no backups:
+/// its repositories do not exist yet, and the old ones may be lost.
 pub(crate) async fn new_spec(
     app: &App,
     state: &State,

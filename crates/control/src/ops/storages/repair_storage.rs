@@ -73,6 +73,7 @@ impl State {
         }
     }
 
+    /// Adds these snapshots to `damaged`, and those that are WAL also to `parts`.
     fn note(&mut self, damaged: &[SnapshotHealth]) {
         self.damaged.extend(damaged.iter().map(|snapshot| snapshot.backup.clone()));
         self.parts.extend(
@@ -123,6 +124,7 @@ impl Operation for RepairStorage {
     }
 }
 
+/// Repairs the repository of each cluster, and lists in `state` what is lost and what has failed.
 async fn repair_all(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     state.lost = vec![];
     state.failures = vec![];
@@ -153,7 +155,8 @@ async fn repair_all(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Records a permanent failure, so that the repair can go on with the rest.
+/// Records a permanent failure, so that the repair can go on with the rest. A transient error, a
+/// cancellation and a stuck child operation are returned instead.
 fn note_failure(state: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
     match result {
         Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => {
@@ -165,6 +168,8 @@ fn note_failure(state: &mut State, cluster: &Cluster, result: Result<()>) -> Res
     Ok(())
 }
 
+/// Repairs one cluster's repository: reads all its data, lets the storage rebuild what it can, and
+/// copies what is still damaged from other storages.
 async fn repair(cx: &StepContext<App>, cluster: &Cluster, state: &mut State) -> Result<()> {
     let app = &cx.app;
     let storage = state.storage.clone();
@@ -193,7 +198,8 @@ async fn repair(cx: &StepContext<App>, cluster: &Cluster, state: &mut State) -> 
         };
         note_failure(state, cluster, copied)?;
     }
-    // The damaged packs that the new copies have replaced are removed.
+    // If anything was copied, a second repair removes the damaged files that the copies have
+    // replaced.
     if list_damaged().await?.len() < still_damaged.len() {
         repair_repository(cx, cluster, &storage).await
     } else {
@@ -201,8 +207,8 @@ async fn repair(cx: &StepContext<App>, cluster: &Cluster, state: &mut State) -> 
     }
 }
 
-/// All data was read, which ends the alert about a scrub that failed. The read budget may not allow
-/// another scrub for weeks.
+/// If the last scrub has failed, records this full read as a new one, which ends the alert about
+/// that failure. The read budget may not allow another scrub for weeks.
 async fn count_as_scrub(
     app: &App,
     cluster: &Cluster,
@@ -228,6 +234,7 @@ async fn count_as_scrub(
     .await
 }
 
+/// Reads the snapshots that `filter` selects, and records their health.
 async fn scrub(
     cx: &StepContext<App>,
     cluster: &Cluster,
@@ -318,11 +325,12 @@ async fn wait_for_own_copy(cx: &StepContext<App>) -> Result<()> {
     Ok(())
 }
 
+/// Copies a damaged backup again from another storage, if it is still damaged and has a good copy.
 async fn copy_backup(cx: &StepContext<App>, damaged: &SnapshotHealth) -> Result<()> {
     let Some(backup) = backups::get(&cx.app, &damaged.backup).await.optional()? else {
         return Ok(());
     };
-    // The copy of an earlier backup may have stored the data again.
+    // Copying an earlier backup may already have replaced the data that both share.
     let is_still_damaged = |copy: &StoredCopy| copy.storage == damaged.storage && copy.is_damaged();
     if !backup.is_restorable() || !backup.copies.iter().any(is_still_damaged) {
         return Ok(());
@@ -340,8 +348,8 @@ async fn copy_from_another(
     submit::child::<CopyBackup>(cx, &key, &state).await.map(drop)
 }
 
-/// Storages cut their archives into parts at different places, so all parts of another one that
-/// overlap are copied.
+/// Replaces a damaged part of a WAL archive, and then deletes it. Storages cut their archives into
+/// parts at different places, so all overlapping parts of another storage are copied.
 async fn copy_part(
     cx: &StepContext<App>,
     cluster: &Cluster,

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub storage: StorageId,
+    /// The time whose versions of the objects become current again.
     pub as_of: Time,
     pub done: UndeleteReport,
 }
@@ -68,6 +69,8 @@ impl Operation for UndeleteStorage {
     }
 }
 
+/// Brings the objects back, and reads again what counted as damaged. Fails at the end if a
+/// repository was skipped because a new one has taken its place.
 async fn undelete(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let row = cx.app.storage(&state.storage).await?;
     state.done = call_agent(
@@ -117,8 +120,9 @@ async fn recheck(cx: &StepContext<App>, row: &StorageRow) -> Result<()> {
     Ok(())
 }
 
-/// Reopens the storage and its other editions in the same place. Without a last check, the next one
-/// is due at once.
+/// Removes the `as_of` time from the storage and from its other editions in the same place, so that
+/// they show the bucket as it is now. Their last health check is cleared, so that the next one is
+/// due at once.
 async fn reopen(tx: &mut Tx, state: &State) -> Result<()> {
     let row = store::storages::get(tx, &state.storage).await?;
     let place = serde_json::to_value(location::location_of(&row)?.with_as_of(None)?)
