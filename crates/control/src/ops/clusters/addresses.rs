@@ -1,5 +1,10 @@
 //! Assigns addresses to new nodes and endpoints: numbers from the store, free ports from the agent.
 //! They are recorded before anything listens.
+//!
+//! Each node and endpoint has a host number, which `in_block` turns into a loopback address. A
+//! cluster's read-write endpoint is called `"rw"`, and its read-only endpoint `"ro"`. A port that
+//! was found is claimed in `App::reserved_addresses`, so that no other operation takes it before
+//! the endpoint listens.
 
 use crate::{
     App,
@@ -46,17 +51,21 @@ const WILDCARD_EXTRA_PORTS: u16 = 8700;
 /// Addresses that are being assigned. Part of an operation's state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct AddressAssignment {
+    /// The nodes that get an address, which is `None` until [`AddressAssignment::take`] has run.
     pub nodes: Vec<(NodeId, Option<SocketAddress>)>,
     pub read_write: Option<SocketAddress>,
     pub read_only: Option<SocketAddress>,
 }
 
+/// The name under which the store records the host number of an endpoint.
 pub fn endpoint_owner(cluster: &ClusterId, endpoint: &str) -> String {
     format!("{cluster}/{endpoint}")
 }
 
 impl AddressAssignment {
-    /// Assigns an address to every node, and to these endpoints.
+    /// Assigns an address to every node, and to these endpoints. All get `port`, until
+    /// [`AddressAssignment::find_ports`] replaces it. There is no read-only endpoint unless the
+    /// gateway routes clients by the nodes' roles.
     pub async fn take(
         &mut self,
         app: &App,
@@ -147,9 +156,10 @@ impl AddressAssignment {
                     .map(|(address, _)| address.clone()),
             );
         }
-        // For a read-only endpoint that is added later, the port that the cluster listens on is
-        // taken like any other.
+        // When the read-write endpoint is assigned, a port that the cluster already listens on
+        // counts as free. When only a read-only endpoint is added, that port counts as taken.
         let may_reuse = self.read_write.is_some();
+        // Each entry is an address with its owner: a node, or the cluster for an endpoint.
         let nodes = self
             .nodes
             .iter_mut()
@@ -206,7 +216,8 @@ pub async fn pooled_route(app: &App, cluster: &Cluster) -> Result<PooledRoute> {
     Ok(PooledRoute { listen, pooler, pooler_upstream })
 }
 
-/// A port for the extra endpoint, at the address of `read_write`: `preferred_port`, or the next free one.
+/// Returns a port for the extra endpoint at the address of `read_write`: `preferred_port`, or the
+/// next free one.
 pub async fn extra_port(
     app: &App,
     cluster: &ClusterId,
@@ -240,6 +251,8 @@ pub async fn node_endpoints(app: &App, cluster: &ClusterId) -> Result<bool> {
         return Ok(false);
     }
     let mut claims = app.reserved_addresses.lock().await;
+    // Keep the endpoints of nodes that still exist. If the cluster's endpoint has moved, only the
+    // nodes of shards keep their ports.
     let mut endpoints = cluster.setup.node_endpoints.clone();
     let host = &cluster.read_write.host;
     endpoints.retain(|name, at| {
@@ -272,16 +285,19 @@ pub async fn node_endpoints(app: &App, cluster: &ClusterId) -> Result<bool> {
         }
     }
     let mut tx = app.store.begin_write().await?;
-    for mut node in nodes.into_iter().filter(|_| cluster.is_sharded()) {
-        if std::mem::replace(&mut node.address.port, endpoints[&node.name].port)
-            != node.address.port
-        {
-            store::nodes::update(&mut tx, &node).await?;
+    // The node of a shard listens at the port of its endpoint.
+    if cluster.is_sharded() {
+        for mut node in nodes {
+            let port = endpoints[&node.name].port;
+            if node.address.port != port {
+                node.address.port = port;
+                store::nodes::update(&mut tx, &node).await?;
+            }
         }
     }
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-    let is_changed =
-        std::mem::replace(&mut row.setup.node_endpoints, endpoints) != row.setup.node_endpoints;
+    let is_changed = row.setup.node_endpoints != endpoints;
+    row.setup.node_endpoints = endpoints;
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await.map(|()| is_changed)
 }
@@ -299,6 +315,8 @@ pub async fn forget_node(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Res
     store::nodes::delete(tx, node).await
 }
 
+/// Moves `address` to the next port that is free on every reachable host and is not in `taken`. A
+/// port that `node` or the endpoint of `cluster` already uses counts as free.
 async fn find_port(
     app: &App,
     address: &mut SocketAddress,
@@ -332,6 +350,7 @@ async fn find_port(
             }
             address.port = reply.port;
         }
+        // One host has changed the port, so the hosts before it must check the new one.
         if hosts.len() > 1 && address.port != preferred_port {
             continue;
         }

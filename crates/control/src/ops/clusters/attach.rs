@@ -17,10 +17,14 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// Whether the cluster is being attached. `false` if only its address changes: then a failure
+    /// does not remove it.
     pub is_new: bool,
 }
 
 impl State {
+    /// A state for `create_cluster::ready` and `create_cluster::forget`. Only its cluster matters,
+    /// because an attached cluster gets no addresses.
     fn as_created(&self) -> create_cluster::State {
         create_cluster::State {
             cluster: self.cluster.clone(),

@@ -28,7 +28,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// All settings that the cluster is to have, not only the changed ones.
     pub settings: BTreeMap<String, String>,
+    /// The previous settings, for an undo.
     pub before: BTreeMap<String, String>,
     pub restart_needed: bool,
     /// Whether settings that are not set use the server's own defaults instead of Mainstay's;
@@ -38,6 +40,8 @@ pub struct State {
     /// Why Mainstay chose these values; `None` keeps the reasons as they are.
     #[serde(default)]
     pub reasons: Option<BTreeMap<String, String>>,
+    /// The cluster's previous setup, from which an undo takes the fields that this operation
+    /// changes.
     #[serde(default)]
     pub before_setup: Option<ClusterSetup>,
     /// Settings that the servers refused to start with, if this operation returns to the previous
@@ -116,7 +120,7 @@ impl Operation for Configure {
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
-        forget(tx, state).await
+        undo_record(tx, state).await
     }
 
     async fn finished(
@@ -137,6 +141,7 @@ impl Operation for Configure {
     }
 }
 
+/// Saves the new settings, and keeps the previous ones in `state`.
 async fn record(tx: &mut Tx, state: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     state.before_setup = Some(cluster.setup.clone());
@@ -147,7 +152,7 @@ async fn record(tx: &mut Tx, state: &mut State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-async fn forget(tx: &mut Tx, state: &State) -> Result<()> {
+async fn undo_record(tx: &mut Tx, state: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     cluster.settings.clone_from(&state.before);
     // The rest, such as the expiry of a copy, may have been changed meanwhile.
@@ -159,12 +164,12 @@ async fn forget(tx: &mut Tx, state: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-/// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns
-/// whether a setting needs a restart.
+/// Applies the saved settings to all nodes. Returns whether a setting needs a restart.
 async fn apply(cx: &StepContext<App>, state: &State) -> Result<bool> {
     configure(cx, &topology::load(&cx.app, &state.cluster).await?).await
 }
 
+/// Applies the previous settings to all nodes. The store still has the new ones at this point.
 async fn restore_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
     let mut topology = topology::load(&cx.app, &state.cluster).await?;
     topology.cluster.settings.clone_from(&state.before);
@@ -172,6 +177,8 @@ async fn restore_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
     configure(cx, &topology).await.map(drop)
 }
 
+/// Applies the settings in `topology` to all nodes, and returns whether a setting needs a restart.
+/// Replicas come first: some engines refuse a replica whose limits are lower than its primary's.
 pub(crate) async fn configure(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     let mut restart = false;
     for node in topology.replicas_first() {
@@ -181,7 +188,8 @@ pub(crate) async fn configure(cx: &StepContext<App>, topology: &Topology) -> Res
     Ok(restart)
 }
 
-/// The alert about refused settings stays until a user changes the settings.
+/// Raises the alert about refused settings if this operation has reverted such settings. Any other
+/// change of the settings clears it.
 async fn update_alert(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let kind = AlertKind::SettingsRefused;
     let now = cx.app.now();

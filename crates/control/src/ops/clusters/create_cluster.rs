@@ -28,8 +28,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// The port at which the search for free ports begins.
     pub default_port: u16,
+    /// The addresses of the nodes and endpoints, which the first two steps fill in.
     pub placing: AddressAssignment,
+    /// Whether the cluster gets a read-only endpoint.
     pub with_read_only: bool,
 }
 
@@ -105,6 +108,7 @@ impl Operation for CreateCluster {
     }
 }
 
+/// Assigns addresses to the nodes and endpoints, in `state.placing`.
 pub(crate) async fn take(app: &App, tx: &mut Tx, state: &mut State) -> Result<()> {
     let nodes = store::nodes::of_cluster(tx, &state.cluster).await?;
     state.placing.nodes = nodes.into_iter().map(|n| (n.id, None)).collect();
@@ -112,6 +116,7 @@ pub(crate) async fn take(app: &App, tx: &mut Tx, state: &mut State) -> Result<()
     state.placing.take(app, tx, &state.cluster, state.default_port, endpoints).await
 }
 
+/// Saves the addresses of `state.placing` in the rows of the cluster and its nodes.
 pub(crate) async fn record(tx: &mut Tx, state: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     for mut node in store::nodes::of_cluster(tx, &state.cluster).await? {
@@ -125,6 +130,8 @@ pub(crate) async fn record(tx: &mut Tx, state: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
+/// Sets up what the nodes need before their first start: ports, tunnels between their hosts,
+/// directories and certificates.
 pub(crate) async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     addresses::node_endpoints(&cx.app, cluster).await?;
     tunnels::connect(&cx.app, cluster).await?;
@@ -135,6 +142,8 @@ pub(crate) async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Resul
     certificates::install(&cx.app, &topology.cluster, &topology.nodes).await
 }
 
+/// Creates an empty database on each primary and starts it. The primaries of shards then form one
+/// cluster.
 pub(crate) async fn start_primary(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     for node in topology.primaries() {
@@ -147,6 +156,7 @@ pub(crate) async fn start_primary(cx: &StepContext<App>, cluster: &ClusterId) ->
     }
 }
 
+/// Lets the other nodes join the primary and copy its data.
 pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     let mut joins = vec![];
@@ -169,8 +179,9 @@ pub(crate) async fn seed_replicas(cx: &StepContext<App>, cluster: &ClusterId) ->
     }
 }
 
-/// The endpoint routes only to nodes without a phase. New nodes keep their phase until `ready`, so
-/// the route is built from a copy of the topology in which the phases are cleared.
+/// Opens the endpoint. The endpoint routes only to nodes without a phase. New nodes keep their
+/// phase until `ready`, so the route is built from a copy of the topology in which the phases are
+/// cleared.
 pub(crate) async fn open_endpoint(cx: &StepContext<App>, state: &State) -> Result<()> {
     let mut topology = topology::load(&cx.app, &state.cluster).await?;
     topology.nodes.iter_mut().for_each(|n| n.phase = None);
@@ -178,6 +189,7 @@ pub(crate) async fn open_endpoint(cx: &StepContext<App>, state: &State) -> Resul
     probe::probe_cluster(&cx.app, &topology).await.map(drop)
 }
 
+/// Clears the phase of the cluster and its nodes, which marks them as created.
 pub(crate) async fn ready(tx: &mut Tx, state: &State) -> Result<()> {
     for mut node in store::nodes::of_cluster(tx, &state.cluster).await? {
         node.phase = None;

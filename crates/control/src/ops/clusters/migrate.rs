@@ -3,7 +3,8 @@
 //! writable until the cutover. A dump is loaded in the same way, without a source.
 //!
 //! Until clients are let in, everything can be undone: the cluster is emptied and the source takes
-//! writes again. Messages are moved and not copied, so their move is a point of no return too.
+//! writes again. The messages of a message broker are moved and not copied, so their move is a
+//! point of no return too.
 
 use crate::{
     App,
@@ -36,13 +37,13 @@ use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The kind of secret that the password of a source is, until the migration has ended. The cluster
-/// owns it.
+/// The kind of secret under which the source's password is stored until the migration has ended.
+/// The cluster owns the secret.
 pub const PASSWORD: &str = "migration source";
 
-/// The step that ends when a user says so.
+/// The step in which a live migration waits until a user requests the cutover.
 pub const WAIT: &str = "wait_for_cutover";
-/// A cutover that did not succeed waits here for the next one.
+/// The step that stops writes at the source. After a failed cutover, it waits for the next one.
 pub const STOP: &str = "stop_writes";
 /// The step that takes the messages out of the source.
 pub const DRAIN: &str = "drain_source";
@@ -61,11 +62,15 @@ pub struct State {
     pub cluster: ClusterId,
     /// The source, without its password. `None` loads the dump that was uploaded.
     pub source: Option<SourceDatabase>,
+    /// The engine's words for what it stores, such as tables and rows, for the summary.
     #[serde(default)]
     pub nouns: Option<MigrationNouns>,
-    /// `None` for a dump. Earlier releases did not store it, and made every source read-only.
+    /// What the migration does to the source. `None` for a dump. Earlier releases did not store it,
+    /// and made every source read-only.
     #[serde(default)]
     pub source_effect: Option<SourceEffect>,
+    /// Whether the user trusts the source. A failed check that guards against a malicious source is
+    /// then only a warning.
     pub trusts_source: bool,
     /// Whether the source is followed while it is written to.
     pub is_live: bool,
@@ -73,6 +78,8 @@ pub struct State {
     pub cuts_over: bool,
     /// The source's state before the migration, which the engine restores afterwards.
     pub before: Option<String>,
+    /// The marker that the agent returned when writes were stopped. With it, the comparison detects
+    /// later writes at the source.
     pub mark: String,
     pub tables: Option<u64>,
     #[serde(default)]
@@ -81,7 +88,9 @@ pub struct State {
     pub notes: Vec<String>,
     /// The command that allows writes at the source again.
     pub to_allow_writes: Option<String>,
+    /// When writes were stopped at the source.
     pub read_only_since: Option<Time>,
+    /// When clients were let into the cluster.
     pub open_since: Option<Time>,
     /// Whether the source has messages that are yet to be moved to the cluster.
     #[serde(default)]
@@ -110,6 +119,7 @@ impl State {
         }
     }
 
+    /// Takes over the counts and notes about the data that has arrived in the cluster.
     fn record(&mut self, arrived: MigratedData) {
         self.tables = Some(arrived.tables);
         self.rows = arrived.rows;
@@ -211,6 +221,7 @@ impl Operation for Migrate {
             Effect::Compare => compare(cx, state, plan).await.map(|arrived| state.record(arrived)),
             Effect::DrainSource => drain(cx, state, plan).await,
             Effect::OpenEndpoint => {
+                // A drain that has finished clears this flag, so a user has skipped that step.
                 if state.drains_source {
                     let skipped = "the move of the messages was skipped; those that were not \
                                    moved are still at the source";
@@ -305,7 +316,8 @@ impl Operation for Migrate {
         node_steps::set_phase(tx, &state.cluster, None).await
     }
 
-    /// While it is stuck, the password is still needed to allow writes at the source again.
+    /// Deletes the request for the cutover and the source's password. A stuck operation keeps both,
+    /// as it needs the password to allow writes at the source again.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -349,7 +361,8 @@ async fn source(cx: &StepContext<App>, state: &State) -> Result<SourceDatabase> 
     Ok(SourceDatabase { password: password.unwrap_or_else(|| Secret::new("")), ..source })
 }
 
-/// Clients may have written to the cluster since the user's own check.
+/// Checks again that the migration is possible, because clients may have written to the cluster
+/// since the user's own check. Also records the source's state.
 async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
     let source = if state.source.is_some() { Some(source(cx, state).await?) } else { None };
@@ -362,6 +375,7 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the data of the source and the cluster differ. Returns what has arrived in the cluster.
 async fn compare(cx: &StepContext<App>, state: &mut State, plan: NodePlan) -> Result<MigratedData> {
     let mark = state.mark.clone();
     let before = state.before.clone();
@@ -380,7 +394,8 @@ async fn compare(cx: &StepContext<App>, state: &mut State, plan: NodePlan) -> Re
     Ok(compared.arrived)
 }
 
-/// A failure leaves the operation stuck, with the messages divided between both sides.
+/// Moves the messages from the source to the cluster. A failure leaves the operation stuck, with
+/// the messages divided between both sides.
 async fn drain(cx: &StepContext<App>, state: &mut State, plan: NodePlan) -> Result<()> {
     let verb = DrainSource { plan, source: source(cx, state).await?, mark: state.mark.clone() };
     let moved = call_agent(cx, verb).await.map_err(|e| {
@@ -426,6 +441,7 @@ async fn wait_for_cutover(
         let is_wanted = state.cuts_over || is_requested;
         if is_wanted || poll.is_multiple_of(POLLS_PER_LAG_CHECK) {
             let lag = cx.app.agent.call(&verb).await;
+            // The cutover is offered to users while the source answers and none is requested.
             let is_offered = !is_wanted && lag.is_ok();
             let status = match lag {
                 Ok(bytes) if is_wanted && bytes < MAX_CUTOVER_LAG_BYTES => break,
@@ -477,6 +493,7 @@ async fn cut_over_source(
         wait_for_cutover(cx, state, topology, failed).await?;
         let name = replication_name(&cx.operation);
         let attempt = async {
+            // The full comparison runs while the source still takes writes.
             let verified = call_agent(
                 cx,
                 VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() },
@@ -502,6 +519,7 @@ async fn cut_over_source(
         };
         let error = match attempt.await {
             Ok(()) => return Ok(()),
+            // An automatic cutover is not tried again, and neither is one whose data differs.
             Err(e) if state.cuts_over || cx.is_cancelled() || e.kind == ErrorKind::Integrity => {
                 return Err(e);
             }
@@ -521,6 +539,7 @@ async fn cut_over_source(
 }
 
 /// Withdraws the request, so that a failed cutover does not happen later, when nobody expects it.
+/// Returns when and why it failed.
 async fn cancel_cutover(cx: &StepContext<App>, error: Error) -> Result<(Time, String)> {
     tracing::info!(operation = %cx.operation, "the cutover failed: {error}");
     let mut tx = cx.app.store.begin_write().await?;
@@ -529,7 +548,8 @@ async fn cancel_cutover(cx: &StepContext<App>, error: Error) -> Result<(Time, St
     Ok((cx.app.now(), error.message))
 }
 
-/// Clients already use the cluster, so a source that is gone is no failure.
+/// Removes what the live migration created at the source. Clients already use the cluster, so an
+/// error of the source becomes a note, and not a failure.
 async fn clean_source(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
     let name = replication_name(&cx.operation);
     let verb = CleanSource {

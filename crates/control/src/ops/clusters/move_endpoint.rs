@@ -19,9 +19,11 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// The new addresses of the endpoints.
     pub placing: AddressAssignment,
-    /// The previous addresses.
+    /// The previous addresses of the read-write and the read-only endpoint.
     pub before: Option<(SocketAddress, Option<SocketAddress>)>,
+    /// The previous endpoints of single nodes, by node name.
     #[serde(default)]
     pub nodes_before: BTreeMap<String, SocketAddress>,
     /// The port of the extra endpoint at the new address, if that endpoint is on.
@@ -32,6 +34,7 @@ pub struct State {
 }
 
 impl State {
+    /// Gives `cluster` its previous addresses again. It does not save the cluster.
     fn put_back(&self, cluster: &mut Cluster) -> Result<()> {
         let before = self
             .before

@@ -29,15 +29,19 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
-    /// `None`: the nodes share the machine.
+    /// The new size. `None`: the nodes share the machine.
     pub size: Option<SizePlan>,
+    /// The settings for the new size.
     pub configure: configure::State,
     /// The previous settings, for an undo.
     pub configured_before: configure::State,
     pub size_before: Option<SizePlan>,
+    /// The previous sizes of nodes that had their own. A resize gives all nodes the same size.
     pub node_sizes_before: BTreeMap<NodeId, NodeSize>,
-    /// The changes that were waiting for a maintenance window.
+    /// A resize to another size that was waiting for a maintenance window. This operation drops it,
+    /// and an undo brings it back.
     pub maintenance_before: Option<PlannedMaintenance>,
+    /// The primary before the restart, which an undo promotes again.
     pub primary_before: Option<NodeId>,
     pub restart_needed: bool,
 }
@@ -95,7 +99,8 @@ impl Operation for Resize {
         change(tx, &state.cluster, |setup| {
             state.size_before = std::mem::replace(&mut setup.plan, state.size.clone());
             state.node_sizes_before = std::mem::take(&mut setup.node_sizes);
-            // The planned resize that this one carries out is not tried again.
+            // Any planned resize is dropped. It is kept for an undo unless it is the one that this
+            // operation carries out, which must not be tried again.
             state.maintenance_before =
                 setup.maintenance.take_if(|planned| planned.size.is_some()).filter(|planned| {
                     planned.size.as_ref().filter(|size| !size.shared) != state.size.as_ref()
@@ -109,7 +114,8 @@ impl Operation for Resize {
         match step {
             UndoEffect::Raise => apply_limits(cx, state, |old, _| old).await,
             UndoEffect::Configure => {
-                // The nodes get their own settings back with the others.
+                // Nodes with their own size have their own settings, so those sizes are restored
+                // before the settings are applied.
                 let mut tx = cx.app.store.begin_write().await?;
                 change(&mut tx, &state.cluster, |setup| {
                     setup.node_sizes.clone_from(&state.node_sizes_before)
@@ -167,6 +173,7 @@ impl Operation for Resize {
     }
 }
 
+/// Applies `change` to the cluster's stored setup.
 pub(crate) async fn change(
     tx: &mut Tx,
     cluster: &ClusterId,
@@ -177,7 +184,7 @@ pub(crate) async fn change(
     store::clusters::update(tx, &cluster).await
 }
 
-/// Returns whether a node needs a restart.
+/// Applies settings in a child operation with this `key`. Returns whether a node needs a restart.
 async fn configure(cx: &StepContext<App>, key: &str, state: &configure::State) -> Result<bool> {
     let result = child::<configure::Configure>(cx, key, state).await?;
     Ok(serde_json::from_value::<output::ClusterConfigured>(result)
@@ -201,6 +208,7 @@ async fn restart_back(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> 
     Ok(())
 }
 
+/// The CPU and memory limits of a node of this size. A shared size, or none, has no limits.
 pub(crate) fn limits(size: Option<&SizePlan>) -> ResourceLimits {
     size.filter(|size| !size.shared).map_or(ResourceLimits::NONE, |size| ResourceLimits {
         cpus: size.cpus,
@@ -215,8 +223,8 @@ fn larger_limits(old: ResourceLimits, new: ResourceLimits) -> ResourceLimits {
     }
 }
 
-/// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by
-/// the task `limits`.
+/// Sets the limits of each node to what `choose` makes of its old and its new limits. Only a
+/// transient error fails the step: a host that cannot set limits is reported by the task `limits`.
 async fn apply_limits(
     cx: &StepContext<App>,
     state: &State,

@@ -11,8 +11,8 @@ use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
-/// Without the passwords, as the journal must not contain secrets. The previous one is encrypted in
-/// the store.
+/// The state has no passwords, as the journal must not contain secrets. The previous one is
+/// encrypted in the store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
@@ -28,6 +28,8 @@ steps! {
 
 pub struct Rotate;
 
+/// The kind of secret that holds the previous password, for an undo. The last step overwrites it
+/// with an empty one.
 const BEFORE: &str = "user_password_before";
 
 impl Operation for Rotate {
@@ -53,7 +55,8 @@ impl Operation for Rotate {
     ) -> Result<()> {
         let topology = topology::load(&cx.app, &state.cluster).await?;
         apply(cx, state, topology.accounts.clone()).await?;
-        // A pooler that does not take it now is shown with the cluster, and gets it later.
+        // A failure of the connection pooler does not fail the step: it is shown with the cluster,
+        // and the pooler gets the password later.
         let _ = crate::services::clusters::pooling::ensure_running(&cx.app, &topology).await;
         Ok(())
     }
@@ -115,6 +118,7 @@ impl Operation for Rotate {
     }
 }
 
+/// Returns the stored accounts with the password from before this operation.
 async fn previous_accounts(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<Accounts> {
     let sealer = cx.app.store.sealer();
     let mut accounts = store::accounts::get(tx, sealer, &state.cluster).await?;

@@ -32,7 +32,7 @@ impl Operation for SetAllowList {
     const WORDING: Wording =
         Wording::new("Apply allow-list", "could not change the allow-list of {}")
             .progress("Applying the allow-list of {}", "Applied the allow-list of {}");
-    /// Nobody who is to be locked out stays in until a backup has ended.
+    /// This lock lets the change run during a backup, so that blocked clients are cut off at once.
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 

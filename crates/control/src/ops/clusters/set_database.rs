@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub name: String,
+    /// `true` creates the database, `false` deletes it.
     pub wanted: bool,
+    /// The backup that was made before the deletion.
     pub backup: Option<BackupId>,
     #[serde(default)]
     pub skips_backup: bool,

@@ -26,7 +26,7 @@ use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Without passwords, as the journal must not contain secrets.
+/// The state has no passwords, as the journal must not contain secrets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
@@ -43,6 +43,7 @@ pub struct State {
     pub disconnects: bool,
 }
 
+/// The time after a rotation during which both the old and the new password are valid.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Overlap {
     pub seconds: u32,
@@ -204,7 +205,8 @@ impl Operation for SetDbUser {
     }
 }
 
-/// The sentence about a failed operation names only its cluster.
+/// Adds the user's name to an error, because the message of a failed operation names only its
+/// cluster.
 fn name_user(error: Error, user: &str) -> Error {
     Error { message: format!("for user {user}, {}", error.message), ..error }
 }
@@ -238,6 +240,8 @@ impl State {
     }
 }
 
+/// Saves the changed account, and keeps the previous one as a secret for an undo. The nodes are not
+/// told yet.
 async fn record(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
     let before = store::accounts::get(tx, app.store.sealer(), &state.cluster)
         .await?
@@ -260,6 +264,7 @@ async fn record(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
             }
             before.without_old_password()
         }
+        // Enable, disable or delete. A deletion only disables the user at this step.
         (change, Some(before)) => DbAccount {
             user: DbUser { disabled: change != Change::Enable, ..before.user },
             ..before
@@ -286,7 +291,7 @@ fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
     }
 }
 
-/// Without an overlap every earlier password ends at once.
+/// Gives the account a new password. Without an overlap, every earlier password ends at once.
 fn rotate_password(before: DbAccount, overlap: Option<&Overlap>, now: Time) -> Result<DbAccount> {
     let password = app::new_password();
     let Some(overlap) = overlap else {
@@ -300,7 +305,8 @@ fn rotate_password(before: DbAccount, overlap: Option<&Overlap>, now: Time) -> R
     ))
 }
 
-/// A user has at most two passwords, and clients may still use the old one.
+/// Fails if the user still has the old password of its last rotation. A user has at most two
+/// passwords, and clients may still use the old one.
 pub(crate) fn check_no_overlap(user: &DbUser) -> Result<()> {
     let Some(until) = user.old_password_until else { return Ok(()) };
     let sentence = format!(
@@ -312,11 +318,13 @@ pub(crate) fn check_no_overlap(user: &DbUser) -> Result<()> {
     Err(Error::conflict(ErrorCode::OverlapRunning, sentence).with_hint(hint).with_action(end))
 }
 
+/// The error for a user name that is taken.
 pub(crate) fn exists(name: &str) -> Error {
     let sentence = format!("the cluster has a user \"{}\" already", sanitize(name));
     Error::conflict(ErrorCode::NameTaken, sentence).with_field("name")
 }
 
+/// Returns the account that [`record`] kept for an undo. `None` if the user did not exist.
 async fn previous_account(
     app: &App,
     conn: &mut sqlx::AnyConnection,
@@ -328,6 +336,8 @@ async fn previous_account(
         .ok_or_else(|| Error::internal("the previous account is missing"))
 }
 
+/// Like [`apply`], with `account` in place of the stored one. `None` removes the user from the
+/// nodes.
 async fn apply_as(
     cx: &StepContext<App>,
     mut topology: Topology,
@@ -338,15 +348,17 @@ async fn apply_as(
     apply(cx, &topology, name).await
 }
 
-/// The rules of each node limit a user before it exists, and until it is gone. Sessions are ended
-/// when it can no longer log in.
+/// Makes the user on the nodes match `topology`. The nodes get the access rules of an enabled user
+/// first, so that it never exists without them. They get the rules again after the change on the
+/// primary, which ends the sessions of a user that can no longer log in.
 async fn apply(cx: &StepContext<App>, topology: &Topology, name: &str) -> Result<()> {
     if topology.accounts.find(name).is_some_and(|account| !account.user.disabled) {
         enforce(cx, topology, name).await?;
     }
     call_agent(cx, ApplyUser { plan: topology.primary_plan()?, name: name.into() }).await?;
     enforce(cx, topology, name).await?;
-    // A pooler that does not take it now is shown with the cluster, and gets it later.
+    // A failure of the connection pooler does not fail the step: it is shown with the cluster, and
+    // the pooler gets the user later.
     let _ = pooling::ensure_running(&cx.app, topology).await;
     Ok(())
 }
@@ -358,6 +370,7 @@ async fn disconnect(cx: &StepContext<App>, topology: &Topology, name: &str) -> R
     Ok(())
 }
 
+/// Gives every node the part of the user that is not replicated, such as its access rules.
 async fn enforce(cx: &StepContext<App>, topology: &Topology, name: &str) -> Result<()> {
     for node in topology.primary_first() {
         call_agent(cx, EnforceUser { plan: topology.plan(node)?, name: name.into() }).await?;

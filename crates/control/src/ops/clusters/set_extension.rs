@@ -21,6 +21,7 @@ pub struct State {
     #[serde(default)]
     pub database: Option<String>,
     pub name: String,
+    /// `true` creates the extension, `false` removes it.
     pub wanted: bool,
     /// Whether the extension existed before.
     pub was: bool,
@@ -106,6 +107,7 @@ pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<V
     }
 }
 
+/// Fills in `state.was` and `state.preload` from the primary's list of extensions.
 async fn read_state(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
     let extensions = list(&cx.app, plan, state.database.as_deref()).await?;
@@ -116,8 +118,10 @@ async fn read_state(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     Ok(())
 }
 
+/// Adds the extension's library to those that the server loads at start, or removes it. Sets
+/// `state.before` only if that changes the settings.
 async fn record(tx: &mut Tx, state: &mut State) -> Result<()> {
-    // The cluster's own database may still need the library.
+    // After a removal from another database, the cluster's own may still need the library.
     if !state.preload || (state.database.is_some() && !state.wanted) {
         return Ok(());
     }
@@ -139,7 +143,8 @@ async fn record(tx: &mut Tx, state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Sends the stored settings to all nodes, or `others`.
+/// Sends the stored settings to all nodes, or `others` if given. Does nothing if this operation has
+/// not changed the settings.
 async fn send_settings(
     cx: &StepContext<App>,
     state: &State,
@@ -153,6 +158,7 @@ async fn send_settings(
     configure::configure(cx, &topology).await.map(drop)
 }
 
+/// Creates the extension on the primary if `wanted`, and otherwise removes it.
 async fn set(cx: &StepContext<App>, state: &State, wanted: bool) -> Result<()> {
     let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
     let name = state.name.clone();

@@ -1,4 +1,7 @@
 //! Turn a cluster's extra endpoint on or off. Its port stays the same while it is on.
+//!
+//! The extra endpoint is a further port at the address of the read-write endpoint, for a second
+//! protocol of the engine.
 
 use crate::{
     App,
@@ -17,7 +20,9 @@ pub struct State {
     pub cluster: ClusterId,
     /// The port at which the search for a free one begins; `None` turns the endpoint off.
     pub wished_port: Option<u16>,
+    /// The port before this operation; `None` if the endpoint was off.
     pub before: Option<u16>,
+    /// The port that the first step has chosen; `None` if the endpoint is turned off.
     pub after: Option<u16>,
 }
 
@@ -55,7 +60,8 @@ impl Operation for SetExtraEndpoint {
                 if cx.app.agent.is_single_host() {
                     return Ok(());
                 }
-                // A host that has trouble with its tunnels must not keep the endpoint open.
+                // The problems of single hosts that this returns are dropped, so that a host with
+                // broken tunnels cannot keep the endpoint open.
                 tunnels::update(&cx.app).await.map(drop)
             }
         }

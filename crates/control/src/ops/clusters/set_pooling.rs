@@ -20,7 +20,9 @@ pub struct State {
     pub cluster: ClusterId,
     /// The pool's mode and size. `None` disables pooling.
     pub wanted: Option<(PoolMode, u32)>,
+    /// The setting before this operation, for an undo.
     pub before: Option<Pooling>,
+    /// The new setting with its ports, as the first step has chosen it.
     pub after: Option<Pooling>,
 }
 
@@ -50,7 +52,7 @@ impl Operation for SetPooling {
         match step {
             Effect::FindPorts => choose(cx, state).await,
             Effect::Apply => {
-                // An agent ends the pooler of a route that has none.
+                // If the new route has no pooling, the agents stop the pooler by themselves.
                 let topology = apply(cx, &state.cluster, |cluster| {
                     cluster.setup.pooling.clone_from(&state.after)
                 })
@@ -70,7 +72,7 @@ impl Operation for SetPooling {
         record(tx, &state.cluster, |cluster| cluster.setup.pooling.clone_from(&state.after)).await
     }
 
-    /// The task `pooling` brings the poolers in line.
+    /// Restores only the routes. The task `pooling` then starts or reconfigures the poolers.
     async fn undo(
         &self,
         UndoEffect::Apply: UndoEffect,

@@ -33,7 +33,8 @@ impl Operation for SetTls {
         Wording::new("Change TLS requirement", "could not change the TLS requirement of {}")
             .named("change TLS requirement")
             .progress("Changing the TLS requirement of {}", "Changed the TLS requirement of {}");
-    /// Clients that were locked out by mistake do not wait until a backup has ended.
+    /// This lock lets the change run during a backup, so that clients that were locked out by
+    /// mistake do not have to wait.
     const LOCK: LockMode = LockMode::ExclusiveWithShared;
     const PREEMPTIBLE: bool = true;
 
@@ -86,7 +87,7 @@ impl Operation for SetTls {
     }
 }
 
-/// Returns the setting that it replaces.
+/// Saves the setting, and returns the previous one.
 async fn record(tx: &mut Tx, cluster: &ClusterId, require_tls: bool) -> Result<bool> {
     let mut cluster = store::clusters::get(tx, cluster).await?;
     let before = std::mem::replace(&mut cluster.setup.require_tls, require_tls);
@@ -94,6 +95,8 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, require_tls: bool) -> Result<b
     Ok(before)
 }
 
+/// Sets the routes with `require_tls` in place of the stored value, because an undo applies the old
+/// value before it saves it.
 async fn apply(cx: &StepContext<App>, cluster: &ClusterId, require_tls: bool) -> Result<()> {
     let mut topology = topology::load(&cx.app, cluster).await?;
     topology.cluster.setup.require_tls = require_tls;

@@ -16,11 +16,12 @@ use mainstay_model::{
 use mainstay_operations::{StepContext, Tx};
 use mainstay_store as store;
 
+/// The cluster's engine version and settings, which this module calls a release.
 pub fn release_of(cluster: &Cluster) -> VersionConfig {
     VersionConfig { version: cluster.version.clone(), settings: cluster.settings.clone() }
 }
 
-/// The node as it is with this version.
+/// Returns `plan` with the version and settings of `release`.
 fn plan_with(plan: NodePlan, release: &VersionConfig) -> NodePlan {
     NodePlan { version: release.version.clone(), settings: release.settings.clone(), ..plan }
 }
@@ -37,12 +38,14 @@ async fn record(tx: &mut Tx, cluster: &ClusterId, release: &VersionConfig) -> Re
 struct PreUpgradeData<'a> {
     release: &'a VersionConfig,
     node: &'a NodeId,
+    /// The name of the directory in which `node` keeps the data.
     label: String,
-    /// When clients were paused. It has no later writes.
+    /// When clients were paused. The data has no later writes. `None` means now.
     since: Option<Time>,
 }
 
 /// Records what was replaced, so that it can be brought back, and ends the WAL archive of its data.
+/// Also clears the cluster's phase.
 async fn keep(
     cx: &StepContext<App>,
     tx: &mut Tx,

@@ -41,6 +41,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// Whether a final backup is made.
     pub final_backup: bool,
     /// Whether the backups from before the final one stay.
     pub keep_backups: bool,
@@ -48,8 +49,11 @@ pub struct State {
     /// or for ever without one.
     #[serde(default)]
     pub bin_days: Option<i64>,
+    /// The cluster's desired state before the deletion, for an undo.
     pub wanted_before: Option<DesiredState>,
+    /// The nodes to remove, as the step `mark` found them.
     pub nodes: Vec<NodeId>,
+    /// The final backup, once it is made.
     pub backup: Option<mainstay_model::BackupId>,
     /// Storages that refused the deletion, and why.
     #[serde(default)]
@@ -153,6 +157,7 @@ impl Operation for DeleteCluster {
             state.wanted_before.unwrap_or(DesiredState::Running),
         )
         .await?;
+        // With a final backup, the undo of that step clears the phase.
         if state.final_backup {
             Ok(())
         } else {
@@ -202,7 +207,7 @@ impl Operation for DeleteCluster {
     }
 }
 
-/// The endpoint of a stopped cluster stays closed.
+/// Restores the endpoint when the deletion is undone. That of a stopped cluster stays closed.
 async fn reopen(cx: &StepContext<App>, state: &State) -> Result<()> {
     match state.wanted_before {
         Some(DesiredState::Stopped) => {
@@ -222,6 +227,8 @@ async fn remove_nodes(cx: &StepContext<App>, state: &State) -> Result<()> {
     destroy::remove_cluster_nodes(cx, &cluster, &state.nodes).await
 }
 
+/// Deletes from the storages everything but the final backup. Without a final backup, it deletes
+/// the cluster's whole repositories.
 async fn remove_backups(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     if state.keep_backups {
         return Ok(());
@@ -234,7 +241,8 @@ async fn remove_backups(cx: &StepContext<App>, state: &mut State) -> Result<()> 
     }
 }
 
-/// Removes the earlier backups and the WAL archive from the list.
+/// Removes the earlier backups and the WAL archive from the store, and records what a storage has
+/// refused to delete, so that it is deleted later.
 async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let now = cx.app.now();
     let mut earlier = store::backups::of_cluster(tx, &state.cluster).await?;
@@ -248,9 +256,11 @@ async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Re
     let cluster = store::clusters::get(tx, &state.cluster).await?;
     let name = cluster.name.as_str();
     if state.backup.is_none() {
-        if !undeletable::replace_with_repositories(tx, &state.cluster, name, &state.stays, now)
-            .await?
-        {
+        // The keys are kept while a repository that they open still exists.
+        let has_repositories_left =
+            undeletable::replace_with_repositories(tx, &state.cluster, name, &state.stays, now)
+                .await?;
+        if !has_repositories_left {
             store::secrets::delete_owner(tx, &repositories::keys_owner(&state.cluster)).await?;
         }
         return store::wal::delete_of_cluster(tx, &state.cluster).await;
@@ -276,6 +286,7 @@ async fn forget_backups(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Re
     Ok(())
 }
 
+/// Removes the rows of the nodes, and marks the cluster as deleted. Its own row stays.
 async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     if state.keep_backups {
         wal_catalogue::end_chain(tx, &state.cluster, cx.app.now(), "the cluster was deleted")
@@ -306,7 +317,7 @@ async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
 }
 
 /// Puts the cluster into the recycle bin and pauses its schedules. `None` if there is no backup to
-/// restore it from.
+/// restore it from. Then its backup settings and secrets are deleted instead.
 async fn move_to_bin(
     cx: &StepContext<App>,
     tx: &mut Tx,

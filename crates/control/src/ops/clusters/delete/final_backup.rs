@@ -38,6 +38,8 @@ fn with_remedies(error: Error, first_try: &str) -> Error {
     error.with_hint(hint).with_action(skip)
 }
 
+/// Cuts off the clients and makes the final backup. For an engine with cold backups, whose data can
+/// be read only while it is stopped, the nodes are stopped first. [`open`] undoes this.
 pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId> {
     let topology = shards::load(&cx.app, cluster).await?;
     let is_cold = cold::is_supported(&cx.app, &topology.cluster).await?;
@@ -110,11 +112,14 @@ async fn back_up(cx: &StepContext<App>, cluster: &ClusterId, is_cold: bool) -> R
     if is_cold {
         return child_backup::child_of_stopped(cx, cluster, "stopped", new).await;
     }
-    // Not "final": earlier versions started that one while clients could still write.
+    // "closed" is the key of the child operation. It must not be "final": earlier releases started
+    // a backup with that key while clients could still write, and a resumed deletion would reuse
+    // it.
     child_backup::child_into(cx, cluster, "closed", new, ReadPreference::Primary).await
 }
 
-/// The phase comes first: it tells [`open`] that there is something to undo.
+/// Marks the cluster as being deleted, and closes its endpoint. The phase comes first: it tells
+/// [`open`] that there is something to undo.
 async fn close_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let sentence = "being deleted: clients are disconnected, and the final backup is being made";
     set_phase(cx, &topology.cluster.id, Some((ClusterStatus::Deleting, sentence))).await?;
@@ -131,6 +136,7 @@ async fn stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     node_steps::stop_nodes(cx, topology.replicas_first()).await
 }
 
+/// Closes the endpoint, and makes the writable nodes refuse clients while they keep running.
 async fn close(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     close_endpoint(cx, topology).await?;
     for node in topology.writable().filter(|n| is_needed(cx, topology, n)) {
@@ -139,6 +145,8 @@ async fn close(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
+/// Undoes [`make`]: starts the nodes, and lets clients in again. Does nothing if the endpoint was
+/// not closed yet.
 pub(super) async fn open(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = shards::load(&cx.app, cluster).await?;
     if topology.cluster.phase.is_none() {
@@ -156,7 +164,8 @@ pub(super) async fn open(cx: &StepContext<App>, cluster: &ClusterId) -> Result<(
     set_phase(cx, cluster, None).await
 }
 
-/// If all nodes are primaries, a node that does not run has no clients, and so is not needed.
+/// Whether a writable node must be told to refuse or admit clients. If all nodes are primaries, a
+/// node that does not run has no clients, and is skipped.
 fn is_needed(cx: &StepContext<App>, topology: &Topology, node: &Node) -> bool {
     topology.is_primary(node) || multi_primary::is_serving(&cx.app, node)
 }

@@ -92,6 +92,9 @@ impl Operation for PurgeCluster {
     }
 }
 
+/// Moves the cluster's entry in the recycle bin into `state`. Fails if the cluster is not deleted
+/// or a backup is in use, and with `due_only` also if a backup is pinned or the entry has not
+/// expired.
 async fn take_from_bin(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     let is_expired = |entry: &RecycleBinEntry| entry.until.is_some_and(|t| t <= cx.app.now());
@@ -120,6 +123,7 @@ pub(crate) fn not_in_bin(cluster: &str) -> Error {
     Error::conflict(ErrorCode::NotInBin, message).with_action(list)
 }
 
+/// Removes the cluster's backups, backup settings, secrets and addresses from the store.
 async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     for backup in store::backups::of_cluster(tx, &state.cluster).await? {
         store::backups::delete(tx, &backup.id).await?;
@@ -128,15 +132,16 @@ async fn forget(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()>
     store::secrets::delete_owner(tx, state.cluster.as_str()).await?;
     addresses::release(tx, &state.cluster, &[], &["rw", "ro"]).await?;
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
-    if !undeletable::replace_with_repositories(
+    // The keys are kept while a repository that they open still exists.
+    let has_repositories_left = undeletable::replace_with_repositories(
         tx,
         &state.cluster,
         cluster.name.as_str(),
         &state.stays,
         cx.app.now(),
     )
-    .await?
-    {
+    .await?;
+    if !has_repositories_left {
         store::secrets::delete_owner(tx, &repositories::keys_owner(&state.cluster)).await?;
     }
     cluster.phase_reason = Some("its backups were deleted too".into());

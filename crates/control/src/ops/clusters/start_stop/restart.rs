@@ -9,7 +9,7 @@ use crate::{
     App,
     ops::{
         clusters::start_stop::restart_node,
-        nodes::{node_steps, promote, shards::promote as in_shard},
+        nodes::{node_steps, promote, shards::promote as shard_promote},
         submit::child,
     },
     services::{
@@ -32,7 +32,8 @@ pub struct State {
     pub cluster: ClusterId,
     /// The primary when the operation began. It restarts last.
     pub primary: Option<NodeId>,
-    /// The replica that takes over during the restart.
+    /// The replica that takes over during the restart. `None` if the primary restarts without a
+    /// promotion.
     pub next: Option<NodeId>,
     /// Whether a limit is lowered that the primary must have before its replicas.
     #[serde(default)]
@@ -133,6 +134,8 @@ impl Operation for RestartCluster {
     }
 }
 
+/// Restarts one node in a child operation. A child with the same key runs only once, so a second
+/// restart of the node needs another `key_prefix`.
 async fn restart(
     cx: &StepContext<App>,
     state: &State,
@@ -148,6 +151,8 @@ async fn restart(
         .map(drop)
 }
 
+/// Restarts the replicas, and decides how the primary restarts: it sets `state.primary_first`, and
+/// clears `state.next` if a promotion would lose unlogged tables or a replication slot.
 async fn replicas(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
@@ -186,8 +191,8 @@ async fn restart_replicas(
     Ok(())
 }
 
-/// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no
-/// replica takes over.
+/// Clears `state.next` if the primary may have unlogged tables. They are empty on a replica, but
+/// survive a clean restart of the primary.
 async fn keep_unlogged_rows(cx: &StepContext<App>, state: &mut State, topology: &Topology) {
     if state.next.is_none() {
         return;
@@ -201,7 +206,8 @@ async fn keep_unlogged_rows(cx: &StepContext<App>, state: &mut State, topology: 
     state.next = None;
 }
 
-/// Why a promotion would cost a consumer its replication slot.
+/// Returns why a promotion of `next` would cost a consumer its replication slot, or `None` if it
+/// would not.
 async fn slot_loss_reason(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -213,6 +219,8 @@ async fn slot_loss_reason(
     }
 }
 
+/// Promotes `state.next`, if there is one and the primary need not restart first. Fails if a
+/// rolling update was rolled back during the promotion.
 async fn hand_over(cx: &StepContext<App>, state: &State) -> Result<()> {
     match (&state.next, &state.primary) {
         (Some(next), Some(old)) if !state.primary_first => {
@@ -227,7 +235,8 @@ async fn hand_over(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Promotes the first primary again, unless its data is not verified.
+/// Promotes `state.primary` again, unless it is still the primary, its data is not verified, or the
+/// cluster has shards.
 pub(crate) async fn hand_back(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let current = &topology.primary()?.id;
@@ -253,15 +262,16 @@ async fn promote(
     child::<promote::Promote>(cx, key, &child_state).await.map(drop)
 }
 
+/// Restarts the old primary, or the primary of each shard. A shard's replica takes over meanwhile.
 async fn restart_primaries(cx: &StepContext<App>, state: &State) -> Result<()> {
     for (primary, next) in &state.shards {
         if let Some(next) = next {
-            in_shard::as_child(cx, &state.cluster, next).await?;
+            shard_promote::as_child(cx, &state.cluster, next).await?;
         }
         restart(cx, state, "restart", primary).await?;
-        // The primaries stay spread over the hosts.
+        // The old primary is promoted again, so that the primaries stay spread over the hosts.
         if next.is_some() {
-            in_shard::as_child(cx, &state.cluster, primary).await?;
+            shard_promote::as_child(cx, &state.cluster, primary).await?;
         }
     }
     let Some(node) = &state.primary else { return Ok(()) };

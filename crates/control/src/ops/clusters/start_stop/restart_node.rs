@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Whether it gets the cluster's own OS user. Only if all nodes restart, as they must have the
-    /// same.
+    /// Whether the node switches to the cluster's own OS user. It is set only if all nodes restart,
+    /// as they must run as the same user.
     #[serde(default)]
     pub takes_own_user: bool,
     /// Whether no other node restarts after it, so that it need not wait for nodes that were down
@@ -105,7 +105,9 @@ impl Operation for RestartNode {
     }
 }
 
-/// Clients of a primary do not wait until its replicas have connected again.
+/// Waits until the nodes run. With `is_alone`, it waits only for this node and, if that is the
+/// primary, for the replicas that can follow it. A restarted primary gets its clients back at once,
+/// before its replicas have connected again.
 async fn wait_running(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let is_primary =
@@ -127,8 +129,9 @@ async fn wait_running(cx: &StepContext<App>, state: &State) -> Result<()> {
     .await
 }
 
-/// Some engines begin a new history at each start, which their replicas do not follow by
-/// themselves. After a crash, such a replica may have more than the primary, and is left alone.
+/// Points the replicas that lost their link at the restarted primary. Some engines begin a new
+/// history at each start, which their replicas do not follow by themselves. After a crash, such a
+/// replica may have more than the primary, and is left alone.
 async fn reconnect_replicas(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -174,6 +177,8 @@ async fn check_settings(cx: &StepContext<App>, state: &State) -> Result<()> {
     }
 }
 
+/// Switches the node to the cluster's own OS user, if that was asked for and its host's agent is
+/// new enough.
 async fn take_own_user(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let node = topology.node(&state.node)?;
@@ -184,7 +189,8 @@ async fn take_own_user(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// During an update, that is with the old version: the new one may be why the restart failed.
+/// Starts the node when its restart is undone. During an update, it gets the old version again, as
+/// the new one may be why the restart failed.
 async fn start_as_before(cx: &StepContext<App>, state: &State) -> Result<()> {
     if rolling_update::roll_back_version(&cx.app, &state.cluster, &state.node).await? {
         call_agent(cx, StopNode { node: state.node.clone() }).await?;

@@ -36,8 +36,9 @@ use mainstay_store as store;
 const QUICK_SECONDS: f64 = 60.0;
 const DESCRIPTION: &str = "last writes before the cluster was stopped";
 
-/// While the endpoint is closed and the nodes still run. If they were stopped before, the primary
-/// is started.
+/// Archives the last WAL and, if that is not enough, makes a backup. It runs while the endpoint is
+/// closed and the nodes still run. `was_stopped` means that a stopped cluster is stopped again:
+/// then the primary is started, but only if a backup is missing.
 pub(super) async fn from_running(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -45,6 +46,7 @@ pub(super) async fn from_running(
 ) -> Result<()> {
     let app = &cx.app;
     let cluster = &topology.cluster;
+    // An engine with cold backups is backed up by `from_stopped` instead.
     let is_cold = cold::is_supported(app, cluster).await?;
     if !was_stopped {
         record_stop(app, cluster).await?;
@@ -108,7 +110,8 @@ pub(super) async fn from_stopped(
     queue_copies(app, cluster, &backup).await
 }
 
-/// A repeated step keeps the first record, so that the backup that it has begun counts.
+/// Records the time of the stop. A repeated step keeps the first record, so that a backup that it
+/// has already begun counts as made after the stop.
 async fn record_stop(app: &App, cluster: &Cluster) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     if LastWrites::load(&mut tx, &cluster.id).await?.is_none() {
@@ -133,6 +136,7 @@ async fn lacks_backup(app: &App, cluster: &Cluster) -> Result<bool> {
     })
 }
 
+/// Whether a backup is missing, and is either expected to be quick or `may_take_long`.
 async fn is_backup_due(app: &App, cluster: &Cluster, may_take_long: bool) -> Result<bool> {
     if !lacks_backup(app, cluster).await? {
         return Ok(false);
@@ -142,7 +146,7 @@ async fn is_backup_due(app: &App, cluster: &Cluster, may_take_long: bool) -> Res
     Ok(may_take_long || seconds.is_none_or(|seconds| seconds <= QUICK_SECONDS))
 }
 
-/// The stop does not wait for these copies.
+/// Queues copies of the backup to the off-site storages. The stop does not wait for them.
 async fn queue_copies(app: &App, cluster: &Cluster, backup: &BackupId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let storages = last_writes::offsite_destinations(&mut tx, cluster).await?;

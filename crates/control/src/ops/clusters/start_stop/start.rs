@@ -31,7 +31,7 @@ use mainstay_store as store;
 use serde::Serialize;
 
 const FORWARD: &str = "past the point of no return; the primary serves";
-/// Errors of a primary that another start would not cure.
+/// The errors with which a primary would fail again at the next start.
 const IS_BROKEN: [ErrorCode; 5] = [
     ErrorCode::StartFailed,
     ErrorCode::EngineHangs,
@@ -116,8 +116,10 @@ impl Operation for StartCluster {
     }
 }
 
-/// The nodes without which the cluster cannot start. Of several primaries that do not vote, any may
-/// have the newest data.
+/// Returns the nodes whose hosts must answer before the cluster can start. Usually these are the
+/// primaries. An engine with its own failover needs none in particular, unless it has several
+/// primaries without a quorum and none of them runs: then all are needed, as any may have the
+/// newest data.
 async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a Node>> {
     let cluster = &topology.cluster;
     if !cluster.has_own_failover() {
@@ -130,8 +132,8 @@ async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a N
     Ok(topology.primary_first().filter(|_| needs_all).collect())
 }
 
-/// If the primary cannot start, the cluster stays wanted and its replicas are started, so that one
-/// of them can take over.
+/// Starts the primary. If it is held back, or is broken and has a replica, the replicas are
+/// started, so that one of them can take over. The error is returned all the same.
 async fn start_primary(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -143,16 +145,19 @@ async fn start_primary(
     let started = cold_start::start_primary(cx, topology).await;
     let has_successor =
         !topology.cluster.has_own_failover() && topology.replicas().next().is_some();
-    if started.as_ref().is_err_and(|e| {
+    let needs_failover = started.as_ref().is_err_and(|e| {
         e.code == ErrorCode::HeldBack || has_successor && IS_BROKEN.contains(&e.code)
-    }) {
+    });
+    if needs_failover {
+        // With this, the undo leaves the nodes running and the desired state at `Running`.
         state.wanted_before = Some(DesiredState::Running);
         cold_start::start_replicas_if_possible(cx, topology).await?;
     }
     started
 }
 
-/// After an abandoned operation, the agents fence exactly the nodes that are recorded as fenced.
+/// Makes the agents fence (bar from starting) exactly the nodes that are recorded as fenced. An
+/// abandoned operation may have left the two different.
 async fn align_fences(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let to_release = leaders::load_state(&cx.app).await?.to_unfence.clone();
     for node in
@@ -170,8 +175,9 @@ async fn align_fences(cx: &StepContext<App>, topology: &Topology) -> Result<()> 
     Ok(())
 }
 
-/// An abandoned operation may have left the servers refusing logins, or without the stored
-/// accounts.
+/// Opens the endpoint. After an abandoned operation, it first applies the stored accounts, because
+/// the servers may refuse logins or have other accounts. Nodes that could not be told are recorded
+/// in `missed_accounts`.
 async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     let id = &topology.cluster.id;
     let setup = &topology.cluster.setup;
@@ -222,7 +228,7 @@ async fn open_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()>
 /// all nodes are primaries, one after the other joins.
 async fn start_replicas(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.has_own_failover() {
-        // The first too: where nodes vote, the others may have started without it.
+        // This includes the primary: where nodes vote, the others may have started without it.
         return node_steps::start_nodes(
             cx,
             topology,

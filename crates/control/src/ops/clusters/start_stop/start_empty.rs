@@ -124,6 +124,8 @@ impl Operation for StartEmpty {
     }
 }
 
+/// Gives every node a host and a data directory for the new database. What remains of lost data is
+/// renamed, so that it is out of the way.
 async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
     placement::place_hostless(&cx.app, &topology, |_| true).await?;
@@ -134,6 +136,7 @@ async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
             let node = topology.node(&plan.id)?;
             let aside = label("remains", &cx.operation);
             destroy::delete_or_keep_old_data(cx, node, aside.clone(), &Coverage::GivenUp).await?;
+            // With an empty label, this only renames the data directory to `aside`.
             call_agent(cx, SwapData { plan, label: String::new(), aside }).await?;
         }
     }

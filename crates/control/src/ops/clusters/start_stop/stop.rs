@@ -30,8 +30,9 @@ steps! {
     ColdBackup = effect("cold_backup", "Back up the stopped nodes, if the engine needs that", no_undo("a good backup stays")).added(),
 }
 
-/// A cluster can be stopped whatever its storages do. The alert `offsite_behind` reports last
-/// writes that were not saved.
+/// Logs and drops an error of saving the last writes, unless the operation was cancelled: a failing
+/// storage must not prevent a stop. The alert `offsite_behind` reports last writes that were not
+/// saved.
 fn ignore_backup_failure(cx: &StepContext<App>, saved: Result<()>) -> Result<()> {
     match saved {
         Err(e) if !cx.is_cancelled() => {
@@ -90,6 +91,7 @@ impl Operation for StopCluster {
         if state.wanted_before == Some(DesiredState::Stopped) {
             return Ok(());
         }
+        // The record of an earlier stop is out of date, as the cluster has run since.
         LastWrites::clear(tx, &state.cluster).await
     }
 
@@ -98,6 +100,7 @@ impl Operation for StopCluster {
         let was_stopped = state.wanted_before == Some(DesiredState::Stopped);
         let topology = topology::load(&cx.app, &state.cluster).await?;
         match step {
+            // That step may have started the primary for the backup. This arm must come first.
             UndoEffect::SaveWrites if was_stopped => {
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
             }

@@ -4,6 +4,9 @@
 //!
 //! The rehearsal may take hours, so the cluster is locked after it. Until clients can connect
 //! again, everything can be undone by renaming the old data back.
+//!
+//! Next to the node's data, the directory `upgraded-OPERATION` holds the upgraded copy until the
+//! switch, and `previous-OPERATION` holds the old data after it.
 
 use super::{PreUpgradeData, keep, plan_with, record, rehearse, release_of};
 use crate::{
@@ -44,9 +47,12 @@ pub struct State {
     pub node: NodeId,
     pub from: VersionConfig,
     pub to: VersionConfig,
-    /// `None`: it was rehearsed before, and waited for its window.
+    /// The rehearsal to run first. `None` if the upgrade was rehearsed earlier and has waited for
+    /// its maintenance window.
     pub rehearsal: Option<rehearse::State>,
+    /// When clients were paused.
     pub away_from: Option<Time>,
+    /// When clients were let in again.
     pub away_until: Option<Time>,
     pub warnings: Vec<String>,
     /// The things that did not work with the new version in the rehearsal.
@@ -203,8 +209,9 @@ impl Operation for UpgradeCluster {
         }
     }
 
-    /// An upgrade that waited for its window is tried once. One that is abandoned after clients
-    /// returned leaves the new version, and the old one can still be brought back.
+    /// Removes the planned upgrade whatever the outcome, so that it is tried only once. An upgrade
+    /// that is abandoned after it has recorded the new version keeps that version, and the old one
+    /// can still be brought back.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -212,14 +219,14 @@ impl Operation for UpgradeCluster {
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
-        let Some(now) = store::clusters::get(tx, &state.cluster).await.optional()? else {
+        let Some(cluster) = store::clusters::get(tx, &state.cluster).await.optional()? else {
             return Ok(());
         };
         if end == OperationOutcome::Abandoned
             && cx.may_have_run(Steps::Upgrade)
             && !cx.has_passed(Steps::Finish)
         {
-            abandon(cx, tx, state, now.version == state.to.version).await?;
+            abandon(cx, tx, state, cluster.version == state.to.version).await?;
         }
         let mut row = store::clusters::get(tx, &state.cluster).await?;
         row.setup.planned_upgrade = None;
@@ -243,7 +250,8 @@ impl Operation for UpgradeCluster {
     }
 }
 
-/// Records what was moved aside so far.
+/// Records the data directories that an abandoned upgrade leaves, and fences the replicas that
+/// still have the old data. `is_recorded` means that the cluster's row already has the new version.
 async fn abandon(
     cx: &StepContext<App>,
     tx: &mut Tx,
@@ -293,21 +301,23 @@ fn phase_reason(state: &State) -> String {
     format!("being upgraded to version {}; client connections are paused", state.to.version)
 }
 
+/// Runs the rehearsal as a child operation, and keeps its list of what the upgrade breaks.
 async fn rehearse(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let Some(rehearsal) = &state.rehearsal else { return Ok(()) };
     let result = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
-    // Its other warnings are about the temporary instance, or come again.
+    // Its other warnings are about the temporary instance, or the real upgrade reports them again.
     state.broken =
         serde_json::from_value::<output::UpgradeRehearsal>(result).map_err(Error::internal)?.broken;
     Ok(())
 }
 
-/// The primary, its version and its settings may have changed until this operation locked the
-/// cluster.
+/// Plans the upgrade again and updates `state`, because the primary, its version and its settings
+/// may have changed before this operation locked the cluster.
 async fn check(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
     require_running(&topology.cluster)?;
     let primary = topology.primary()?;
-    // The upgraded data would have neither the mark nor a node to be compared with.
+    // After the upgrade, the data could not be verified any more: it would lose its mark as
+    // unverified, and no other node would be left to compare it with.
     if !primary.is_verified() {
         let sentence = format!("the data of {} is not verified after a rewind", primary.name);
         return Err(Error::conflict(ErrorCode::ClusterChanged, sentence)
@@ -330,12 +340,14 @@ async fn check(cx: &StepContext<App>, state: &mut State, topology: &Topology) ->
     Ok(())
 }
 
+/// Writes an upgraded copy of the stopped node's data, and collects the warnings.
 async fn upgrade(cx: &StepContext<App>, state: &mut State, topology: &Topology) -> Result<()> {
     let plan = plan_with(topology.plan_of(&state.node)?, &state.from);
     let to = plan_with(plan.clone(), &state.to);
     let verb = StageUpgrade {
         plan,
         to,
+        // An empty source means the node's live data directory.
         source: String::new(),
         label: label("upgraded", &cx.operation),
         restore_test: None,
@@ -349,6 +361,7 @@ async fn upgrade(cx: &StepContext<App>, state: &mut State, topology: &Topology) 
     Ok(())
 }
 
+/// Deletes the data that an earlier upgrade has kept. A cluster keeps only one previous version.
 async fn drop_older(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     match &topology.cluster.setup.previous_version {
         Some(older) => {

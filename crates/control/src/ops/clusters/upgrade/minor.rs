@@ -90,7 +90,8 @@ impl State {
         }
     }
 
-    /// Whether a failure leaves the cluster with the new version.
+    /// Whether a failure leaves the cluster with the new version. In a one-way update, the
+    /// cluster's `rolling_update` is cleared as soon as a node runs that version.
     fn keeps_new_version(&self, cluster: &Cluster) -> bool {
         self.is_one_way && cluster.setup.rolling_update.is_none()
     }
@@ -194,6 +195,8 @@ impl Operation for UpdateCluster {
         let mut cluster = store::clusters::get(tx, &state.cluster).await?;
         cluster.setup.rolling_update = None;
         if matches!(end, OperationOutcome::Succeeded) {
+            // An upgrade stays pending only if a user must finalize it, by raising its feature
+            // level.
             let waiting = cluster.pending_upgrade().filter(|pending| pending.level.is_some());
             cluster.setup.pending_upgrade = waiting
                 .map(|pending| Box::new(PendingUpgrade { is_rolled_out: true, ..pending.clone() }));
@@ -206,7 +209,9 @@ impl Operation for UpdateCluster {
     }
 }
 
-/// Restarts the nodes that run the new version, as replicas where that is possible.
+/// Records the old version, and restarts the nodes that run the new one. The replicas come first.
+/// Then the original primary is promoted again, so that the remaining node can restart as a
+/// replica.
 async fn return_to_old_version(cx: &StepContext<App>, state: &State) -> Result<()> {
     if state.keeps_new_version(&topology::load(&cx.app, &state.cluster).await?.cluster) {
         return Ok(());

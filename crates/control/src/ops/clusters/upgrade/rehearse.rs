@@ -30,6 +30,7 @@ pub struct State {
     /// The temporary node.
     pub node: NodeId,
     pub to: VersionConfig,
+    /// How long the upgrade of the data took, which is how long clients would be paused.
     pub seconds: Option<f64>,
     pub checks: Vec<Check>,
     /// When the cluster is to be upgraded, if the rehearsal succeeds.
@@ -84,6 +85,7 @@ impl Operation for RehearseUpgrade {
         destroy::remove_own_node(cx, &state.node).await
     }
 
+    /// After a successful rehearsal with a window, schedules the real upgrade for that window.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -91,10 +93,10 @@ impl Operation for RehearseUpgrade {
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
-        let Some(window) = state.window.clone().filter(|_| end == OperationOutcome::Succeeded)
-        else {
+        if end != OperationOutcome::Succeeded {
             return Ok(());
-        };
+        }
+        let Some(window) = state.window.clone() else { return Ok(()) };
         let version = state.to.version.clone();
         let requested_by = cx.requested_by.clone();
         let Some(mut row) = store::clusters::get(tx, &state.cluster).await.optional()? else {
@@ -128,6 +130,8 @@ pub(super) fn warnings(checks: &[Check]) -> Vec<&str> {
     checks.iter().filter(|c| !c.ok && c.optional).map(|c| c.detail.as_str()).collect()
 }
 
+/// Restores the backup into the temporary node and upgrades it there. Fails if a check fails, or if
+/// the upgrade takes longer than the window.
 async fn upgrade(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let backup = backups::get(&cx.app, &state.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.app, &backup, None).await?;

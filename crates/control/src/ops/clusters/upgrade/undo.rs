@@ -1,5 +1,8 @@
 //! Undo an upgrade: return to the old version with the data of that moment. The newer version's
 //! data is kept as well, so that the undo can be undone.
+//!
+//! The step `swap` renames the newer data to `undone-OPERATION` and moves the old data back in. It
+//! reverses the upgrade's own swap, so it calls `SwapBack`, and its undo calls `SwapData`.
 
 use super::{PreUpgradeData, keep, plan_with, record};
 use crate::{
@@ -37,8 +40,10 @@ pub struct State {
     pub old: PreviousVersion,
     /// The version that the cluster leaves.
     pub new: VersionConfig,
+    /// When clients were paused.
     #[serde(default)]
     pub away_from: Option<Time>,
+    /// The first backup after the return to the old version.
     pub backup: Option<BackupId>,
     pub warnings: Vec<String>,
     /// Database users that come with the data, and that the cluster did not have.
@@ -182,6 +187,9 @@ impl Operation for UndoUpgrade {
         }
     }
 
+    /// Records what an undo leaves if it is abandoned after the swap may have begun. If the old
+    /// version has started, the cluster keeps it, and replicas that were not rebuilt are fenced.
+    /// Otherwise only the directory with the newer data is recorded.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -225,6 +233,7 @@ impl Operation for UndoUpgrade {
     }
 }
 
+/// The newer version's data, which this operation puts aside.
 fn replaced<'a>(cx: &StepContext<App>, state: &'a State) -> PreUpgradeData<'a> {
     PreUpgradeData {
         release: &state.new,
