@@ -13,7 +13,8 @@ use mainstay_rpc::verbs::CancelCalls;
 use mainstay_store as store;
 use std::time::Duration;
 
-/// Work that has not stopped by then is refused later for its old generation.
+/// How long hosts get to cancel their calls. Work that has not stopped by then is refused later,
+/// because its generation is older than the operation's.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct ClusterListener;
@@ -24,8 +25,8 @@ impl OperationListener<App> for ClusterListener {
         notices::send(ended, app, tx).await
     }
 
-    /// Either the next start lets clients in again, or the cluster stays closed and its status says
-    /// why.
+    /// Marks the cluster so that the next start lets clients in again. If its nodes' roles or data
+    /// may differ from what is stored, the cluster instead stays closed, and its status says why.
     async fn on_unfinished(
         &self,
         unfinished: &UnfinishedOperation<'_>,
@@ -45,6 +46,8 @@ impl OperationListener<App> for ClusterListener {
             cluster.desired_state = DesiredState::Running;
         }
         store::clusters::update(tx, &cluster).await?;
+        // This clears the operation's phase, or sets it to failed if `interrupted_by` is set. A
+        // parent operation that goes on keeps its phase.
         if unfinished.is_top_level || unfinished.is_diverged {
             node_steps::set_phase(tx, &id, None).await
         } else {
@@ -52,6 +55,7 @@ impl OperationListener<App> for ClusterListener {
         }
     }
 
+    /// Asks all reachable hosts to cancel the calls that they still run for these operations.
     async fn on_interrupted(&self, operations: &[OperationId], app: &App) {
         let hosts = app.agent.reachable_hosts();
         let verbs: Vec<_> =

@@ -33,6 +33,7 @@ pub struct State {
     pub ssh: Option<SshLogin>,
     /// `None` means the address from which the machine reaches the first host.
     pub address: Option<IpAddr>,
+    /// Whether etcd, which automatic failover needs, is installed on the first and on the new host.
     pub installs_etcd: bool,
     /// Whether the request has added Mainstay's key to the machine. A key that a person has put
     /// there is not taken away.
@@ -137,7 +138,9 @@ impl Operation for AddHost {
         match step {
             UndoEffect::Create => machine::destroy(cx, state.machine_id()?).await,
             UndoEffect::Join => leave(cx, state).await,
-            // Either may be the first step. What they have installed stays, as it does not run.
+            // The SSH key is removed by the undo that runs last: that of `FirstEtcd` if etcd is
+            // installed, and otherwise that of `Install`. Installed programs stay, as they do not
+            // run.
             UndoEffect::FirstEtcd => take_key_back(&cx.app, state).await,
             UndoEffect::Install if state.installs_etcd => Ok(()),
             UndoEffect::Install => take_key_back(&cx.app, state).await,
@@ -154,6 +157,7 @@ impl Operation for AddHost {
         store::machines::delete(tx, state.machine_id()?).await
     }
 
+    /// After a success, marks a rented machine as set up, and deletes the stored SSH host keys.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -196,14 +200,15 @@ async fn check_and_install(cx: &StepContext<App>, state: &State) -> Result<()> {
     install(cx, &*remote, &state.name).await
 }
 
+/// Fails unless the machine can get a usable etcd, from the first host's build or as a package.
 pub(crate) async fn check_etcd(app: &App, remote: &dyn RemoteMachine) -> Result<()> {
     let has_build =
         builds::list_known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
     plan::hosts::machines::require_usable_etcd(&remote.inspect_etcd().await?, has_build)
 }
 
-/// The build of the first host if it has one, so that all members have one version, and else the
-/// machine's package.
+/// Installs etcd on `host`, where `None` is the first host. It uses the build of the first host if
+/// there is one, so that all members have the same version, and otherwise the machine's package.
 async fn install_etcd(cx: &StepContext<App>, host: Option<&HostId>) -> Result<()> {
     let build = builds::list_known(&cx.app)
         .await?
@@ -230,6 +235,7 @@ async fn install_etcd(cx: &StepContext<App>, host: Option<&HostId>) -> Result<()
     })
 }
 
+/// Checks that the machine can run Mainstay, and copies the program to it, reporting the progress.
 pub(crate) async fn install(
     cx: &StepContext<App>,
     remote: &dyn RemoteMachine,
@@ -251,6 +257,8 @@ pub(crate) async fn install(
     tokio::select! { installed = remote.install(&progress) => installed, never = reporter => never }
 }
 
+/// Lets the machine join with a new token, unless an earlier attempt has done so. Then restarts
+/// Mainstay there, and waits until the host answers and its tunnels work.
 async fn join(cx: &StepContext<App>, state: &State) -> Result<()> {
     let app = &*cx.app;
     update_firewalls(app).await?;
@@ -286,6 +294,7 @@ async fn join(cx: &StepContext<App>, state: &State) -> Result<()> {
         .map_or(Ok(()), |trouble| Err(trouble.error))
 }
 
+/// Undoes [`join`]. A rented machine need not be told, as it is destroyed next.
 async fn leave(cx: &StepContext<App>, state: &State) -> Result<()> {
     remove_host(&cx.app, &state.host).await?;
     if state.machine.is_none()
@@ -300,8 +309,9 @@ async fn leave(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// A machine that cannot be reached keeps the key, and the log says what to do. So does one that
-/// another request has made a host.
+/// Removes Mainstay's SSH key from the machine, if the request has added it. The key stays if
+/// another request has made the machine a host. It also stays if the machine cannot be reached, and
+/// then the log says what to do.
 pub(crate) async fn take_key_back(app: &App, state: &State) -> Result<()> {
     let Some(login) = state.ssh.as_ref().filter(|_| state.adds_key) else { return Ok(()) };
     if hosts::all(app)
@@ -324,6 +334,8 @@ async fn update_firewalls(app: &App) -> Result<()> {
         .try_for_each(|(_, result)| result.map(drop))
 }
 
+/// Waits until the host passes a health check. After a timeout, the error quotes the last message
+/// of its log.
 pub(crate) async fn wait_until_ready(
     cx: &StepContext<App>,
     remote: &dyn RemoteMachine,
@@ -337,12 +349,13 @@ pub(crate) async fn wait_until_ready(
             .ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "the host was removed"))
     };
     loop {
-        let mut before = known()?;
-        before.last_seen.description = None;
-        hosts::check_health(app, &before).await;
+        let mut entry = known()?;
+        // Without a description, the check fetches a new one from the restarted agent.
+        entry.last_seen.description = None;
+        hosts::check_health(app, &entry).await;
         let Some(reason) = known()?.last_seen.health_error else { return Ok(()) };
-        let name = &before.host.name;
-        let address = before.host.address.map(|address| address.to_string()).unwrap_or_default();
+        let name = &entry.host.name;
+        let address = entry.host.address.map(|address| address.to_string()).unwrap_or_default();
         let reason = format!(
             "it does not answer at {address} ({reason}); hosts must reach each other on the ports 8421 to 8424"
         );

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
-    /// IDs, in the order in which they need each other.
+    /// The IDs of the builds to install. A build comes after those that it needs.
     pub builds: Vec<String>,
     /// The hosts other than the first host, with their names.
     pub hosts: Vec<(HostId, String)>,
-    /// How many files of installed builds were changed, and are as they should be again.
+    /// How many files of builds that were already installed had been altered, and were restored.
     #[serde(default)]
     pub repaired: u64,
 }
@@ -38,7 +38,8 @@ impl Operation for InstallEngine {
                 let installed = install(cx, None, &state.builds).await;
                 cx.app.invalidate_description();
                 state.repaired += installed?;
-                // A task repeats this, but `recover` ends before its next turn.
+                // A background task also shares the list of builds, but the command `recover` ends
+                // before that task runs again.
                 if let Err(e) = found_builds::share(&cx.app).await {
                     tracing::warn!("the list of builds could not be stored yet: {e}");
                 }
@@ -65,6 +66,8 @@ impl Operation for InstallEngine {
     }
 }
 
+/// Installs the builds on `host`, where `None` is the first host. Returns how many files were
+/// repaired.
 async fn install(cx: &StepContext<App>, host: Option<&HostId>, builds: &[String]) -> Result<u64> {
     let mut repaired = 0;
     for id in builds {

@@ -16,10 +16,11 @@ use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The host key in the user data, and the one that replaces it.
+/// The kinds of secret for a machine's two SSH host keys. It boots with the first, which the
+/// provider sees in the user data. The second replaces it after the boot.
 const BOOT_KEY: &str = "boot_host_key";
 const HOST_KEY: &str = "host_key";
-/// Requests for one machine, if none of them is answered.
+/// How often a machine is ordered at most, if the provider answers none of the orders.
 const MAX_REQUESTS: usize = 3;
 
 /// Pauses between polls of a provider or a machine, up to a time limit.
@@ -30,6 +31,7 @@ pub(crate) struct MachinePoller<'a> {
 }
 
 impl<'a> MachinePoller<'a> {
+    /// The time limit is `timeouts` times the option `machine_timeout`.
     pub(crate) fn new(cx: &'a StepContext<App>, timeouts: u32) -> Self {
         MachinePoller {
             cx,
@@ -38,7 +40,8 @@ impl<'a> MachinePoller<'a> {
         }
     }
 
-    /// Returns `otherwise` once the time is over.
+    /// Shows `sentence` as progress, and sleeps until the next poll. Once the time limit has
+    /// passed, it fails with the code and message of `otherwise`.
     pub(crate) async fn pause(&self, sentence: &str, otherwise: Error) -> Result<()> {
         if self.since.elapsed() > self.limit {
             let message =
@@ -77,6 +80,8 @@ pub(crate) fn check_limit(
     }
 }
 
+/// Saves a machine before it is ordered, together with its two new host keys. Fails if the
+/// account's limit is reached or the name is taken.
 pub(crate) async fn record(app: &App, tx: &mut Tx, machine: &Machine) -> Result<()> {
     let machines = store::machines::all(tx).await?;
     check_limit(&store::providers::get(tx, &machine.provider).await?, &machines, 1)?;
@@ -126,8 +131,8 @@ fn may_appear(app: &App, machine: &Machine) -> bool {
         && machine.requested_at.is_some_and(is_recent)
 }
 
-/// The row once it is known whether the provider has made a machine for it. `remote_id` is `None`
-/// if it has not.
+/// Waits until it is known whether the provider has created the machine, and returns its row.
+/// `remote_id` is `None` if the provider has not.
 async fn wait_for_creation_result(
     cx: &StepContext<App>,
     provider: &dyn Provider,
@@ -167,6 +172,9 @@ async fn wait_for_creation_result(
     }
 }
 
+/// Orders the machine, unless an earlier order has created it. The time of each order is saved
+/// before it is sent, so that after a crash or a lost answer the machine is looked for, and not
+/// ordered twice.
 pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
     let Machine { provider: account, name, region, plan, placement, .. } =
@@ -177,7 +185,7 @@ pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> 
     logins.extend(store::providers::get(&mut *app.store.read().await?, &account).await?.ssh_keys);
     let firewall = firewalls::update(app, &account, &region, firewalls::Send::IfNeeded).await?;
     let user_data = cloud_config(&logins, &boot_key, &app.ssh.public_key(&boot_key)?);
-    // Not Mainstay's own key, which `host remove` could not take from root.
+    // Root gets a throwaway key, because `host remove` could not take Mainstay's own key from root.
     let root_key = app.ssh.public_key(&app.ssh.generate_key()?)?.line;
     let new =
         NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
@@ -210,6 +218,7 @@ pub(crate) async fn create(cx: &StepContext<App>, id: &MachineId) -> Result<()> 
     Ok(())
 }
 
+/// Returns the machine's SSH login, which expects the host key of this kind of secret.
 async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin> {
     let host =
         machine.address.ok_or_else(|| Error::internal("the machine has no address"))?.to_string();
@@ -218,7 +227,8 @@ async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin>
     Ok(SshLogin { user: SSH_USER.into(), host, port: SSH_PORT, fingerprint })
 }
 
-/// A provider may fail to create or start a machine after it has accepted the order.
+/// Waits until the provider reports that the machine has started. A provider may fail to create or
+/// start a machine after it has accepted the order.
 async fn wait_for_actions(
     app: &App,
     provider: &dyn Provider,
@@ -242,8 +252,8 @@ async fn wait_for_actions(
     }
 }
 
-/// Returns when commands run on it. Until then, its address may be that of another machine, and its
-/// user may be missing.
+/// Waits until the machine has an address and runs commands over SSH. Until then, another machine
+/// may answer at that address, and the user may be missing, so every SSH error is retried.
 pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
     let poller = MachinePoller::new(cx, 2);
@@ -279,7 +289,7 @@ pub(crate) async fn boot(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     Ok(())
 }
 
-/// Returns the login with the new key.
+/// Replaces the host key from the boot by the final one. Returns the login with the new key.
 pub(crate) async fn replace_host_key(cx: &StepContext<App>, id: &MachineId) -> Result<SshLogin> {
     let app = &*cx.app;
     let poller = MachinePoller::new(cx, 1);
@@ -288,6 +298,7 @@ pub(crate) async fn replace_host_key(cx: &StepContext<App>, id: &MachineId) -> R
     let new = login(app, &machine, HOST_KEY).await?;
     match ssh::connect(app, &old).await {
         Ok(remote) => remote.replace_host_key(&load_key(app, id, HOST_KEY).await?).await?,
+        // An earlier attempt has already replaced the key.
         Err(e) if e.code == ErrorCode::HostKeyChanged => {}
         Err(e) => return Err(e),
     }
@@ -311,7 +322,8 @@ pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()
     }
 }
 
-/// Returns when the provider says that it is gone, or never was. The row stays.
+/// Destroys the machine, and waits until the provider says that it is gone or never existed. The
+/// row stays. Fails if the machine is still a host.
 pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.app;
     let Some(Machine { provider, host, name, .. }) = load_machine(app, id).await.optional()? else {
@@ -327,6 +339,8 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
     let poller = MachinePoller::new(cx, 2);
     let mut was_seen = false;
     let mut destroy_requested_at = None::<Instant>;
+    // The loop is skipped if no machine was created. Each `attempt` returns whether the machine is
+    // gone.
     while let Some(remote_id) = &machine.remote_id {
         let may_appear = !was_seen && may_appear(app, &machine);
         let attempt = async {
@@ -334,7 +348,8 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
                 return Ok(!may_appear);
             };
             was_seen = true;
-            // Labels may come late, and go before the machine does.
+            // The labels are checked only before a request to destroy, which is repeated after a
+            // while. A provider may remove them before the machine, or show them late on a new one.
             if destroy_requested_at.is_none_or(|at| at.elapsed() > app.options.machine_timeout / 5)
             {
                 check_labels(&machine, &found)?;
@@ -359,8 +374,10 @@ pub(crate) async fn destroy(cx: &StepContext<App>, id: &MachineId) -> Result<()>
         };
         poller.pause(&format!("waiting for machine {name} to be destroyed"), failure).await?;
     }
+    // With the credentials of another account, every machine would seem to be gone. Mainstay's
+    // firewall shows that the account is the right one.
     if machine.requested_at.is_none() || provider.has_firewall(&machine.region).await? {
-        // They cost nothing, and the next machine that is destroyed takes them along.
+        // Unused SSH keys and placement groups cost nothing, and the next clean-up removes them.
         if let Err(e) = provider.clean_up().await {
             tracing::warn!(
                 inside = e.internal_detail,

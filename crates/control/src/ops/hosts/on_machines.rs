@@ -27,10 +27,14 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State<S> {
+    /// The hosts to rent and add, each in a child operation.
     pub hosts: Vec<add_host::State>,
-    /// The nodes that already have rows, in the order of their hosts.
+    /// The nodes to place: the first goes to the first of `hosts`, and so on. Empty if the wrapped
+    /// operation creates its node's row itself.
     pub nodes: Vec<NodeId>,
+    /// Whether the step `place` has run. From then on, an undo keeps the machines.
     pub is_placed: bool,
+    /// The state of the wrapped operation.
     pub then: S,
 }
 
@@ -39,8 +43,11 @@ steps! {
     Place = db("place", "Place the nodes on the machines", no_undo("the machines stay as hosts")),
 }
 
+/// Wraps the operation `O`. Its own steps are `ChainedSteps::Own`, and those of `O` are
+/// `ChainedSteps::Then`.
 pub struct OnMachines<O>(pub O);
 
+/// An operation that [`OnMachines`] can wrap, with the kind and wording of the combined operation.
 pub trait PlacesNodes: Operation<AppState = App> {
     const KIND_ON_MACHINES: &'static str;
     const WORDING_ON_MACHINES: Wording;
@@ -138,16 +145,12 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         state: &mut Self::State,
     ) -> Result<()> {
         match step {
-            ChainedSteps::Own(UndoEffect::Machines) => join_all(
-                state
-                    .hosts
-                    .iter()
-                    .filter(|_| !state.is_placed)
-                    .map(|host| release_machine(cx, host)),
-            )
-            .await
-            .into_iter()
-            .collect(),
+            ChainedSteps::Own(UndoEffect::Machines) if state.is_placed => Ok(()),
+            ChainedSteps::Own(UndoEffect::Machines) => {
+                let results =
+                    join_all(state.hosts.iter().map(|host| release_machine(cx, host))).await;
+                results.into_iter().collect()
+            }
             ChainedSteps::Then(step) => self.0.undo(step, cx, &mut state.then).await,
         }
     }
@@ -178,6 +181,7 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
     }
 }
 
+/// Removes the host, and destroys its machine. Both stay if the host has got a node meanwhile.
 async fn release_machine(cx: &StepContext<App>, host: &add_host::State) -> Result<()> {
     let Some(machine) = providers::machine_of(&cx.app, &host.host).await? else { return Ok(()) };
     match add_host::remove_host(&cx.app, &host.host).await {

@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
-    /// IDs of the builds to start from.
+    /// The IDs of the builds for which newer ones are searched.
     pub builds: Vec<String>,
+    /// The results of the search.
     pub searches: Vec<BuildSearch>,
     /// IDs of the old builds that no host has any more.
     pub removed: Vec<String>,
@@ -91,6 +92,8 @@ impl Operation for UpdateEngines {
     }
 }
 
+/// Fails if a search has failed. It runs last, so that the builds that the other searches found are
+/// offered all the same. The message names those too.
 fn refuse_failed(searches: &[BuildSearch]) -> Result<()> {
     if !searches.iter().any(BuildSearch::is_failed) {
         return Ok(());
@@ -101,6 +104,8 @@ fn refuse_failed(searches: &[BuildSearch]) -> Result<()> {
     Err(Error::failed(ErrorCode::BuildNotUpdated, sentences.join(". ")))
 }
 
+/// Removes the old builds that nothing depends on, and returns their IDs. A build that cannot be
+/// removed is skipped.
 async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
     let found_builds = found_builds::all(&cx.app).await?;
     let ids: Vec<&str> = found_builds.iter().map(|build| build.id.as_str()).collect();
@@ -118,7 +123,8 @@ async fn remove_old(cx: &StepContext<App>) -> Result<Vec<String>> {
     Ok(removed)
 }
 
-/// The first host comes last, as the others get their builds from it.
+/// Removes a build from all hosts whose agent is new enough for that. The first host comes last, as
+/// the others get their builds from it.
 async fn remove_everywhere(cx: &StepContext<App>, id: &str) -> Result<()> {
     let mut all_hosts = hosts::all(&cx.app).await?;
     all_hosts.retain(|host| {

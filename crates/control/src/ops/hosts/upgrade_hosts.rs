@@ -85,6 +85,8 @@ pub(crate) fn check_identity(host: &Host, facts: &MachineInspection) -> Result<(
     }
 }
 
+/// Installs and restarts Mainstay on the host, unless it already runs this binary, and waits until
+/// it answers. After a failure, the previous binary is restored.
 async fn upgrade(cx: &StepContext<App>, host: &Host) -> Result<()> {
     let (remote, facts) = connect(&cx.app, host).await?;
     let upgraded = async {
@@ -107,8 +109,8 @@ async fn upgrade(cx: &StepContext<App>, host: &Host) -> Result<()> {
     })
 }
 
-/// Returns whether the new program was installed. If it was not, the host's previous program is
-/// that of an earlier upgrade, and stays where it is.
+/// Restores the host's previous binary if the new one was installed, and returns whether it did.
+/// Otherwise the previous binary is that of an earlier upgrade, and must not be restored.
 async fn roll_back(app: &App, host: &Host, remote: Box<dyn RemoteMachine>) -> Result<bool> {
     // The failure may have been that of the connection.
     let inspection = remote.inspect().await;

@@ -30,6 +30,7 @@ use serde::{Deserialize, Serialize};
 /// Describes what happens to the rented machines of the removed nodes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Machines {
+    /// The machines that are to be destroyed. One that has to stay is moved to `kept`.
     pub destroyed: Vec<Machine>,
     /// A sentence for each one that stays.
     pub kept: Vec<String>,
@@ -44,6 +45,7 @@ impl Machines {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State<S> {
+    /// The state of the wrapped operation.
     pub first: S,
     pub machines: Machines,
 }
@@ -56,12 +58,15 @@ steps! {
     Forget = db("forget_machines", "Remove the records of the machines", no_undo(FORWARD)),
 }
 
+/// Wraps the operation `O`. The steps of `O` run first, and so are `ChainedSteps::Own`. The three
+/// steps of this file are `ChainedSteps::Then`.
 pub struct WithMachines<O>(pub O);
 
 /// An operation that removes nodes, and has a point of no return.
 pub trait RemovesNodes: Operation<AppState = App> {
     const KIND_WITH_MACHINES: &'static str;
     const WORDING_WITH_MACHINES: Wording;
+    /// Whether a host has to stay if failover needs its member of etcd.
     const VOTES: Votes;
 }
 
@@ -202,7 +207,8 @@ async fn remove_hosts(app: &App, machines: &mut Machines, votes: Votes) -> Resul
     Ok(())
 }
 
-/// Returns why the host stays, if it does.
+/// Removes the machine's host, unless it still has a duty. Returns why the host stays, or `None` if
+/// it is gone.
 async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Option<String>> {
     let all_hosts = hosts::all(app).await?;
     let Some(host) = all_hosts.into_iter().find(|host| host.id == machine.host) else {
@@ -218,8 +224,8 @@ async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Optio
         }
         removed => removed?,
     }
-    // The machine outlives its host if the provider does not destroy it. Otherwise a key that is
-    // left does not matter.
+    // Mainstay's SSH key is removed in case the provider does not destroy the machine. If the key
+    // cannot be removed, that is ignored, as the machine is destroyed next.
     if let Some(login) = &host.ssh {
         ssh::revoke(app, login).await?;
     }

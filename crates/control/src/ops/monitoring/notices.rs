@@ -25,14 +25,14 @@ use mainstay_operations::{EndedOperation, Operation, OperationOutcome, Tx};
 use mainstay_store as store;
 use sqlx::Connection;
 
-/// An error here is logged and does not affect the operation: only what was written here is rolled
-/// back.
+/// Queues the notification about an operation that has ended, in a savepoint of the operation's
+/// transaction. An error that is not transient is only logged, and rolls back only that savepoint.
 pub(crate) async fn send(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()> {
     app.signals.backup_alerts_due.notify_one();
     let mut inner = tx.begin().await.map_err(store::error)?;
     match notify(ended, app, &mut inner).await {
         Ok(()) => inner.commit().await.map_err(store::error),
-        // The whole transaction is repeated.
+        // The runner then repeats the whole transaction.
         Err(e) if e.is_transient() => Err(e),
         Err(e) => {
             tracing::error!(operation = %ended.id, inside = e.internal_detail, "no notification was sent about how {} ended: {e}", ended.kind);
@@ -53,7 +53,8 @@ async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()
         with_emptied(draft, ended),
         app.now(),
     );
-    // Staging copies are created for each pull request and refreshed as often as every hour.
+    // Staging copies are created for each pull request and refreshed as often as every hour, so
+    // their success is only routine news.
     if is_restored && is_about_staging_copy(ended, tx).await? {
         return services::monitoring::notices::post_routine(tx, &notice).await;
     }
@@ -66,26 +67,29 @@ async fn is_about_staging_copy(ended: &EndedOperation<'_>, tx: &mut Tx) -> Resul
     Ok(cluster.is_some_and(|cluster| cluster.setup.copy.is_some()))
 }
 
-/// Adds the sentence about tables that are empty now.
+/// If the operation has succeeded and its state has the field `emptied`, a sentence about tables
+/// that are empty now, adds that to the text.
 fn with_emptied(draft: Draft, ended: &EndedOperation<'_>) -> Draft {
-    match ended
-        .state
-        .get("emptied")
-        .and_then(|v| v.as_str())
-        .filter(|_| matches!(ended.outcome, OperationOutcome::Succeeded))
-    {
+    if !matches!(ended.outcome, OperationOutcome::Succeeded) {
+        return draft;
+    }
+    match ended.state.get("emptied").and_then(|v| v.as_str()) {
         Some(emptied) => Draft { text: format!("{}\n{emptied}.", draft.text), ..draft },
         None => draft,
     }
 }
 
-/// The notification for this end, if there is one. This lists all operations that send
-/// notifications.
+/// Returns the notification for this end, if there is one. This lists all operations that send
+/// notifications. The order of the arms matters: only the kinds above the arm for child operations
+/// also notify as children. An operation's state is read as JSON, by the names of its fields.
 async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
     let kind = ended.kind;
     let end = ended.outcome;
     let cluster = ended.cluster.unwrap_or_default();
     let id = ended.lock_key.unwrap_or_default();
+    let simple_draft = |notification: NotificationKind, action: &str| {
+        plan::monitoring::notices::operation_draft(notification, cluster, id, action, end)
+    };
     Ok(match kind {
         // If a member of a group failed only because of the others, the notification is about the
         // group, which may try again.
@@ -115,14 +119,7 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
             )
         }
         undelete_cluster::UndeleteCluster::KIND => {
-            let action = "restore from the recycle bin";
-            plan::monitoring::notices::operation_draft(
-                NotificationKind::RestoreDone,
-                cluster,
-                id,
-                action,
-                end,
-            )
+            simple_draft(NotificationKind::RestoreDone, "restore from the recycle bin")
         }
         back_up_group::BackUpGroup::KIND => {
             let group_backup = store::groups::backup(
@@ -146,13 +143,10 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
         }
         promote::Promote::KIND
         | forced::ForcePromote::KIND
-        | shards::promote::PromoteInShard::KIND => plan::monitoring::notices::operation_draft(
-            NotificationKind::PromotionDone,
-            cluster,
-            id,
-            &promotion(ended, tx).await?,
-            end,
-        ),
+        | shards::promote::PromoteInShard::KIND => {
+            let action = promotion_name(ended, tx).await?;
+            simple_draft(NotificationKind::PromotionDone, &action)
+        }
         extract::Extract::KIND => {
             let action = format!(
                 "restore of {}",
@@ -160,53 +154,19 @@ async fn draft_notice(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<Option<
                     .as_str()
                     .map_or("a database".into(), mainstay_model::error::sanitize)
             );
-            plan::monitoring::notices::operation_draft(
-                NotificationKind::RestoreDone,
-                cluster,
-                id,
-                &action,
-                end,
-            )
+            simple_draft(NotificationKind::RestoreDone, &action)
         }
-        resize::Resize::KIND => plan::monitoring::notices::operation_draft(
-            NotificationKind::UpgradeDone,
-            cluster,
-            id,
-            "resize",
-            end,
-        ),
+        resize::Resize::KIND => simple_draft(NotificationKind::UpgradeDone, "resize"),
         shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
-            plan::monitoring::notices::operation_draft(
-                NotificationKind::UpgradeDone,
-                cluster,
-                id,
-                "change of shards",
-                end,
-            )
+            simple_draft(NotificationKind::UpgradeDone, "change of shards")
         }
-        migrate::Migrate::KIND => plan::monitoring::notices::operation_draft(
-            NotificationKind::MigrationDone,
-            cluster,
-            id,
-            "migration",
-            end,
-        ),
+        migrate::Migrate::KIND => simple_draft(NotificationKind::MigrationDone, "migration"),
         resync::Resync::KIND | resync_node::ResyncNode::KIND => {
-            plan::monitoring::notices::operation_draft(
-                NotificationKind::ResyncDone,
-                cluster,
-                id,
-                "resync",
-                end,
-            )
+            simple_draft(NotificationKind::ResyncDone, "resync")
         }
-        major::UpgradeCluster::KIND => plan::monitoring::notices::operation_draft(
-            NotificationKind::UpgradeDone,
-            cluster,
-            id,
-            &upgrade_name(ended.state),
-            end,
-        ),
+        major::UpgradeCluster::KIND => {
+            simple_draft(NotificationKind::UpgradeDone, &upgrade_name(ended.state))
+        }
         _ => None,
     })
 }
@@ -243,7 +203,7 @@ fn upgrade_name(state: &serde_json::Value) -> String {
     format!("upgrade to version {}", state["to"]["version"].as_str().unwrap_or_default())
 }
 
-async fn promotion(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<String> {
+async fn promotion_name(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<String> {
     let node = id_from_state(ended.state, "node", ended, mainstay_model::NodeId::parse)?;
     let node = store::nodes::get(tx, &node).await.optional()?;
     Ok(node.map_or("promotion".into(), |node| format!("promotion of {}", node.name)))

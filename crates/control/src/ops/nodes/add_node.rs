@@ -31,18 +31,22 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// `None` is the first host.
+    /// The host of the new node. `None` is the first host.
     #[serde(default)]
     pub host: Option<HostId>,
+    /// The port at which the search for a free one begins.
     pub default_port: u16,
+    /// The addresses of the node and of a new read-only endpoint, which the first two steps fill
+    /// in.
     pub placing: AddressAssignment,
     /// The cluster's previous mode, for an undo.
     pub mode_before: ClusterMode,
+    /// Whether the cluster already had a read-only endpoint. If not, it gets one with this node.
     pub had_read_only: bool,
-    /// `None` is the cluster's.
+    /// The node's own size. `None` means the cluster's size.
     #[serde(default)]
     pub size: Option<NodeSize>,
-    /// The number of its shard.
+    /// The number of the shard that the node joins. `None` in a cluster without shards.
     #[serde(default)]
     pub shard: Option<u32>,
 }
@@ -128,6 +132,8 @@ impl Operation for AddNode {
     }
 }
 
+/// Assigns the node's number and address, and inserts its row. The node joins its shard; a cluster
+/// without shards gets the mode that suits several nodes.
 async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     state.mode_before = cluster.mode;
@@ -181,8 +187,11 @@ async fn record(tx: &mut Tx, state: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
+/// Sets up what the node needs before its first start: ports, tunnels, its directory and its
+/// certificate.
 async fn prepare(cx: &StepContext<App>, state: &State) -> Result<()> {
-    // Clients hear of the node as soon as it joins.
+    // The node's endpoint must be open first, because clients learn of the node as soon as it
+    // joins.
     if addresses::node_endpoints(&cx.app, &state.cluster).await? {
         routes::route_by_role(cx, &state.cluster).await?;
     }
@@ -198,6 +207,7 @@ async fn prepare(cx: &StepContext<App>, state: &State) -> Result<()> {
     .await
 }
 
+/// Deletes the node, and closes its endpoint if each node has its own.
 async fn unprepare(cx: &StepContext<App>, state: &State) -> Result<()> {
     destroy::remove_own_node(cx, &state.node).await?;
     let mut topology = topology::load(&cx.app, &state.cluster).await?;
@@ -209,6 +219,8 @@ async fn unprepare(cx: &StepContext<App>, state: &State) -> Result<()> {
     }
 }
 
+/// Lets the node join the cluster and copy its data. If the cluster is a copy that is still being
+/// verified, it waits for that first.
 async fn seed(cx: &StepContext<App>, state: &State) -> Result<()> {
     copy_verification::require_verified(cx, &state.cluster).await?;
     let topology = shards::load(&cx.app, &state.cluster).await?;
@@ -217,6 +229,7 @@ async fn seed(cx: &StepContext<App>, state: &State) -> Result<()> {
         .map(drop)
 }
 
+/// Undoes [`seed`]: deletes the node, and removes it from the other nodes' list of members.
 async fn leave(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let leaving = topology.peer_of(&state.node)?;
@@ -251,6 +264,7 @@ async fn set_node_phase(tx: &mut Tx, state: &State, phase: Option<NodeStatus>) -
     store::nodes::update(tx, &node).await
 }
 
+/// Removes the node from the store after a failure, and restores the cluster's mode and endpoints.
 /// The node's number is not used again.
 async fn forget(tx: &mut Tx, state: &State) -> Result<()> {
     let endpoints: &[&str] = if state.had_read_only { &[] } else { &["ro"] };

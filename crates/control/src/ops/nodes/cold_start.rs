@@ -1,6 +1,9 @@
 //! Starts clusters whose nodes may all be down. In a multi-primary cluster, starting nodes look for
 //! the others. If none serves, the node with the newest data must bootstrap the cluster; if the
 //! nodes need a quorum, all must start at once.
+//!
+//! "The nodes vote" means that the engine needs a quorum. The file also has the steps with which a
+//! node leaves a cluster. `keep_running` is the background task that starts nodes that are down.
 
 use crate::{
     App,
@@ -29,12 +32,12 @@ use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether a node can be started: its host answers, and has it.
+/// Whether a node can be started: its host answers, and does not report the node as missing.
 pub fn is_there(cx: &StepContext<App>, node: &Node) -> bool {
     !cx.app.agent.is_unreachable(node.host.as_ref()) && !cx.app.observed(&node.id).missing
 }
 
-/// Removes what the other nodes keep of one that was deleted.
+/// Tells the remaining nodes to forget a node that was deleted.
 pub async fn forget(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -58,15 +61,16 @@ pub async fn start_primary(cx: &StepContext<App>, topology: &Topology) -> Result
         )
         .await;
     }
-    match start_voters(cx, topology).await? {
+    let nodes_vote = start_voters(cx, topology).await?;
+    if nodes_vote {
         // Any majority serves clients.
-        true => Ok(()),
-        false => start(cx, topology, topology.primary()?).await,
+        return Ok(());
     }
+    start(cx, topology, topology.primary()?).await
 }
 
-/// Starts a node. If all are primaries and none serves, the one with the newest data begins the
-/// cluster anew before that.
+/// Starts a node. If all nodes are primaries and none serves, the one with the newest data
+/// bootstraps the cluster first.
 pub async fn start(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Result<()> {
     if topology.cluster.is_multi_primary()
         && !start_voters(cx, topology).await?
@@ -107,7 +111,8 @@ pub async fn start_together(cx: &StepContext<App>, topology: &Topology) -> Resul
     for (node, result) in topology.nodes.iter().zip(results) {
         let Err(e) = result else { continue };
         failures += 1;
-        // The first host answers again soon, and then the step is repeated.
+        // Fail if no majority is left, or on a transient error of the first host (`host` is
+        // `None`): that host answers again soon, and then the step is repeated.
         if failures * 2 >= topology.nodes.len() || e.is_transient() && node.host.is_none() {
             return Err(e);
         }
@@ -116,6 +121,7 @@ pub async fn start_together(cx: &StepContext<App>, topology: &Topology) -> Resul
     Ok(())
 }
 
+/// Starts the replicas one by one. One that fails is only logged, and left to `keep_running`.
 pub async fn start_replicas_if_possible(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     for replica in topology.replicas() {
         match call_agent(cx, StartNode { plan: topology.plan(replica)? }).await {
@@ -132,7 +138,8 @@ pub async fn start_replicas_if_possible(cx: &StepContext<App>, topology: &Topolo
     Ok(())
 }
 
-/// Returns whether the nodes vote. If so, a majority of them serves afterwards.
+/// Does nothing and returns `false` unless the nodes vote. If they do, it starts all of them at
+/// once, unless one already serves, and returns `true`. Fails if no majority starts.
 async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     if !services::nodes::multi_primary::needs_quorum(&cx.app, &topology.cluster).await? {
         return Ok(false);
@@ -151,7 +158,7 @@ async fn start_voters(cx: &StepContext<App>, topology: &Topology) -> Result<bool
     while let Some(started) = starts.next().await {
         match started {
             Ok(_) => {}
-            // It has not joined yet.
+            // This node has not joined yet, so it has no vote.
             Err(e) if e.code == ErrorCode::NotInitialised && voters > 1 => voters -= 1,
             Err(e) => failed.push(e),
         }
@@ -182,7 +189,8 @@ pub async fn may_stop(
 }
 
 /// If the engine's nodes vote, moves the node's data to the others while its removal can still be
-/// undone. An older host does that only when the node leaves.
+/// undone. `is_wanted = false` ends that evacuation, for the undo. An older agent that lacks the
+/// verbs moves the data only when the node leaves.
 pub async fn evacuate(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -201,8 +209,9 @@ pub async fn evacuate(
     result.map(drop).or_else(|e| if is_unsupported_verb(&e) { Ok(()) } else { Err(e) })
 }
 
-/// Moves the scheduled jobs of one of several primaries to a node that stays. A failure must not
-/// keep a broken node in the cluster, and the status names the jobs that then run nowhere.
+/// Moves the scheduled jobs of one of several primaries to a node that stays. A failure is only
+/// logged, so that a broken node can still be removed. The cluster's status then names the jobs
+/// that run nowhere.
 pub async fn hand_over_jobs(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -241,8 +250,8 @@ pub async fn leave_early(cx: &StepContext<App>, cluster: &ClusterId, node: &Node
     Ok(())
 }
 
-/// Whether any node serves. Those that run and do not yet are given some time. An error if one does
-/// not answer.
+/// Whether any node serves. Nodes that are still starting are given some time. Fails if none serves
+/// and a node does not answer, as that one may be serving.
 async fn is_served(cx: &StepContext<App>, topology: &Topology) -> Result<bool> {
     // After that, the cluster is bootstrapped again.
     let discovery_timeout = cx.app.options.node_start_timeout / 3;

@@ -10,7 +10,7 @@ use crate::{
             promote::{self, Promote},
             remove_node::{self, RemoveNode},
             shard_steps,
-            shards::promote as in_shard,
+            shards::promote as shard_promote,
         },
         submit::child,
     },
@@ -34,15 +34,20 @@ pub struct State {
     pub moves: Vec<Move>,
     /// The primary when the operation began.
     pub primary: NodeId,
+    /// The cluster's mode when the operation began. The added replica may change it for a while.
     pub mode: ClusterMode,
+    /// Whether the cluster had a read-only endpoint. If not, the one that comes with the added
+    /// replica is removed again.
     pub had_read_only: bool,
     pub default_port: u16,
 }
 
+/// The replacement of the node `old` by the node `new`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Move {
     pub old: NodeId,
     pub new: NodeId,
+    /// The host of the new node. `None` is the first host.
     pub to: Option<HostId>,
 }
 
@@ -79,18 +84,20 @@ impl Operation for MoveNode {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let topology = shards::load(&cx.app, &state.cluster).await?;
+        // The order of the arms matters: those for shards, and for engines with their own failover,
+        // come before the plain promotion.
         match (step, state.successor()) {
             (Effect::Add, _) => add(cx, state).await,
             (Effect::Check, _) if topology.cluster.has_own_failover() => {
                 require_removable(cx, state, &topology).await
             }
             (Effect::Promote, _) if topology.cluster.is_sharded() => {
-                for node_move in state.moves.iter().filter(|node_move| {
-                    [&node_move.old, &node_move.new]
-                        .map(Some)
-                        .contains(&topology.cluster.primary_of(&node_move.new))
-                }) {
-                    in_shard::as_child(cx, &state.cluster, &node_move.new).await?;
+                for node_move in &state.moves {
+                    let primary = topology.cluster.primary_of(&node_move.new);
+                    // If the new node is the primary, an earlier attempt has begun its promotion.
+                    if primary == Some(&node_move.old) || primary == Some(&node_move.new) {
+                        shard_promote::as_child(cx, &state.cluster, &node_move.new).await?;
+                    }
                 }
                 Ok(())
             }
@@ -160,6 +167,8 @@ async fn require_removable(
     Ok(())
 }
 
+/// Adds each new node in a child operation, with the shard and the size of the node that it
+/// replaces.
 async fn add(cx: &StepContext<App>, state: &State) -> Result<()> {
     for node_move in &state.moves {
         let mut cluster = topology::load(&cx.app, &state.cluster).await?.cluster;
@@ -179,6 +188,7 @@ async fn add(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
+/// Removes one node of each move in a child operation: the old one, or for an undo the new one.
 async fn remove(
     cx: &StepContext<App>,
     state: &State,
@@ -186,7 +196,8 @@ async fn remove(
 ) -> Result<()> {
     for node in state.moves.iter().map(select_node) {
         let topology = topology::load(&cx.app, &state.cluster).await?;
-        // Without a row it is gone already, but its removal may not have ended, and is waited for.
+        // A node without a row is already gone, but its child operation may not have ended. That
+        // child is found by its key and waited for, so any peer will do for its state.
         let placeholder = ClusterPeer {
             node: node.clone(),
             name: node.to_string(),

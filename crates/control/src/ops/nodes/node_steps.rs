@@ -97,7 +97,7 @@ pub async fn wait_for(
                 last_progress = Instant::now();
             }
         }
-        // A server that recovers its data reports no position meanwhile.
+        // A starting server gets more time, as it reports no position while it recovers its data.
         let timeout = cx.app.options.node_start_timeout
             * if missing.iter().any(|awaited| awaited.is_starting) { 5 } else { 2 };
         let names =
@@ -117,12 +117,16 @@ pub async fn wait_for(
 /// A node that does not run yet, or the shards as a whole.
 #[derive(Default)]
 struct AwaitedNode {
+    /// The name, with the reason why it does not run, for progress and error messages.
     text: String,
     node: Option<NodeId>,
     lag_bytes: Option<u64>,
     is_starting: bool,
 }
 
+/// Probes the cluster, and returns the `wanted` nodes that do not run yet. Fenced nodes are left
+/// out, and so are lost ones, except the only primary. If all run, it returns the shards if those
+/// do not agree yet.
 async fn not_running(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -191,8 +195,8 @@ pub async fn set_phase(
     let mut row = store::clusters::get(tx, cluster).await?;
     let interruption = row.setup.interrupted_by.as_deref().map(preconditions::interruption_reason);
     let phase = phase.or(interruption.as_deref().map(|reason| (ClusterStatus::Failed, reason)));
-    row.phase = phase.map(|p| p.0);
-    row.phase_reason = phase.map(|p| p.1.to_string());
+    row.phase = phase.map(|(status, _)| status);
+    row.phase_reason = phase.map(|(_, reason)| reason.to_string());
     store::clusters::update(tx, &row).await
 }
 
@@ -208,8 +212,8 @@ pub async fn set_wanted(
     Ok(before)
 }
 
-/// Like [`lead_past`], for a node whose data is to be deleted. The node may have become the primary
-/// since the request.
+/// Like [`lead_past`], for a node whose data is to be deleted. Fails if the node has become the
+/// primary since the request.
 pub async fn lead_past_replica(
     cx: &StepContext<App>,
     cluster: &ClusterId,

@@ -45,11 +45,15 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// The replica that is promoted.
     pub node: NodeId,
+    /// The primary when the operation began.
     pub old: NodeId,
     /// The old primary's position when its writes were stopped.
     pub position: Option<WalPosition>,
+    /// When clients were paused.
     pub held_at: Option<Time>,
+    /// When clients were sent to the new primary.
     pub opened_at: Option<Time>,
     pub backup: Option<BackupId>,
     /// Why the new primary could not be backed up.
@@ -58,9 +62,11 @@ pub struct State {
     /// A sentence about tables that are empty on the new primary.
     #[serde(default)]
     pub emptied: Option<String>,
-    /// The hosts whose open sessions were paused, if that is all that answered.
+    /// The hosts whose gateways have paused their open sessions, to move them to the new primary.
+    /// Empty unless all reachable hosts did so.
     #[serde(default)]
     pub paused_on: Vec<Option<HostId>>,
+    /// What became of those sessions, if all hosts have reported it.
     #[serde(default)]
     pub sessions: Option<MovedSessions>,
     /// A sentence about replication slots that the new primary lacks.
@@ -169,7 +175,8 @@ impl Operation for Promote {
         }
     }
 
-    /// An old primary that does not follow yet would take writes again at its next start.
+    /// If the operation is abandoned after the promotion, fences an old primary that is not a
+    /// replica yet. It would take writes again at its next start.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -206,6 +213,8 @@ impl Operation for Promote {
     }
 }
 
+/// Checks that the node can be promoted, lets the old primary prepare its stop, and notes the
+/// tables and replication slots that the promotion will lose.
 async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     is_ready_for(&cx.app, &topology, &state.node).await?;
@@ -216,15 +225,16 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// A failure only makes clients wait longer, as with the agent of an older version.
+/// Lets the old primary do work in advance that shortens the pause, such as a checkpoint. An error
+/// or a timeout is ignored, as clients then only wait longer.
 async fn prepare_stop(cx: &StepContext<App>, verb: PrepareStop) {
     if let Ok(Err(e)) = tokio::time::timeout(PREPARE_TIMEOUT, cx.app.agent.call(&verb)).await {
         tracing::warn!(node = %verb.plan.name, "clients may pause for longer during the promotion: {e}");
     }
 }
 
-/// Like [`may_promote`], for a step: the step is retried while the agent of another host does not
-/// answer, as during its restart.
+/// Like [`may_promote`], for a step. While the state of a node on another host is unknown, as
+/// during a restart of its agent, the error is transient, so that the step is retried.
 pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) -> Result<()> {
     let checked = may_promote(app, topology, node).await.map(drop);
     let unknown = topology
@@ -237,7 +247,10 @@ pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) 
             app.observed(&n.id).detail.unwrap_or_default()
         )
     };
-    unknown.map_or(checked, |n| Err(Error::unavailable(ErrorCode::NodeUnknown, describe(n))))
+    match unknown {
+        Some(n) => Err(Error::unavailable(ErrorCode::NodeUnknown, describe(n))),
+        None => checked,
+    }
 }
 
 /// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called
@@ -258,6 +271,8 @@ pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Resul
     )
 }
 
+/// Makes new connections wait, and pauses the open sessions if the engine can move them. The
+/// gateway needs the password verifiers to repeat their logins on the new primary.
 async fn hold(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let verifiers = sessions::verifiers(&cx.app, topology.plan_of(&state.old)?).await;
@@ -297,8 +312,8 @@ async fn promote(cx: &StepContext<App>, state: &State) -> Result<()> {
     call_agent(cx, PromoteVerb { plan, replicas: topology.others(&state.node)? }).await.map(drop)
 }
 
-/// During an update, an old primary that does not start with the new version follows with the old
-/// one.
+/// Connects the other nodes to the new primary. During an update, an old primary that does not
+/// start with the new version follows with the old one.
 async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
     let Err(e) = new_primary::follow(cx, &state.cluster).await else { return Ok(()) };
     let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);
@@ -313,6 +328,8 @@ async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
     new_primary::follow(cx, &state.cluster).await
 }
 
+/// Sends clients to the new primary. Meanwhile the replicas connect to it, if it needs them to
+/// confirm writes.
 async fn open(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let open_endpoint = async {

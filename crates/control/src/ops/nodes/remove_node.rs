@@ -26,8 +26,10 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// The node as the other nodes know it, so that they can forget it after it is deleted.
     pub peer: ClusterPeer,
-    /// The read-only endpoint goes too: the cluster had it only while its single node was moved.
+    /// Whether the read-only endpoint is removed too, because the cluster had it only while its
+    /// single node was moved.
     #[serde(default)]
     pub ends_read_only: bool,
     /// Whether a user has accepted the loss of writes that only this node may have.
@@ -66,6 +68,8 @@ impl Operation for RemoveNode {
             Effect::Drain => drain(cx, state).await,
             Effect::Remove => {
                 let topology = shards::load(&cx.app, &state.cluster).await?;
+                // The last argument is a future that has not run yet: `remove_node` awaits it
+                // before it deletes the node.
                 destroy::remove_node(
                     cx,
                     &topology,
@@ -103,6 +107,7 @@ impl Operation for RemoveNode {
         cx: &StepContext<App>,
         state: &mut State,
     ) -> Result<()> {
+        // `false` ends the evacuation that `drain` has begun.
         cold_start::evacuate(
             cx,
             &topology::load(&cx.app, &state.cluster).await?,
@@ -118,7 +123,8 @@ impl Operation for RemoveNode {
     }
 }
 
-/// The endpoints of a stopped cluster stay closed.
+/// Checks that the cluster can do without the node, and moves its jobs, data and clients to the
+/// other nodes. The endpoints of a stopped cluster stay closed.
 async fn drain(cx: &StepContext<App>, state: &State) -> Result<()> {
     cold_start::may_stop(cx, &state.cluster, &state.node, StopReason::Removal).await?;
     cold_start::hand_over_jobs(cx, &state.cluster, &state.node).await?;

@@ -13,8 +13,10 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub nodes: Vec<NodeId>,
+    /// Whether a rewind, which copies only what differs, is tried before a full copy.
     #[serde(default)]
     pub rewinds: bool,
+    /// The result for each of `nodes` that is done.
     #[serde(default)]
     pub rebuilt: Vec<output::NodeRebuilt>,
 }
@@ -56,6 +58,8 @@ impl Operation for Resync {
     }
 }
 
+/// Rebuilds each node in a child operation. A repeated step collects the results of finished
+/// children again.
 async fn replicas(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     state.rebuilt.clear();
     for node in &state.nodes {

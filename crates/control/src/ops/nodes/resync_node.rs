@@ -37,6 +37,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::timeout;
 
+/// How long an undo waits for the primary to revoke the access for rewinds.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,9 +53,10 @@ pub struct State {
     /// Whether a rewind is tried before a full copy.
     #[serde(default)]
     pub rewinds: bool,
+    /// How the node is rebuilt. It is a full copy unless a rewind has succeeded.
     #[serde(default)]
     pub rebuild: RebuildResult,
-    /// The mark of the data that the node had before a full copy, for the undo.
+    /// The node's mark as unverified from before a full copy, for the undo.
     #[serde(default)]
     pub was_unverified: Option<Box<UnverifiedData>>,
 }
@@ -72,9 +74,12 @@ impl State {
         }
     }
 
-    /// A rewind keeps only what it could not use.
+    /// Whether the old data exists elsewhere, which decides if it is deleted or kept for a while.
+    /// `rebuild.kept_in` is set if the data is to be kept, and then the result is never `Covered`.
+    /// The first arm that matches wins.
     fn coverage_of_old_data(&self) -> Coverage {
         match &self.coverage {
+            // A rewind has succeeded, and has left nothing that is worth keeping.
             _ if self.rebuild.method != RebuildMethod::Copy && self.rebuild.kept_in.is_none() => {
                 Coverage::Covered
             }
@@ -83,6 +88,7 @@ impl State {
                 Coverage::Unknown("it was not checked before the rebuild".into())
             }
             Some(coverage @ (Coverage::OnlyCopy(_) | Coverage::Unknown(_))) => coverage.clone(),
+            // The data is to be kept, or the node was fenced and its data was not judged.
             _ => Coverage::GivenUp,
         }
     }
@@ -163,6 +169,7 @@ impl Operation for ResyncNode {
         }
         if state.rebuild.method == RebuildMethod::Copy {
             let cluster = store::clusters::get(tx, &state.cluster).await?;
+            // A copy of an unverified primary is unverified too.
             let doubt = unverified::distrust_reason(tx, cluster.primary_of(&state.node)).await?;
             state.was_unverified = node.unverified.take();
             node.unverified = doubt.map(|_| Box::new(UnverifiedData::new(cx.app.now())));
@@ -202,6 +209,8 @@ impl Operation for ResyncNode {
         }
     }
 
+    /// If the operation is abandoned, records the directories that it leaves next to the node's
+    /// data, so that they expire.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -249,7 +258,8 @@ pub(super) async fn require_hosts(app: &App, cluster: &ClusterId, nodes: &[NodeI
     let mut needed = vec![];
     for node in nodes {
         needed.push(topology.node(node)?);
-        // Of several primaries, the request chooses one that serves.
+        // If all nodes are primaries, no particular host is needed, as the node copies any that
+        // serves.
         needed.extend(
             Some(topology.primary_of(node)?).filter(|_| !topology.cluster.is_multi_primary()),
         );
@@ -280,6 +290,8 @@ pub fn allow_rebuild(
     ))
 }
 
+/// Stops the node. The first attempt judges before that whether the node's data exists elsewhere,
+/// and rules out a rewind of data that is damaged or not verified.
 async fn stop(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     if state.coverage.is_none() {
         let topology = shards::load(&cx.app, &state.cluster).await?;
@@ -299,6 +311,7 @@ async fn stop(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     call_agent(cx, StopNode { node: state.node.clone() }).await.map(drop)
 }
 
+/// Renames the node's data directory to `old-OPERATION`.
 async fn put_aside(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let plan = topology.plan_of(&state.node)?;
@@ -308,6 +321,7 @@ async fn put_aside(cx: &StepContext<App>, state: &State) -> Result<()> {
         .map(drop)
 }
 
+/// Tries a rewind if one is wanted, and otherwise, or if that is not possible, copies all data.
 async fn seed(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = shards::load(&cx.app, &state.cluster).await?;
     let node = topology.node(&state.node)?;
@@ -320,7 +334,8 @@ async fn seed(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// The node runs as a replica afterwards, unless the result asks for a copy.
+/// Rewinds a fenced former primary. The node runs as a replica afterwards, unless the result asks
+/// for a full copy. The primary grants access for the rewind only meanwhile.
 async fn rewind(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Result<RebuildResult> {
     if !node.is_fenced() {
         return Ok(RebuildResult::copy("it is not a fenced former primary", None));
@@ -329,8 +344,8 @@ async fn rewind(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Resu
     let primary = topology.primary_of(&node.id)?;
     let source = topology.plan(primary)?;
     let plan = topology.plan(node)?;
-    // The result of an earlier attempt at this step counts, so the node is asked also if the
-    // primary refuses.
+    // The rewind is requested even if the primary refuses access, because an earlier attempt at
+    // this step may already have done it.
     let refusal = allow_rewind(cx, source.clone(), true).await?;
     let rewound = destroy::rewind(
         cx,
@@ -343,7 +358,9 @@ async fn rewind(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Resu
     if rewound.as_ref().is_ok_and(|rebuild| rebuild.method == RebuildMethod::Rewind) {
         unverified::mark(&cx.app, &node.id).await?;
     }
-    if let Some(e) = allow_rewind(cx, source, false).await?.filter(|_| refusal.is_none()) {
+    if let Some(e) = allow_rewind(cx, source, false).await?
+        && refusal.is_none()
+    {
         tracing::warn!("the primary allows rewinds until the next one has ended: {e}");
     }
     match (rewound, refusal) {
@@ -358,7 +375,8 @@ async fn rewind(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Resu
     }
 }
 
-/// Returns the primary's refusal. Only an error that a retry may cure fails the step.
+/// Grants or revokes the primary's access for rewinds. Returns the primary's refusal, or `None` if
+/// it has done so. Only a transient error fails the step.
 async fn allow_rewind(
     cx: &StepContext<App>,
     plan: NodePlan,
@@ -370,6 +388,8 @@ async fn allow_rewind(
     }
 }
 
+/// Stops the node. After a rewind, it also cleans up its directories and revokes the primary's
+/// access for rewinds.
 async fn undo_seed(cx: &StepContext<App>, topology: &Topology, state: &State) -> Result<()> {
     call_agent(cx, StopNode { node: state.node.clone() }).await?;
     if state.rewinds && topology.node(&state.node)?.is_fenced() {

@@ -79,6 +79,7 @@ pub async fn start_any<'a>(
 ) -> Result<()> {
     let plans = nodes.map(|node| topology.plan(node)).collect::<Result<Vec<_>>>()?;
     let started = join_all(plans.into_iter().map(|plan| call_agent(cx, StartNode { plan }))).await;
+    // `Result::or` keeps the first success, or else the last error. No nodes at all are a success.
     started.into_iter().reduce(Result::or).transpose().map(drop)
 }
 

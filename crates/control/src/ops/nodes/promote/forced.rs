@@ -56,17 +56,22 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// The node that is promoted.
     pub node: NodeId,
+    /// The primary when the operation began.
     pub old: NodeId,
     /// The data loss that was estimated before the promotion.
     pub expected: DataLoss,
     /// The data loss that was measured after the old primary was fenced.
     pub lost: Option<DataLoss>,
-    /// Whether the old primary was running.
+    /// Whether the old primary was running, so that an undo starts it again. Never set in an
+    /// automatic promotion.
     pub ran: bool,
     /// Replicas that have more data than the new primary.
     pub ahead: Vec<NodeId>,
+    /// When clients were paused.
     pub held_at: Option<Time>,
+    /// When clients were sent to the new primary.
     pub opened_at: Option<Time>,
     pub backup: Option<BackupId>,
     /// Why the new primary could not be backed up.
@@ -78,8 +83,8 @@ pub struct State {
     /// Whether Mainstay started this promotion by itself.
     #[serde(default)]
     pub automatic: bool,
-    /// Whether the old primary's files have less than a replica. Then its log does not tell what
-    /// was lost.
+    /// Whether the old primary was kept from starting because its files have less data than a
+    /// replica. Then its log does not tell what was lost.
     #[serde(default)]
     pub was_held_back: bool,
     /// Whether `node` is reinstated. It may then be `old` itself, and `ahead` are all other
@@ -109,6 +114,8 @@ impl State {
         }
     }
 
+    /// The nodes that this promotion fences: the old primary and those in `ahead`, but never the
+    /// promoted node.
     fn fenced(&self) -> impl Iterator<Item = &NodeId> {
         std::iter::once(&self.old).chain(&self.ahead).filter(|id| **id != self.node)
     }
@@ -188,6 +195,8 @@ impl Operation for ForcePromote {
         }
     }
 
+    /// If the operation is abandoned between the fence and the promotion, notes the fenced nodes,
+    /// so that the next start of the cluster releases them.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -247,6 +256,8 @@ pub fn may_reinstate(app: &App, topology: &Topology, node: &Node) -> bool {
     candidate::may_reinstate(&topology.cluster, node, &shards::latest_probes(app, &topology.nodes))
 }
 
+/// Probes the cluster, and returns what the node lacks of the old primary's last known position.
+/// Fails if the node cannot take over.
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<DataLoss> {
     probe::probe_cluster(app, topology).await?;
     let candidate = topology.node(node)?;
@@ -259,20 +270,20 @@ async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<DataL
     )
 }
 
+/// Checks that the node can be promoted or reinstated, and notes in `state` the expected loss and
+/// the condition of the old primary.
 async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     if state.reinstates {
         probe::probe_cluster(&cx.app, &topology).await?;
         state.ahead = topology.replicas().map(|node| node.id.clone()).collect();
-        let changed = || {
-            Error::conflict(
+        if !may_reinstate(&cx.app, &topology, topology.node(&state.node)?) {
+            return Err(Error::conflict(
                 ErrorCode::ClusterChanged,
                 "the state of the nodes has changed; check the cluster and try again",
-            )
-        };
-        return may_reinstate(&cx.app, &topology, topology.node(&state.node)?)
-            .then_some(())
-            .ok_or_else(changed);
+            ));
+        }
+        return Ok(());
     }
     // An automatic promotion has chosen the best replica that can take over, which may not be the
     // one with the most data.
@@ -296,6 +307,7 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     Ok(())
 }
 
+/// Pauses automatic failover and new connections, and closes the connections that may write.
 async fn hold(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     state.held_at.get_or_insert(cx.app.now());
@@ -303,7 +315,8 @@ async fn hold(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     routes::set_mode(cx, &topology, &RoutingMode::HoldAndCutWriters).await
 }
 
-/// Probes the old primary once more before it is killed: if it answers, its last position is known.
+/// Fences the nodes, and releases the fence of a node that is reinstated. It probes once more
+/// before the old primary is killed: if that answers, its last position is known.
 async fn fence(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     probe::probe_cluster(&cx.app, &topology).await?;
@@ -316,8 +329,9 @@ async fn fence(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to
-/// it, and no replica follows it.
+/// Fences one node. A node whose host does not answer is fenced when that is back. Until then no
+/// endpoint leads to it, and no replica follows it. An automatic promotion, however, fails unless
+/// it has really fenced the old primary.
 async fn fence_node(cx: &StepContext<App>, node: &Node, state: &State) -> Result<()> {
     match call_agent(cx, FenceNode { node: node.id.clone() }).await {
         Err(e)
@@ -331,7 +345,8 @@ async fn fence_node(cx: &StepContext<App>, node: &Node, state: &State) -> Result
     }
 }
 
-/// Starts the old primary again if it was running.
+/// Undoes [`fence`]: fences a node again that was to be reinstated, releases the others, and starts
+/// the old primary if it was running.
 async fn unfence(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     if topology.node(&state.node)?.is_fenced() {
@@ -348,8 +363,9 @@ async fn unfence(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// The old primary takes no more writes: what it had at its last probe and the node does not have
-/// now is lost.
+/// Gives the node what can still be read from the old primary's log. Then records in `state` what
+/// is lost, which is what the old primary had at its last probe and the node lacks now, and which
+/// replicas are ahead of the node. A node that is reinstated is only started.
 async fn measure(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     if state.reinstates {
@@ -372,14 +388,15 @@ async fn measure(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         salvaged => salvaged?,
     };
     let lost = estimate(&cx.app, &topology, &state.node).await?;
-    state.lost = Some(match salvaged.filter(|_| !state.was_held_back) {
-        Some(log) => lost.with_recovered_wal(log.unreadable),
-        None => lost,
+    state.lost = Some(match salvaged {
+        Some(log) if !state.was_held_back => lost.with_recovered_wal(log.unreadable),
+        _ => lost,
     });
     let own_position = cx.app.observed(&state.node).position;
     let is_ahead = |n: &&Node| {
         let observation = cx.app.observed(&n.id);
-        // One that cannot be asked may have more.
+        // A replica whose position is unknown or not comparable counts as ahead, as it may have
+        // more.
         !observation.needs_data()
             && own_position.as_ref().zip(observation.position.as_ref()).and_then(
                 |(own_position, other_position)| own_position.bytes_behind(other_position),
@@ -397,13 +414,15 @@ async fn measure(cx: &StepContext<App>, state: &mut State) -> Result<()> {
 async fn promote(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let plan = topology.plan_of(&state.node)?;
-    // The old primary is among them, as its rewind needs the log from now on.
+    // The replicas of the new primary include the old one, as its rewind needs the log from now on.
     let follow = |n: &NodeId| !state.ahead.contains(n);
     let replicas =
         topology.others(&state.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
     call_agent(cx, PromoteVerb { plan, replicas }).await.map(drop)
 }
 
+/// Saves the new primary and the fenced nodes. An automatic promotion is also written to the audit
+/// log. A reinstated node begins a new history of the data, which ends the WAL archive's chain.
 async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let now = cx.app.now();
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
@@ -456,6 +475,7 @@ fn audit_entry(at: Time, cluster: &Cluster, state: &State, outcome: &str) -> Aud
     )
 }
 
+/// Sends clients to the new primary. No replica follows it yet, so none gets read-only traffic.
 async fn open(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     if state.reinstates {
@@ -465,6 +485,7 @@ async fn open(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     new_primary::open(cx, &topology, replicas, &mut state.opened_at).await
 }
 
+/// Fences the replicas that are ahead, and connects the others to the new primary.
 async fn follow(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     for node in state.fenced().filter(|id| **id != state.old) {

@@ -23,11 +23,11 @@ use mainstay_operations::StepContext;
 use mainstay_rpc::verbs::FollowPrimary;
 use std::time::Duration;
 
-/// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little
-/// for that.
+/// How many times the WAL archive is asked whether it has caught up. Each request also waits
+/// briefly in the engine.
 const ARCHIVE_POLLS: usize = 10;
-/// A replica that hangs must not keep the old primary from following, which may then be the only
-/// one that confirms writes.
+/// The time limit of [`follow_early`]. A replica that hangs must not keep the old primary from
+/// following, which may then be the only node that confirms writes.
 const FOLLOW_EARLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it
@@ -43,8 +43,9 @@ pub(super) async fn open(
     Ok(())
 }
 
-/// A synchronous primary acknowledges no write before a replica follows it, so those that run
-/// connect while the endpoint opens. [`follow`] repeats this, and reports the failures.
+/// Connects the replicas except `old` to a new primary with synchronous replication, while the
+/// endpoint opens. Such a primary acknowledges no write before a replica follows it. Failures are
+/// ignored here: [`follow`] repeats the requests, and reports them.
 pub(super) async fn follow_early(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -83,12 +84,16 @@ pub(super) async fn follow(cx: &StepContext<App>, cluster: &ClusterId) -> Result
     routes::route_by_role(cx, cluster).await
 }
 
-/// The archive must read from the new primary before the next promotion: a primary keeps WAL for it
-/// only from its own promotion on. An archive that does not catch up is no reason to fail; its task
-/// reports that.
+/// Points WAL archiving at the new primary, and waits briefly until it has caught up. The archive
+/// must read from the new primary before the next promotion: a primary keeps WAL for it only from
+/// its own promotion on. An archive that does not catch up is no reason to fail; its task reports
+/// that.
 async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
     let cluster = topology::load(app, cluster).await?.cluster;
-    for _ in 0..if cluster.pitr.is_some() { ARCHIVE_POLLS } else { 0 } {
+    if cluster.pitr.is_none() {
+        return Ok(());
+    }
+    for _ in 0..ARCHIVE_POLLS {
         match wal_archiver::ensure_archiving(app, &cluster).await {
             Ok((_, status)) if status.at.is_none() && status.broken.is_none() => {
                 tokio::time::sleep(Duration::from_millis(100)).await
@@ -99,8 +104,9 @@ async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
     Ok(())
 }
 
-/// Tables that no backup can have are no reason to hold the cluster's lock: that is a sentence in
-/// `warning`, and there is no backup.
+/// Backs up the new primary. If it has tables that cannot be backed up (not InnoDB), the reason is
+/// put into `warning` and the result is `None`. An error would leave the operation stuck, holding
+/// the cluster's lock.
 pub(super) async fn back_up(
     cx: &StepContext<App>,
     cluster: &ClusterId,

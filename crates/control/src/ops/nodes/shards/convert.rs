@@ -40,11 +40,15 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
+    /// The state for the child operation that adds the other shards. It also names the cluster.
     pub reshard: reshard::State,
+    /// What the step `record` has changed, for an undo.
     pub before: Option<UnshardedState>,
-    /// Settings that suit a node when all new nodes are there.
+    /// The memory settings that suit a node once all new nodes share the hosts. They are applied
+    /// last.
     #[serde(default)]
     pub lower_sizes: Vec<RecommendedSetting>,
+    /// For each replica, whether the primary had all of its writes when the nodes were stopped.
     #[serde(default)]
     pub coverages: Coverages,
 }
@@ -179,6 +183,7 @@ impl Operation for ConvertToShards {
         match step {
             UndoEffect::Hold => routes::route_by_role(cx, &state.reshard.cluster).await,
             UndoEffect::Prepare => {
+                // The step has closed the primary to clients, and this lets them log in again.
                 call_agent(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop)
             }
             UndoEffect::Stop => {
@@ -198,6 +203,8 @@ impl Operation for ConvertToShards {
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
+        // The undo of `mark` only clears the phase. That of `record` restores the nodes and the
+        // mode.
         let UnshardedState { mode, read_only, nodes } = match (step, state.before.clone()) {
             (UndoDb::Record, Some(before)) => before,
             (UndoDb::Record, None) | (UndoDb::Mark, _) => {
@@ -215,6 +222,8 @@ impl Operation for ConvertToShards {
         store::clusters::update(tx, &cluster).await
     }
 
+    /// If the operation is abandoned after the primary has become a shard, fences the replicas that
+    /// were not rebuilt.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,

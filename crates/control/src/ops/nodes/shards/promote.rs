@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Whether it goes without the old primary, and may lose what only that one has.
+    /// Whether the node takes over without the old primary, which may lose the writes that only
+    /// that one has.
     pub force: bool,
 }
 
@@ -73,7 +74,10 @@ impl Operation for PromoteInShard {
                 if !state.force {
                     shard_steps::wait_until_settled(cx, &state.cluster).await?;
                 }
-                services::nodes::shards::record_primaries(&cx.app, &state.cluster, true).await
+                // Somebody has asked for this promotion, so it is not recorded as a failover, even
+                // if it was forced.
+                let is_planned = true;
+                services::nodes::shards::record_primaries(&cx.app, &state.cluster, is_planned).await
             }
         }
     }
@@ -83,8 +87,8 @@ impl Operation for PromoteInShard {
     }
 }
 
-/// Checks the promotion against the latest probes. Without `force`, returns how many bytes the node
-/// lags behind.
+/// Checks the promotion against the latest probes. Returns how many bytes the node lags behind, or
+/// 0 with `force`.
 pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
     let candidate = topology.node(node)?;
     let primary = topology.primary_of(node)?;

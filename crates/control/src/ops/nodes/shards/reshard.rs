@@ -50,13 +50,17 @@ pub struct State {
     pub cluster: ClusterId,
     /// The numbers of the shards that the cluster has in the end.
     pub numbers: Vec<u32>,
-    /// The nodes of the new shards with their hosts, the primary first.
+    /// The nodes of the new shards with their hosts, by shard number. A shard's first node is its
+    /// primary.
     pub new: BTreeMap<u32, Vec<(NodeId, Option<HostId>)>>,
     pub default_port: u16,
+    /// The addresses of the new nodes.
     pub placing: AddressAssignment,
-    /// Set beforehand if the caller has made it.
+    /// The backup from before the move. It is already set if the parent operation has made one.
     pub safety: Option<BackupId>,
+    /// The slots of each shard when the operation began, to which an undo returns.
     pub before: SlotMap,
+    /// The slots that each shard is to have.
     pub wanted: SlotMap,
 }
 
@@ -173,7 +177,8 @@ impl Operation for Reshard {
         set_phase(tx, state, Some(NodeStatus::Seeding)).await
     }
 
-    /// New nodes that were marked as running may have slots, and stay.
+    /// After a failure, removes the rows of the new nodes that were not marked as running. The
+    /// others may have slots, and stay.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -227,6 +232,7 @@ pub(super) async fn safety_backup(cx: &StepContext<App>, cluster: &ClusterId) ->
     .await
 }
 
+/// Assigns numbers and addresses to the new nodes, and saves them and their shards.
 async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     state.placing.nodes =
         state.new.values().flatten().map(|(node, _)| (node.clone(), None)).collect();
@@ -262,6 +268,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Resul
     store::clusters::update(tx, &cluster).await
 }
 
+/// Starts the primaries of the new shards, which have no slots yet, and then their replicas.
 async fn add_nodes(cx: &StepContext<App>, state: &State) -> Result<()> {
     addresses::node_endpoints(&cx.app, &state.cluster).await?;
     tunnels::connect(&cx.app, &state.cluster).await?;
@@ -269,7 +276,7 @@ async fn add_nodes(cx: &StepContext<App>, state: &State) -> Result<()> {
     for node in topology.nodes.iter().filter(|node| state.is_new(&node.id)) {
         call_agent(cx, PrepareNode { plan: topology.plan(node)? }).await?;
     }
-    // Clients hear of a node as soon as it joins.
+    // The nodes' endpoints must be open first, because clients learn of a node as soon as it joins.
     routes::route_by_role(cx, &state.cluster).await?;
     for node in topology.primaries().filter(|node| state.is_new(&node.id)) {
         call_agent(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
@@ -293,6 +300,8 @@ async fn set_phase(tx: &mut Tx, state: &State, phase: Option<NodeStatus>) -> Res
     Ok(())
 }
 
+/// Moves slots from one shard to another. Keys that the agent reports as in doubt are added to an
+/// alert, and the move goes on.
 async fn perform(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -331,8 +340,8 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
     store::commit(tx).await
 }
 
-/// Each slot that has begun to move goes on in that direction, as some of its keys may be at the
-/// target.
+/// Finishes the moves that an earlier attempt or operation has left open. Each slot that has begun
+/// to move goes on in that direction, as some of its keys may be at the target.
 async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = shard_steps::wait_until(cx, cluster, shards::describe_outage).await?;
     let states = services::nodes::shards::serving_shard_states(&cx.app, &topology)?;
@@ -343,6 +352,8 @@ async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> 
         )
         .await?;
         for (from, source) in states.iter().filter(|(from, _)| *from != to) {
+            // `importing` are slots that the source still owns. `arrived` are slots that the target
+            // already owns, but that are still open at the source.
             let importing = incoming.intersection(&source.slots);
             let arrived = source.open.intersection(&target.slots);
             if !importing.is_empty() || !arrived.is_empty() {
@@ -359,6 +370,7 @@ async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> 
             }
         }
     }
+    // Close the slots that are still open, then restore the settings that a move has changed.
     for (number, _) in states.iter().filter(|(_, state)| !state.open.is_empty()) {
         call_agent(cx, CloseSlots { plan: topology.plan(topology.shard_primary(*number)?)? })
             .await?;
@@ -374,7 +386,7 @@ async fn finish_moves(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> 
 /// Moves slots until the primaries have the `wanted` ones, and all nodes agree.
 async fn move_to(cx: &StepContext<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<()> {
     finish_moves(cx, cluster).await?;
-    // The last round only confirms that no move is left.
+    // The moves are made at most three times. Success needs a round that finds no move left.
     for _ in 0..3 {
         let topology = shard_steps::wait_until_settled(cx, cluster).await?;
         let moves = slot_map::moves(
