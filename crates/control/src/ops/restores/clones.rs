@@ -17,7 +17,9 @@ use mainstay_rpc::verbs::{StageClone, StageRestore, StagedData, WaitForPosition}
 /// How long a replica may take to reach the position of its primary.
 const CATCH_UP_MS: u64 = 60_000;
 
-/// Stages the data of the running `node` for the node of `plan`. `backup` is an earlier one of it.
+/// Clones the data of the running `node` into the directory `label` of the new node of `plan`.
+/// `backup` is an earlier backup of the source cluster. Its data is not read here: the clone is
+/// verified against it later.
 pub(super) async fn stage(
     cx: &StepContext<App>,
     plan: NodePlan,

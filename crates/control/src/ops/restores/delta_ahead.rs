@@ -1,5 +1,8 @@
 //! The work of a delta restore that is done while the cluster still serves. None of it changes the
 //! cluster's data, and the restore is correct without it.
+//!
+//! A delta restore rewrites only the files that differ from the backup. Its safety backup is the
+//! backup of the current data that is made first, while clients are paused.
 
 use crate::{
     App,
@@ -32,7 +35,8 @@ const FRESH_SECONDS: f64 = 300.0;
 /// Data that was restored and checked next to the primary's, as its engine cannot compare files.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Staged {
-    /// The users that come with it. The safety backup must not list them, so they wait here.
+    /// The database users that come with the data. The safety backup must not list them, so they
+    /// are kept here until it is made.
     pub returning: Vec<DbUser>,
 }
 
@@ -41,6 +45,9 @@ pub(super) fn staged_label(cx: &StepContext<App>) -> String {
     label("restored", &cx.operation)
 }
 
+/// Prepares the restore to shorten the outage: makes a fresh base for the safety backup, and
+/// compares each node's files with the backup. Returns [`Staged`] if it has instead restored the
+/// backup next to the primary's data.
 pub(super) async fn prepare(
     cx: &StepContext<App>,
     state: &mut in_place::State,
@@ -109,6 +116,7 @@ async fn prepare_node(
     Ok(preparation)
 }
 
+/// Collects the facts from which the preparation of this node is chosen.
 async fn workload(
     cx: &StepContext<App>,
     state: &in_place::State,
@@ -128,7 +136,8 @@ async fn workload(
     })
 }
 
-/// A host that does not answer discards its comparison by itself later.
+/// Tells the hosts to drop the results of earlier comparisons. A host that does not answer does so
+/// by itself later.
 pub(super) async fn discard_comparisons(cx: &StepContext<App>, topology: &Topology) {
     for node in &topology.nodes {
         if let Err(e) = call_agent(cx, DiscardComparison { node: node.id.clone() }).await {
@@ -137,6 +146,7 @@ pub(super) async fn discard_comparisons(cx: &StepContext<App>, topology: &Topolo
     }
 }
 
+/// Makes a backup now, unless a recent one exists, so that the safety backup has little to read.
 /// Clients wait during the safety backup, which reads all that has changed since its base.
 async fn ensure_fresh_base(
     cx: &StepContext<App>,
@@ -146,6 +156,8 @@ async fn ensure_fresh_base(
     if has_fresh_base(&cx.app, topology, primary).await? {
         return Ok(());
     }
+    // If the first backup ends its chain of incremental backups, the safety backup would read all
+    // data. A second, full backup then begins a new chain.
     for key in ["base", "full-base"] {
         let id = child_backup::child(
             cx,
@@ -164,6 +176,8 @@ async fn ensure_fresh_base(
     Ok(())
 }
 
+/// Whether the backup that the safety backup would build on is recent, is not followed by a
+/// restore, and does not end its chain.
 async fn has_fresh_base(app: &App, topology: &Topology, primary: &Node) -> Result<bool> {
     let cluster = &topology.cluster.id;
     let preferred = copies::preferred_storages(app, cluster).await?;

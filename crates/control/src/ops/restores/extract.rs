@@ -40,8 +40,11 @@ pub struct State {
     pub host: Option<HostId>,
     /// The cluster that gets the copy.
     pub target: ClusterId,
+    /// The table or the keys to copy.
     pub part: ExtractSpec,
+    /// What was copied, for the result.
     pub copied: Option<CopiedItem>,
+    /// The files of the backup that were restored, for the result.
     #[serde(default)]
     pub restored: Option<output::RestoredFiles>,
 }

@@ -22,8 +22,9 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State<S> {
-    /// `None` if the copy starts from reflinks.
+    /// The operation that makes the backup. `None` if the copy starts from reflinks.
     pub backup_operation: Option<OperationId>,
+    /// The state of the wrapped restore.
     #[serde(flatten)]
     pub then: S,
 }
@@ -32,6 +33,8 @@ steps! {
     BackUp = effect("back_up_source", "Back up the present data of the source", undo),
 }
 
+/// Wraps the restore `O`. The wait for the backup is `ChainedSteps::Own`, and the steps of `O` are
+/// `ChainedSteps::Then`.
 pub struct WithFreshBackup<O>(pub O);
 
 pub type CopyLatest = WithFreshBackup<RestoreNew>;

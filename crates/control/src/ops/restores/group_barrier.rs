@@ -17,6 +17,8 @@ pub const GATHER: &str = "gather";
 /// The second one: the members have switched to the restored data, and clients are paused.
 pub const MEET: &str = "meet";
 
+/// The group's decisions, as they are stored. With `SWAP`, members may switch to the restored data.
+/// With `GO`, they may let clients in. With `ABORT`, they must roll back.
 const SWAP: &str = "swap";
 const GO: &str = "go";
 const ABORT: &str = "abort";
@@ -24,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The number of polls between two progress messages, which makes one message a second.
 const POLLS_PER_MESSAGE: u64 = 40;
 
+/// The key in the store under which the group's decision is kept.
 fn key(group: &str) -> String {
     format!("group_restore/{group}")
 }
@@ -139,7 +142,8 @@ fn require_not_failed(view: &OperationView) -> Result<()> {
     ))
 }
 
-/// Whether the member has reached `step`. A restore to a new cluster has only the step `MEET`.
+/// Whether the member has reached `step`. `MEET` counts for both steps, because a restore to a new
+/// cluster has no step `GATHER`.
 fn has_reached(view: &OperationView, step: &str) -> bool {
     let has_started = |step_view: &StepView| {
         (step_view.name == step || step_view.name == MEET)

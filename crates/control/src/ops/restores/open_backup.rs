@@ -79,8 +79,8 @@ impl Operation for OpenBackup {
     }
 }
 
-/// The temporary node and the directory of its data. Both follow from the operation, so that
-/// requests find them.
+/// Returns the plan of the temporary node and the name of its data directory. Both are derived from
+/// the operation's ID, so that requests find them.
 pub(crate) fn opened(
     topology: &Topology,
     version: &str,
@@ -123,7 +123,8 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// After a restart of Mainstay it is open for the rest of the time.
+/// Keeps the instance open until `closes_at`, so that after a restart of Mainstay it is open for
+/// the rest of the time.
 async fn open(cx: &StepContext<App>, state: &State) -> Result<()> {
     let (plan, label) =
         opened(&topology::load(&cx.app, &state.cluster).await?, &state.version, &cx.operation)?;

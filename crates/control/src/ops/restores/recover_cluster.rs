@@ -38,14 +38,16 @@ use mainstay_rpc::verbs::AdoptRepository;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
-/// A recovery of a group's member leaves some seconds out, which is no reason to ask.
+/// An earlier recovery that left out at most this many seconds of data does not make the user
+/// choose between two histories. The recovery of a group's member always leaves some seconds out.
 const RIVAL_SECONDS: i64 = 60;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
+    /// The state of the restore to the new cluster, whose steps follow those of this file.
     pub new: restore_new::State,
     pub storage: StorageId,
-    /// The IDs in the repository's path are those of the installation that made it.
+    /// This and `cluster` are the IDs in the repository's path, from the installation that made it.
     pub project: ProjectId,
     pub cluster: ClusterId,
     /// Whether to restore exactly the backup in `new`, not the latest good one.
@@ -53,6 +55,7 @@ pub struct State {
     /// Whether the WAL that continues the backup is replayed, if `exactly` is set.
     #[serde(default)]
     pub replays_wal: bool,
+    /// The backups and WAL that the first step has found in the repository.
     pub found: Option<DiscoveredRepository>,
 }
 
@@ -122,6 +125,7 @@ impl Operation for RecoverCluster {
     }
 
     fn output(&self, state: &State) -> impl Serialize {
+        // The result lists the newer backups that were skipped because they have an error.
         let newest_first =
             state.found.iter().filter(|_| !state.exactly).flat_map(|f| f.backups.iter().rev());
         let newer = newest_first.take_while(|backup| backup.backup != state.new.backup);
@@ -135,6 +139,8 @@ impl Operation for RecoverCluster {
     }
 }
 
+/// Opens the repository with the recovery key, adds this installation's keys, and chooses the
+/// backup to restore. If the storage takes no new keys, the recovery key is stored to read it with.
 async fn adopt(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let key = recovery_keys::load_restore_key(&cx.app, &state.new.restore).await?;
     let discovered = call_agent(
@@ -176,8 +182,8 @@ async fn repository(cx: &StepContext<App>, state: &State) -> Result<RepositoryRe
     })
 }
 
-/// The backup that was requested, or the latest complete one. If that one is suspicious, the user
-/// has to choose.
+/// Returns the backup that was requested, or else the latest complete one. Fails if that latest one
+/// is suspicious, as the user has to choose then.
 fn choose<'a>(discovered: &'a DiscoveredRepository, state: &State) -> Result<&'a DiscoveredBackup> {
     if !state.exactly {
         let none =
@@ -197,15 +203,19 @@ fn choose<'a>(discovered: &'a DiscoveredRepository, state: &State) -> Result<&'a
     }
 }
 
+/// Saves the backups and WAL that were found, and records in the restore which backup it uses and
+/// how far WAL is replayed.
 async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     let storage = store::storages::get(tx, &state.storage).await?;
     let new = store::clusters::get(tx, &state.new.create.cluster).await?;
     let discovered =
         state.found.as_ref().ok_or_else(|| Error::internal("no backups were found to list"))?;
+    // The original cluster has no row here. This stand-in gives the backups its ID and name.
     let source =
         Cluster { id: state.cluster.clone(), name: ClusterName::parse(&discovered.name)?, ..new };
     let mut doubts = suspicious::find_suspicious(&discovered.backups);
     for backup in discovered.backups.iter().filter(|backup| backup.error.is_none()) {
+        // A kind of backup that this version does not know is skipped.
         let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else {
             continue;
         };
@@ -254,12 +264,15 @@ async fn catalogue(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Res
     .await
 }
 
-/// `None` if no WAL continues the backup. An error if the user has to choose.
+/// Returns the time up to which WAL is replayed after the chosen backup, or `None` if no WAL
+/// continues it. Fails if the user has to choose: between two histories, or because the backup is
+/// suspicious.
 fn end_of_replay(inventory: &Inventory, state: &State) -> Result<Option<Time>> {
     let chosen = &state.new.backup;
     let choice_required = |reason: String| Err(Error::conflict(ErrorCode::ChooseBackup, reason));
-    if let Some((recovery, rival)) =
-        inventory.rivals_of_recoveries(RIVAL_SECONDS).first().filter(|_| !state.exactly)
+    // A rival is the data that an earlier recovery has left out.
+    if let Some((recovery, rival)) = inventory.rivals_of_recoveries(RIVAL_SECONDS).first()
+        && !state.exactly
     {
         return choice_required(format!(
             "two histories compete: {} may have been a trial, and left out the data until {}. Choose \

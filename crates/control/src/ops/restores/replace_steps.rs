@@ -66,6 +66,7 @@ pub async fn stop(
 /// Starts a node whose data was replaced, and gives it the cluster's current credentials. The other
 /// nodes are stopped.
 pub async fn start_restored(cx: &StepContext<App>, plan: NodePlan) -> Result<()> {
+    // Only the node of a multi-primary cluster has peers. It must bootstrap the cluster alone.
     match plan.peers {
         Some(_) => call_agent(cx, RebootstrapCluster { plan: plan.clone() }).await?,
         None => call_agent(cx, StartNode { plan: plan.clone() }).await?,
@@ -83,8 +84,8 @@ pub async fn begin_history(
     histories::begin(tx, cluster, &cx.operation, replacement, cx.app.now()).await
 }
 
-/// Lets clients at the primary whose data was just replaced. That data counts from now on, also in
-/// a cluster that was closed.
+/// Begins the history of the new data, and lets clients connect to the primary. A cluster that an
+/// abandoned operation had closed is opened again, as it is now known which data is valid.
 pub async fn serve_replaced_data(
     cx: &StepContext<App>,
     cluster: &ClusterId,

@@ -29,7 +29,8 @@ use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Whether the disks are expected to have space for a second copy of the data.
+/// What happens to a replica's old data during its rebuild. `Keep` needs space for a second copy of
+/// the data. `Overwrite` replaces the old data in place, or deletes it first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldData {
     Keep,
@@ -50,7 +51,8 @@ pub struct ReseedReport {
 pub struct Coverages(BTreeMap<NodeId, Coverage>);
 
 impl Coverages {
-    /// Call it just before the nodes are stopped. What an earlier attempt has found stays.
+    /// Probes the replicas and records their coverage. Call it just before the nodes are stopped.
+    /// What an earlier attempt has found stays.
     pub(crate) async fn judge(&mut self, cx: &StepContext<App>, topology: &Topology) -> Result<()> {
         if self.0.is_empty() && topology.replicas().next().is_some() {
             probe::probe_cluster(&cx.app, topology).await?;
@@ -64,8 +66,9 @@ impl Coverages {
         Ok(())
     }
 
-    /// Call it when clients were cut off. Several primaries can only be judged while they serve,
-    /// and a stop that is repeated after a crash finds them stopped.
+    /// Like [`Coverages::judge`], but only in a multi-primary cluster. Call it as soon as clients
+    /// are cut off: such nodes can only be judged while they serve, and a stop that is repeated
+    /// after a crash finds them stopped.
     pub(crate) async fn judge_members(
         &mut self,
         cx: &StepContext<App>,
@@ -74,7 +77,8 @@ impl Coverages {
         if topology.cluster.is_multi_primary() { self.judge(cx, topology).await } else { Ok(()) }
     }
 
-    /// Records that the request has accepted the loss of all present data.
+    /// Marks all replicas as covered, because the request has accepted the loss of all present
+    /// data.
     pub(crate) fn give_up(&mut self, topology: &Topology) {
         self.0 =
             topology.replicas().map(|replica| (replica.id.clone(), Coverage::Covered)).collect();
@@ -87,8 +91,8 @@ impl Coverages {
             .unwrap_or_else(|| Coverage::Unknown("it was not checked before the rebuild".into()))
     }
 
-    /// After the operation was abandoned with the primary's data replaced: replicas that do not
-    /// follow must not serve their old data.
+    /// Fences all replicas and records their old data. It is for an operation that was abandoned
+    /// after the primary's data was replaced: the replicas must not serve their old data.
     pub(crate) async fn fence_unrebuilt(
         &self,
         cx: &StepContext<App>,
@@ -122,8 +126,8 @@ pub(crate) async fn reseed(
     coverages: &Coverages,
 ) -> Result<()> {
     if topology.cluster.is_multi_primary() {
-        // All at once: should all nodes go down before the end, the old data of one would be taken
-        // for the newest.
+        // The old data of all nodes is put aside first. Otherwise, if all nodes went down before
+        // the end, the old data of one would be taken for the newest.
         for node in topology.replicas() {
             put_aside(cx, topology, node).await?;
         }
@@ -156,18 +160,19 @@ pub(crate) async fn reseed_by_delta(
         probe::probe_cluster(&cx.app, topology).await?;
     }
     for replica in topology.replicas() {
-        // All replicas were stopped, so one that follows was rebuilt before this step was
-        // interrupted.
         let observation = cx.app.observed(&replica.id);
         let coverage = coverages.get(replica);
         if !by_delta || coverage != Coverage::Covered {
             copy(cx, topology, replica, old, &coverage).await?;
         } else if observation.is_serving() && observation.link_up == Some(true) {
+            // All replicas were stopped, so one that follows was rebuilt before this step was
+            // interrupted.
             drop_old(cx, replica, &coverage).await?;
         } else {
             by_delta_replicas.push((replica, reserve_wal(cx, topology, replica).await));
         }
     }
+    // The primary keeps WAL for all of these replicas by now, so they can share one backup.
     for (replica, reserved) in by_delta_replicas {
         let coverage = coverages.get(replica);
         match async { restore(cx, topology, reserved?, &coverage).await }.await {
@@ -189,6 +194,8 @@ pub(crate) async fn reseed_by_delta(
     Ok(reseeded)
 }
 
+/// Stops the replica, and makes the primary keep WAL for it from now on. Returns the request with
+/// which the replica joins later.
 async fn reserve_wal(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -200,7 +207,8 @@ async fn reserve_wal(
     Ok(join)
 }
 
-/// All replicas use the backup that is made for the first one.
+/// Overwrites what differs on one replica from a new backup of the primary, and lets the replica
+/// join. All replicas use the backup that is made for the first one.
 async fn restore(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -224,6 +232,7 @@ async fn restore(
     Ok(delta)
 }
 
+/// Gives the replica a full copy of the primary's data.
 async fn copy(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -239,6 +248,7 @@ async fn copy(
     drop_old(cx, replica, coverage).await
 }
 
+/// Stops the node, and renames its data directory to `old-OPERATION`.
 async fn put_aside(cx: &StepContext<App>, topology: &Topology, node: &Node) -> Result<()> {
     let plan = topology.plan(node)?;
     call_agent(cx, StopNode { node: node.id.clone() }).await?;
@@ -248,6 +258,7 @@ async fn put_aside(cx: &StepContext<App>, topology: &Topology, node: &Node) -> R
         .map(drop)
 }
 
+/// Deletes the data that [`put_aside`] has renamed, or keeps it for a while unless it is covered.
 async fn drop_old(cx: &StepContext<App>, node: &Node, coverage: &Coverage) -> Result<()> {
     destroy::delete_or_keep_old_data(cx, node, label("old", &cx.operation), coverage).await
 }

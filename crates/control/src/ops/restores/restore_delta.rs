@@ -1,6 +1,9 @@
 //! Restore over the files of an existing cluster, without space for a second copy: compare and
 //! fetch while it serves, stop the writes, make a safety backup, stop the nodes, and change what
 //! differs. From the first changed file on, the operation only goes forward.
+//!
+//! Many steps are those of [`RestoreInPlace`]. The matches below either run a step and return, or
+//! name the `shared` step of that operation, which runs after the match.
 
 use crate::{
     App,
@@ -45,6 +48,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
+    /// The state that is shared with the restore in place.
     #[serde(flatten)]
     pub base: in_place::State,
     pub skip_safety_backup: bool,
@@ -56,7 +60,9 @@ pub struct State {
 }
 
 impl State {
-    fn backing<'a>(&self, safety: Option<&'a BackupId>) -> OverwritePermit<'a> {
+    /// The reason why files may be overwritten: the safety backup, or the user's acceptance of the
+    /// loss.
+    fn overwrite_permit<'a>(&self, safety: Option<&'a BackupId>) -> OverwritePermit<'a> {
         if self.skip_safety_backup {
             OverwritePermit::LossAccepted
         } else {
@@ -104,7 +110,7 @@ impl Operation for DeltaRestore {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let safety = state.base.safety.clone();
-        let backing = state.backing(safety.as_ref());
+        let permit = state.overwrite_permit(safety.as_ref());
         let base = &mut state.base;
         let topology = topology::load(&cx.app, &base.cluster).await?;
         // The swap puts a directory aside, by which a repeated swap knows that it is done. It is
@@ -128,17 +134,18 @@ impl Operation for DeltaRestore {
                 return require_space(cx, base, &topology).await;
             }
             Effect::Overwrite => {
+                // Staged data is already restored, and only waits for the swap.
                 if let Some(staged) = &state.staged {
                     base.returning.clone_from(&staged.returning);
-                    return backing.allow_overwrite();
+                    return permit.allow_overwrite();
                 }
-                let result = in_place::restore(cx, base, &topology, Some(&backing)).await;
+                let result = in_place::restore(cx, base, &topology, Some(&permit)).await;
                 return result.map_err(|e| e.with_hint(recovery_hint(cx, base, &topology)));
             }
             Effect::Swap => {
                 let plan = topology.plan_of(&base.node)?;
                 let label = match state.staged {
-                    Some(_) => backing.allow_overwrite().map(|()| delta_ahead::staged_label(cx))?,
+                    Some(_) => permit.allow_overwrite().map(|()| delta_ahead::staged_label(cx))?,
                     None => OVERWRITE_LABEL.into(),
                 };
                 return call_agent(cx, SwapData { plan, label, aside }).await.map(drop);
@@ -163,7 +170,7 @@ impl Operation for DeltaRestore {
                 ));
             }
             Effect::Stop => {
-                backing.allow_overwrite()?;
+                permit.allow_overwrite()?;
                 if state.skip_safety_backup {
                     base.coverages.give_up(&topology);
                 }
@@ -197,13 +204,15 @@ impl Operation for DeltaRestore {
                 let label = delta_ahead::staged_label(cx);
                 let dropped = destroy::delete_own_directory(cx, &state.base.node, label).await;
                 delta_ahead::discard_comparisons(cx, &topology).await;
-                // A silent host holds up the rollback only if it is known to have such data.
+                // A host that does not answer holds up the rollback only if it is known to have
+                // staged data.
                 return if state.staged.is_some() { dropped } else { Ok(()) };
             }
             UndoEffect::Hold => in_place::UndoEffect::Hold,
             UndoEffect::Stop => in_place::UndoEffect::Stop,
             UndoEffect::SafetyBackup if state.skip_safety_backup => return Ok(()),
             UndoEffect::SafetyBackup => {
+                // The step has made the primary refuse clients, and this lets them log in again.
                 let plan = topology::load(&cx.app, &state.base.cluster)
                     .await?
                     .plan_of(&state.base.node)?;
@@ -223,6 +232,8 @@ impl Operation for DeltaRestore {
         RestoreInPlace.undo_db(in_place::UndoDb::Mark, cx, tx, &mut state.base).await
     }
 
+    /// Records the outcome. After an abandoned restore, it also fences the replicas that were not
+    /// rebuilt, and records the directories that are left.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -271,6 +282,7 @@ impl Operation for DeltaRestore {
     }
 }
 
+/// Reads all of the backup and its WAL, and the newest backup, whose data the safety backup reuses.
 /// Damage must be found while clients are still served, and before any file is changed.
 async fn read_backups(
     cx: &StepContext<App>,
@@ -298,7 +310,7 @@ async fn read_backups(
     }
     let newest = cx.app.last_good_backup(&state.cluster).await?;
     if let Some(newest) = newest.filter(|newest| !skips_safety_backup && newest.id != backup.id) {
-        // The storage notes what is damaged, and the safety backup stores that again.
+        // The storage notes which data is damaged, so that the safety backup stores it anew.
         match read_copy(cx, &newest, None, ScrubDepth::Data).await {
             Err(e) if cx.is_cancelled() => return Err(e),
             Err(e) => tracing::warn!(
@@ -322,7 +334,8 @@ async fn read_copy(
     call_agent(cx, VerifySnapshot { repository, snapshot, depth }).await.map(drop)
 }
 
-/// The backup is the only way back, so nothing is overwritten unless it can be restored.
+/// Cuts off the clients, backs up the current data, and reads that backup. It is the only way back,
+/// so this fails unless it can be restored.
 async fn safety_backup(
     cx: &StepContext<App>,
     state: &mut in_place::State,
@@ -366,7 +379,7 @@ async fn safety_backup(
     Ok(())
 }
 
-/// The safety backup may have taken space on the same disk.
+/// Checks the free space again, because the safety backup may have taken space on the same disk.
 async fn require_space(
     cx: &StepContext<App>,
     state: &in_place::State,
@@ -386,6 +399,7 @@ async fn require_space(
     .map(drop)
 }
 
+/// The advice for a restore that fails after it has begun to overwrite files.
 fn recovery_hint(cx: &StepContext<App>, state: &in_place::State, topology: &Topology) -> Message {
     let name = &topology.cluster.name;
     let operation = &cx.operation;
@@ -405,6 +419,8 @@ fn recovery_hint(cx: &StepContext<App>, state: &in_place::State, topology: &Topo
     Message::new(advice, [retry, abandon, restore])
 }
 
+/// Records that the data was replaced: adds the returning users, notes the safety backup as the way
+/// back, and begins a new history.
 async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     db_users::add(&cx.app, tx, &state.base.cluster, &mut state.base.returning).await?;
     for id in std::iter::once(&state.base.restore).chain(&state.undoes) {
@@ -415,6 +431,7 @@ async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result
             .safety
             .as_ref()
             .map(|_| cx.app.now().plus_days(cx.app.options.replaced_data_days));
+        // The earlier restore is now undone. If it was undone before, it is in effect again.
         if *id != state.base.restore {
             row.status = if row.status == RestoreStatus::Undone {
                 RestoreStatus::Completed

@@ -19,9 +19,11 @@ use mainstay_operations::{
 };
 use serde::{Deserialize, Serialize};
 
+/// The restore of one member of the group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MemberRestore {
     pub restore: RestoreId,
+    /// The name of the cluster that gets the data.
     pub target: String,
     pub operation: OperationId,
 }
@@ -133,6 +135,7 @@ async fn wait_for_member(cx: &StepContext<App>, member: &MemberRestore) -> Resul
     Err(Error::failed(ErrorCode::MemberFailed, Message::quoting(sentence, &view.actions())))
 }
 
+/// Cancels the member's restore, and waits for its rollback. Fails if that is stuck.
 async fn roll_back_member(cx: &StepContext<App>, member: &MemberRestore) -> Result<()> {
     let view = group_barrier::cancel_and_wait(cx, &member.operation).await?;
     if view.status != ExecutionStatus::Stuck {

@@ -2,6 +2,10 @@
 //! current data, switch over, and rebuild the replicas. The previous data is kept.
 //!
 //! Until clients can connect again, everything can be undone by renaming the previous data back.
+//!
+//! Next to the node's data, the directory `restored-OPERATION` holds the restored data until the
+//! switch, and `previous-OPERATION` holds the old data after it. A copy is a cluster that was made
+//! from another cluster's data, for tests, and a refresh gives it newer data.
 
 use crate::{
     App,
@@ -61,11 +65,15 @@ pub struct State {
     pub until: Option<Time>,
     /// The node whose data is replaced: the primary when the operation began.
     pub node: NodeId,
+    /// The backup of the data from before the restore. `None` in a refresh, or if the database
+    /// could not be read.
     pub safety: Option<BackupId>,
     /// The ID that the restores of a group share; `None` without a group.
     #[serde(default, rename = "party")]
     pub group: Option<String>,
+    /// When clients were paused.
     pub away_from: Option<Time>,
+    /// When clients were let in again.
     pub away_until: Option<Time>,
     /// Whether the cluster was stopped before. It runs after the restore.
     #[serde(default)]
@@ -79,14 +87,15 @@ pub struct State {
     /// Whether a copy of another cluster gets newer data. What it replaces is not kept.
     #[serde(default)]
     pub refresh: bool,
-    /// The masking revision of the version that began the restore. A later version may only finish
-    /// what that one has masked.
+    /// The masking revision of the Mainstay version that began the restore. If a later version
+    /// finishes the restore, the data was still masked by that one.
     #[serde(default)]
     pub masking_revision: u32,
-    /// The other nodes that keep their previous data.
+    /// The other nodes, if the nodes vote or form shards. They keep their previous data too.
     #[serde(default)]
     pub voters: Vec<NodeId>,
-    /// The counts that differ, if a user accepts such differences.
+    /// `Some` if the user accepts counts that differ from those in the backup. The restore then
+    /// lists the differences here.
     #[serde(default)]
     pub accepted: Option<Vec<String>>,
     /// Notes for the user about the restored data, one sentence each.
@@ -103,11 +112,14 @@ pub struct State {
     /// shards switch, or none.
     #[serde(default)]
     pub shards: Vec<(NodeId, HashSlots)>,
-    /// `None` unless the restore began with the node's files.
+    /// The bytes that were reused and fetched. `None` unless the restore began with the node's
+    /// files.
     #[serde(default)]
     pub delta: Option<DeltaBytes>,
+    /// How the replicas were rebuilt.
     #[serde(default)]
     pub reseeded: ReseedReport,
+    /// For each replica, whether the primary had all of its writes when the nodes were stopped.
     #[serde(default)]
     pub coverages: Coverages,
 }
@@ -134,6 +146,7 @@ impl State {
         Replacement::Restore { backup: &self.backup, until: self.until, was_serving }
     }
 
+    /// The nodes that get the restored data: `node`, or the primary of each shard.
     fn receivers(&self) -> Vec<NodeId> {
         shard_steps::receivers(&self.node, &self.shards).into_iter().map(|(node, _)| node).collect()
     }
@@ -161,6 +174,7 @@ steps! {
 pub struct RestoreInPlace;
 
 impl RestoreInPlace {
+    /// The names of the steps that a refresh does not run. It must agree with `needs_step`.
     pub const SKIPPED_IN_REFRESH: &[&str] = &["safety_backup", GATHER, MEET];
 }
 
@@ -216,18 +230,19 @@ impl Operation for RestoreInPlace {
             }
             Effect::Reseed => {
                 state.voters = voters(cx, &topology, std::slice::from_ref(&state.node)).await?;
-                match state.voters.is_empty() {
-                    true => {
-                        replicas::reseed_by_delta(cx, &topology, OldData::Keep, &state.coverages)
-                            .await
-                            .map(|staged| state.reseeded = staged)
-                    }
-                    false => create_cluster::seed_replicas(cx, &state.cluster).await,
+                if !state.voters.is_empty() {
+                    // The swap has put their data aside, so they join like new nodes.
+                    return create_cluster::seed_replicas(cx, &state.cluster).await;
                 }
+                let old = OldData::Keep;
+                state.reseeded =
+                    replicas::reseed_by_delta(cx, &topology, old, &state.coverages).await?;
+                Ok(())
             }
             Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
             Effect::OpenEndpoint => {
-                // After any other restore, an undo can bring unverified data back.
+                // Only a refresh ends the verification of the old data. After any other restore, an
+                // undo can bring that data back.
                 if state.refresh {
                     copy_verification::discard(cx, &topology).await?;
                 }
@@ -278,7 +293,8 @@ impl Operation for RestoreInPlace {
             UndoEffect::Meet => group_barrier::require_undoable(cx, state.group.as_deref()).await,
             UndoEffect::Restore => {
                 if state.upgrade.is_some() {
-                    // The agent has recorded the new version for the node.
+                    // The agent has recorded the new version for the node, and this call sends it
+                    // the old one.
                     call_agent(cx, ReclaimNode { plan }).await?;
                 }
                 for node in state.receivers() {
@@ -358,6 +374,8 @@ impl Operation for RestoreInPlace {
     }
 }
 
+/// Saves the safety backup and the outcome in the restore's row, and what the restore has shown
+/// about the backup.
 pub(super) async fn record_outcome(
     end: OperationOutcome<'_>,
     cx: &StepContext<App>,
@@ -445,7 +463,8 @@ async fn safety_backup(
     Ok(())
 }
 
-/// Restores the backup next to the node's data, or over that data if `overwrites` is set.
+/// Restores the backup next to the node's data, or over that data if `overwrites` is set. Then it
+/// notes the findings in `state`, and runs the masking script of a copy.
 pub(super) async fn restore(
     cx: &StepContext<App>,
     state: &mut State,
@@ -518,6 +537,7 @@ fn restored_plan(state: &State, topology: &Topology, node: &NodeId) -> Result<No
     })
 }
 
+/// Saves the cluster's version and settings. Does nothing for `None`.
 async fn set_release(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -534,6 +554,8 @@ async fn set_release(
     store::commit(tx).await
 }
 
+/// Puts the old data of the receivers and voters aside, and moves the restored data in. A copy that
+/// changes its version gets the new one here.
 async fn swap(cx: &StepContext<App>, state: &State, topology: &Topology) -> Result<()> {
     set_release(cx, &state.cluster, state.upgrade.as_ref().map(|(_, to)| to)).await?;
     let aside = label("previous", &cx.operation);
@@ -556,8 +578,8 @@ async fn swap(cx: &StepContext<App>, state: &State, topology: &Topology) -> Resu
     Ok(())
 }
 
-/// The nodes that got the data are the primaries of their shards, whichever the engine has elected
-/// meanwhile.
+/// Records the nodes that get the data as the primaries of their shards, whichever nodes the engine
+/// has elected meanwhile.
 async fn make_primaries(tx: &mut Tx, state: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
     let shards = cluster
@@ -570,8 +592,8 @@ async fn make_primaries(tx: &mut Tx, state: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-/// The other nodes of a cluster whose nodes vote or form shards. One node's previous data is
-/// useless without theirs, so they keep it too.
+/// Returns all nodes but those in `except` if the cluster's nodes vote or form shards, and
+/// otherwise none. One node's previous data is useless without theirs, so they keep it too.
 async fn voters(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -587,24 +609,27 @@ async fn voters(
         .collect())
 }
 
-/// After a refresh, the copy has none of the data that an earlier version masked.
+/// After a refresh, saves the masking revision of the new data in the copy. None of the data that
+/// an earlier version has masked is left.
 async fn record_masking(tx: &mut Tx, state: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &state.cluster).await?;
-    let Some(copy) = cluster.setup.copy.as_mut().filter(|_| state.refresh) else { return Ok(()) };
+    if !state.refresh {
+        return Ok(());
+    }
+    let Some(copy) = cluster.setup.copy.as_mut() else { return Ok(()) };
     copy.masking_revision = state.masking_revision;
     store::clusters::update(tx, &cluster).await
 }
 
+/// Records where the previous data is kept and until when, ends the WAL archive's chain, and clears
+/// the cluster's phase.
 async fn finish(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let mut row = store::restores::get(tx, &state.restore).await?;
     row.previous_label = Some(label("previous", &cx.operation));
     row.previous_node = Some(state.node.clone());
     row.previous_voters.clone_from(&state.voters);
-    row.previous_until = Some(cx.app.now().plus_days(if state.refresh {
-        0
-    } else {
-        cx.app.options.replaced_data_days
-    }));
+    let days_kept = if state.refresh { 0 } else { cx.app.options.replaced_data_days };
+    row.previous_until = Some(cx.app.now().plus_days(days_kept));
     store::restores::update(tx, &row).await?;
     wal_catalogue::end_chain(
         tx,

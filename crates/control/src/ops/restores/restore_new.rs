@@ -1,4 +1,6 @@
 //! Restore to a new cluster with credentials of its own, and a single node or one for each shard.
+//!
+//! The new cluster may be a copy: a cluster for tests, whose data a script can mask.
 
 use crate::{
     App,
@@ -39,13 +41,16 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
+    /// The state of the steps that are shared with the creation of a cluster.
     pub create: create_cluster::State,
     pub restore: RestoreId,
     pub backup: BackupId,
+    /// The storage to read from.
     pub storage: StorageId,
     /// The point in time to restore to.
     #[serde(default)]
     pub until: Option<Time>,
+    /// The node that gets the data, unless `shards` names the nodes.
     pub node: NodeId,
     /// The ID that the restores of a group share; `None` without a group.
     #[serde(default, rename = "party")]
@@ -56,7 +61,8 @@ pub struct State {
     /// A sentence about tables that are empty after the restore.
     #[serde(default)]
     pub emptied: Option<String>,
-    /// The counts that differ, if a user accepts such differences.
+    /// `Some` if the user accepts counts that differ from those in the backup. The restore then
+    /// lists the differences here.
     #[serde(default)]
     pub accepted: Option<Vec<String>>,
     /// Notes for the user about the restored data, one sentence each.
@@ -65,7 +71,8 @@ pub struct State {
     /// The primaries of a sharded cluster, with the slots that they got.
     #[serde(default)]
     pub shards: Vec<(NodeId, HashSlots)>,
-    /// `None` unless a copy began with the files of its source.
+    /// The bytes that were reused and fetched. `None` unless a copy began with the files of its
+    /// source.
     #[serde(default)]
     pub delta: Option<DeltaBytes>,
     /// Whether the new cluster is a copy. The notification needs this, as the row of a failed copy
@@ -189,7 +196,9 @@ impl Operation for RestoreNew {
     }
 }
 
-/// Records the end of the restore. If the backup was damaged, it fails at once.
+/// Records the end of the restore, and what it has shown about the backup. A restore that has
+/// failed on damage marks the backup as failed. One that has passed all checks clears an earlier
+/// failure.
 pub(crate) async fn end_restore(
     end: OperationOutcome<'_>,
     cx: &StepContext<App>,
@@ -200,17 +209,19 @@ pub(crate) async fn end_restore(
     accepted: Option<Vec<String>>,
 ) -> Result<()> {
     let row = record_end(end, cx, tx, id, accepted).await?;
-    match refused
-        .filter(|_| matches!(end, OperationOutcome::Failed(_) | OperationOutcome::Abandoned))
-    {
-        Some(refused) => restore_test::record_refused_restore(cx, tx, &row.backup, refused).await,
-        None if end == OperationOutcome::Succeeded && row.differences.is_empty() => {
+    let has_failed = matches!(end, OperationOutcome::Failed(_) | OperationOutcome::Abandoned);
+    match refused {
+        Some(refused) if has_failed => {
+            restore_test::record_refused_restore(cx, tx, &row.backup, refused).await
+        }
+        _ if end == OperationOutcome::Succeeded && row.differences.is_empty() => {
             restore_test::record_good_restore(tx, &row.backup, storage).await
         }
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 
+/// Saves the outcome in the restore's row, and returns the row.
 async fn record_end(
     end: OperationOutcome<'_>,
     cx: &StepContext<App>,
@@ -296,7 +307,7 @@ async fn inherit_users(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
     .await
 }
 
-/// The time that a copy took to be created does not count towards its expiry.
+/// Moves the expiry of a copy by the time that its creation took.
 async fn postpone_expiry(tx: &mut Tx, id: &ClusterId, now: Time) -> Result<()> {
     let mut cluster = store::clusters::get(tx, id).await?;
     let seconds = now.seconds_since(cluster.created_at).max(0.0) as i64;
@@ -307,10 +318,13 @@ async fn postpone_expiry(tx: &mut Tx, id: &ClusterId, now: Time) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
+/// The directory next to the node's data into which the backup is restored.
 const LABEL: &str = "restored";
 const VERIFIED_LATER: &str =
     "the data is verified in the background; backups and new replicas of the copy wait for that";
 
+/// Restores the backup, or clones the running source, into [`LABEL`], and notes the findings in
+/// `state`. A restored copy is then masked by its script.
 pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.create.cluster).await?;
     if let Some(node) = &state.cloned_node {
@@ -360,8 +374,8 @@ pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<
     Ok(())
 }
 
-/// Records the differences that were accepted, and returns the warnings and how far a log was
-/// replayed.
+/// Returns the notes for the user: a warning about collations, and how far a log was replayed. If
+/// `accepted` is `Some`, it also puts the failed checks there.
 pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -> Vec<String> {
     if let Some(differences) = accepted {
         *differences = checks
@@ -377,9 +391,10 @@ pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -
         .collect()
 }
 
-/// If the cluster is a copy, its script changes the restored data before anybody can connect. The
-/// copy's own backups have passed it already, and so have those of a copy with the same script.
-/// Returns what was changed and what was left out.
+/// If the cluster is a copy with a masking script, runs that on the restored data before anybody
+/// can connect. It does not run on the copy's own backups. For the backup of another copy with the
+/// same script, the agent is told that the data is masked already. Returns notes on what was
+/// changed and what was left out.
 pub(crate) async fn run_script(
     cx: &StepContext<App>,
     topology: &Topology,
@@ -438,8 +453,8 @@ pub(crate) async fn swap_in(cx: &StepContext<App>, state: &State) -> Result<()> 
     Ok(())
 }
 
-/// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the
-/// switch is done.
+/// Deletes the empty directories, and starts the restored nodes. The directories are not deleted
+/// earlier, because a repeated `swap_in` step recognizes by them that the switch is done.
 pub(crate) async fn start(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.create.cluster).await?;
     for node in topology.primaries() {

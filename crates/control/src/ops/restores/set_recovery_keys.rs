@@ -19,8 +19,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub project: ProjectId,
-    /// Identifies the set of keys that was applied.
+    /// The fingerprint of the set of keys that was applied.
     pub mark: String,
+    /// How many repositories have got the keys.
     pub repositories: u64,
 }
 
@@ -63,6 +64,8 @@ impl Operation for SetRecoveryKeys {
     }
 }
 
+/// Gives each repository its keys. If some fail, the others still get them, and the first error is
+/// returned.
 async fn apply_keys(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     state.mark = recovery_keys::current_fingerprint(&cx.app, &state.project).await?;
     state.repositories = 0;
@@ -99,7 +102,7 @@ async fn apply_keys(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     )))
 }
 
-/// The repositories of the project's clusters.
+/// Returns one repository for each cluster and storage in which the project has a backup.
 pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
     let mut backup_by_repository: BTreeMap<(String, String), (Backup, mainstay_model::StorageId)> =
         BTreeMap::new();

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
+    /// The state of the steps that are shared with the restore to a new cluster.
     pub restore: restore_new::State,
     /// The cluster's row in the recycle bin.
     pub was: Box<Cluster>,
@@ -159,7 +160,8 @@ async fn rename(tx: &mut Tx, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Schedules continue from now: runs from the time in the recycle bin are not made up for.
+/// Resumes the enabled schedules from now on. Runs from the time in the recycle bin are not made up
+/// for.
 async fn wake_schedules(tx: &mut Tx, cluster: &ClusterId, now: Time) -> Result<()> {
     for mut schedule in store::schedules::of_cluster(tx, cluster).await? {
         if schedule.enabled {

@@ -1,5 +1,8 @@
 //! Undo a restore: return to the data that it replaced. The restored data is kept as well, so that
 //! the undo can be undone.
+//!
+//! The step `swap` renames the restored data to `undone-OPERATION` and moves the previous data back
+//! in. It reverses the restore's own swap, so it calls `SwapBack`, and its undo calls `SwapData`.
 
 use crate::{
     App,
@@ -35,10 +38,12 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub restore: RestoreId,
+    /// The node whose data the restore has replaced.
     pub node: NodeId,
     /// The directory of the previous data.
     pub aside: String,
-    /// The other nodes, where nodes vote: each returns to its own previous data.
+    /// The other nodes, if the nodes vote or form shards. Each returns to its own previous data. If
+    /// this is empty, the replicas are rebuilt from `node`.
     #[serde(default)]
     pub voters: Vec<NodeId>,
     /// Database users that come with the data, and that the cluster did not have.
@@ -53,6 +58,7 @@ impl State {
         Replacement::Undo { aside: &self.aside }
     }
 
+    /// The plans of the nodes that switch their data.
     fn plans(&self, topology: &Topology) -> Result<Vec<NodePlan>> {
         std::iter::once(&self.node).chain(&self.voters).map(|node| topology.plan_of(node)).collect()
     }
@@ -198,6 +204,9 @@ impl Operation for UndoRestore {
         replace_steps::unmark(cx, tx, &state.cluster, &state.returning).await
     }
 
+    /// Records what an undo leaves if it is abandoned after the swap may have begun. If the
+    /// previous data has been started, the undo counts as done, and replicas that were not rebuilt
+    /// are fenced. Otherwise only the directories with the restored data are recorded.
     async fn finished(
         &self,
         end: OperationOutcome<'_>,
@@ -244,6 +253,8 @@ impl Operation for UndoRestore {
     }
 }
 
+/// Marks the restore as undone, or as completed again if this operation has undone an undo. The
+/// data that was just replaced becomes the restore's previous data.
 async fn finish(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let mut row = store::restores::get(tx, &state.restore).await?;
     row.status = match row.status {
