@@ -42,6 +42,7 @@ use mainstay_rpc::{
 use mainstay_store as store;
 use mainstay_store::{Page, Paging, backups::BackupFilter};
 
+/// Starts a manual backup. Returns its row and its operation.
 pub async fn create(
     app: &App,
     by: &Actor,
@@ -284,6 +285,7 @@ pub async fn require_not_in_use(app: &App, backup: &Backup) -> Result<()> {
     backups::require_not_being_restored(&mut *app.store.read().await?, &backup.id).await
 }
 
+/// Starts the deletion of a backup. Fails if it is pinned, locked, running or being restored.
 pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
     if backup.pinned {
         return Err(Error::conflict(
@@ -322,7 +324,7 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
     super::submit::on_backup(app, submit).await
 }
 
-/// Whether it is the cluster's only good backup.
+/// Whether the backup can be restored, and the cluster has no other good one.
 pub async fn is_last_good(app: &App, backup: &Backup) -> Result<bool> {
     let all = app.cluster_backups(&backup.cluster).await?;
     Ok(backup.is_restorable() && all.iter().all(|b| b.id == backup.id || !b.is_good()))
@@ -348,7 +350,8 @@ pub async fn download(app: &App, backup: &Backup) -> Result<ChunkStream> {
         .await
 }
 
-/// The name of the downloaded file.
+/// The name of the downloaded file. A backup of shards is always a `tar.zst` archive. For others,
+/// the engine chooses the extension.
 pub async fn download_file_name(app: &App, backup: &Backup) -> Result<String> {
     let properties = app.first_host_description().await?.engine_properties;
     let extension = properties

@@ -81,6 +81,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 #[derive(Debug, Clone)]
 pub struct ClusterView {
     pub cluster: Cluster,
+    /// The name of its project.
     pub project: String,
     pub status: ClusterStatus,
     pub status_reason: Option<Message>,
@@ -90,13 +91,16 @@ pub struct ClusterView {
     /// Whether it runs with no fault but the warnings of its engine, which block no work.
     pub is_operational: bool,
     pub nodes: Vec<NodeView>,
+    /// The form of its connection URLs.
     pub url_form: UrlForm,
     /// The title and the URL form of its engine's extra endpoint, even if that is off.
     pub extra_endpoint: Option<(String, UrlForm)>,
     pub shared_address: mainstay_model::fleet::SharedAddress,
+    /// How well it could be restored, judged by its backups and restore tests.
     pub recoverability: Recoverability,
     /// The names of the storages that its backups and its WAL archive use by default.
     pub storages: Vec<String>,
+    /// What could be restored from off-site storages alone.
     pub offsite: Offsite,
     /// The times to which the cluster can be restored.
     pub log: pitr::View,
@@ -106,7 +110,7 @@ pub struct ClusterView {
     pub alerts: Vec<Alert>,
     /// What the owner should know about its version and the data of a copy.
     pub notes: Vec<Message>,
-    /// `None` on one machine.
+    /// What failover would do if a host were lost. `None` on one machine.
     pub host_failover: Option<FailoverForecast>,
     /// Whether the nodes of its engine vote.
     pub votes: bool,
@@ -114,6 +118,7 @@ pub struct ClusterView {
     pub pooler_problem: Option<String>,
     /// When the window of its planned restart or resize begins.
     pub maintenance_at: Option<mainstay_model::Time>,
+    /// Its next maintenance window.
     pub next_window: Option<windows::Span>,
     pub pending_updates: Vec<PendingUpdate>,
     /// The day of the last fixes for its version, if that is known.
@@ -132,7 +137,7 @@ pub struct NodeView {
     pub observed: NodeObservation,
     /// The limits that its driver reported lately, and that of its disk.
     pub limits: Vec<NodeLimit>,
-    /// The name of its plan, unless it shares the machine.
+    /// Its size plan, unless it shares the machine.
     pub size: Option<mainstay_model::size_plan::SizePlan>,
 }
 
@@ -191,8 +196,8 @@ pub async fn list(
     for (cluster, overview) in page.items.into_iter().zip(overviews) {
         views.push(Box::pin(view_with(app, cluster, overview, &context)));
     }
-    // A WAL archive takes several short queries, which wait for their threads longer than they
-    // take.
+    // Four views are built at a time, because each makes several short queries that spend most of
+    // their time waiting for a thread.
     let items = futures::stream::iter(views).buffered(4).try_collect().await?;
     Ok(Page { items, next: page.next })
 }
@@ -254,6 +259,8 @@ async fn view_with(
 ) -> Result<ClusterView> {
     let offsite =
         context.recovery_scope.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
+    // A recovered cluster without a backup of its own can still be restored from that of its
+    // source.
     if let Some(source) =
         cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none())
     {
@@ -267,6 +274,7 @@ async fn view_with(
     let ((nodes_status, nodes_reason), alert_kind) = status_of(app, &cluster, &nodes).await?;
     let is_operational = nodes_status == ClusterStatus::Running;
     let observed = || nodes.iter().map(|n| &n.observed);
+    // The engine's warnings decide the status only if the nodes report nothing else.
     let (status, status_reason, status_alert_kinds) = if is_operational && nodes_reason.is_none() {
         let (status, reason) = engine_warnings::status(observed(), app.now());
         (status, reason.map(Message::from), engine_warnings::alert_kinds(observed(), app.now()))
@@ -346,6 +354,8 @@ async fn view_with(
     })
 }
 
+/// Collects the notes for [`ClusterView::notes`]. `is_scheduled` says whether the cluster has an
+/// enabled backup schedule.
 fn owner_notes(
     app: &App,
     cluster: &Cluster,
@@ -403,10 +413,12 @@ async fn status_of(
         (None, Some(_)) => nodes.iter().find_map(|n| node_limits::refusal_kind(&n.observed)),
         (None, None) => None,
     };
+    // Only the first of these problems is reported.
     let problem = full_disk.or(blocked).or(start_problem).or(slow).map(Message::from);
     let problem = problem
         .map(|why| why.with_quoted(&[ActionKind::ReleaseDiskReserve.action()]))
         .or(collation_change);
+    // `status` is the pair of the status and its reason.
     let mut status = status::cluster_status(cluster, &rows);
     if let Some(replica_ahead) = nodes.iter().find(|replica_ahead| {
         nodes.iter().any(|n| n.observed.replicas_ahead.contains(&replica_ahead.node.id))
@@ -417,7 +429,9 @@ async fn status_of(
             replica_ahead.node.name
         );
         let reason = Message::new(reason, hint.actions);
-        status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
+        if status.0 == ClusterStatus::Failed {
+            status.1 = Some(reason);
+        }
     }
     if cluster.is_sharded() {
         let has_running_operation = app

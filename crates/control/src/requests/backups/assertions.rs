@@ -45,6 +45,7 @@ pub async fn parse_all(
     cluster: &Cluster,
     requests: &[AssertionRequest],
 ) -> Result<Vec<Assertion>> {
+    // This fails if the engine does not support assertions.
     query_syntax(app, cluster).await?;
     if requests.len() > MAX_ASSERTIONS {
         return Err(Error::invalid(
@@ -84,6 +85,8 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
         .filter(|a| !current.iter().any(|k| k.query == a.query))
         .cloned()
         .collect();
+    // Only a query that the server rejects is an error. If the server cannot be asked, the
+    // assertions are saved unchecked.
     if !new.is_empty()
         && clusters::require_running(cluster).is_ok()
         && let Ok(plan) = topology::load(app, &cluster.id).await?.primary_plan()

@@ -2,8 +2,9 @@
 //! the history began with, or none.
 //!
 //! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
-//! backup's provenance says which history it belongs to, and which control plane (by its claim)
-//! made it.
+//! backup's provenance says which history it belongs to, and which control plane made it. A control
+//! plane is identified by its claim, which changes when another host takes over. A take-over needs
+//! a first backup too.
 
 use crate::{
     Actor, App,
@@ -27,6 +28,8 @@ use mainstay_store::{self as store, storages::StorageRow};
 const RETRY_SECONDS: i64 = 15;
 const MAX_DOUBLINGS: u32 = 8;
 
+/// Runs `start_if_due` for every cluster that waits for a first backup. An error does not stop the
+/// others, and the first one is returned.
 pub async fn start_all(app: &App) -> Result<()> {
     let clusters = FirstBackup::clusters(&mut *app.store.read().await?).await?;
     let mut result = Ok(());
@@ -36,6 +39,8 @@ pub async fn start_all(app: &App) -> Result<()> {
     result
 }
 
+/// Takes the next step towards the cluster's first backup, and removes the record that it is due
+/// once nothing is left to do.
 pub(crate) async fn start_if_due(app: &App, cluster: &ClusterId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let Some(progress) = FirstBackup::load(&mut tx, cluster).await? else { return Ok(()) };
@@ -66,13 +71,17 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     let provenance = histories::provenance(tx, &cluster.id).await?;
     let cluster_backups = store::backups::of_cluster(tx, &cluster.id).await?;
     let offsite = offsite_storages(tx, cluster, &cluster_backups).await?;
+    // This is `None` if the history is older than this control plane, so that the backup is due
+    // only because of a take-over.
     let history = provenance.lineage.live().filter(|live| live.began_at >= provenance.claim.at);
     let is_recovered = history.is_some_and(|live| live.cause == HistoryCause::Recovery);
+    // Without an off-site storage, and for a test copy, only a recovery needs a first backup.
     if !is_recovered && (offsite.is_empty() || cluster.setup.copy.is_some()) {
         return Ok(true);
     }
     if let Some(first) = cluster_backups.iter().find(|backup| has_provenance(backup, &provenance)) {
-        // A copy that has failed is retried like any other.
+        // Only storages without any copy are queued. A copy that has failed is retried like any
+        // other.
         let lacks = |id: &StorageId| first.copies.iter().all(|copy| copy.storage != *id);
         let missing: Vec<_> = offsite.into_iter().map(|row| row.id).filter(lacks).collect();
         return copy_queue::push(tx, &first.id, &missing).await.map(|()| true);
@@ -110,6 +119,8 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     next_progress.save(tx, &cluster.id).await.map(|()| false)
 }
 
+/// Whether the backup counts as the first one: it is restorable, is no safety backup, and was made
+/// in this history by this control plane.
 fn has_provenance(backup: &Backup, wanted: &Provenance) -> bool {
     let actual = backup.metadata.as_ref().map(plan::backups::histories::provenance);
     backup.is_restorable()
@@ -118,6 +129,8 @@ fn has_provenance(backup: &Backup, wanted: &Provenance) -> bool {
             .is_some_and(|actual| actual.lineage == wanted.lineage && actual.claim == wanted.claim)
 }
 
+/// Whether the delay since the last attempt has passed. It is short again once an off-site storage
+/// has passed a health check.
 fn is_retry_due(progress: &FirstBackup, offsite: &[StorageRow], now: Time) -> bool {
     let Some((_, tried_at)) = progress.last else { return true };
     let mut checks = offsite.iter().filter_map(|row| row.last_check.as_ref());

@@ -263,11 +263,13 @@ async fn backup_view(app: &App, group_backup: GroupBackup) -> Result<GroupBackup
     group_backups::with_status(&mut *app.store.read().await?, group_backup).await
 }
 
-/// Summarizes the group's latest backups, for alerts.
+/// Summarizes the group's latest backups for alerts: the time of the last restorable one, and the
+/// failure of the newest finished one, unless that was cancelled or abandoned.
 pub(crate) async fn summarize_backups(conn: &mut Tx, group: &Group) -> Result<GroupSummary> {
     let paging = Paging { limit: GROUP_BACKUPS_SEARCHED, ..Paging::default() };
     let mut summary = GroupSummary::default();
-    let mut is_newest = true;
+    // The backups are listed newest first.
+    let mut is_newest_finished = true;
     for group_backup in
         store::groups::backups(conn, &group.project, Some(&group.id), &paging).await?.items
     {
@@ -276,12 +278,12 @@ pub(crate) async fn summarize_backups(conn: &mut Tx, group: &Group) -> Result<Gr
             summary.last_good = Some(view.whole.created_at);
             break;
         }
-        if is_newest && view.whole.status == GroupBackupStatus::Failed {
+        if is_newest_finished && view.whole.status == GroupBackupStatus::Failed {
             let why = view.whole.error.unwrap_or_else(|| "some parts are missing".into());
             summary.failed = (!matches!(why.as_str(), "cancelled" | "abandoned"))
                 .then_some((view.whole.id, why));
         }
-        is_newest = is_newest && view.whole.status == GroupBackupStatus::Running;
+        is_newest_finished = is_newest_finished && view.whole.status == GroupBackupStatus::Running;
     }
     Ok(summary)
 }
@@ -379,6 +381,7 @@ pub async fn restore(
     plans: Vec<PlannedRestore>,
 ) -> Result<OperationId> {
     let mut prepared = vec![];
+    // The members' restores share this ID, by which they wait for each other. It is no group's ID.
     let group = RestoreId::new().to_string();
     for planned in plans {
         prepared

@@ -40,6 +40,7 @@ pub struct View {
     pub pending_reason: Option<String>,
     /// Why WAL archiving does not work right now.
     pub error: Option<String>,
+    /// The interruptions of the WAL archive.
     pub breaks: Vec<WalChainBreak>,
 }
 
@@ -53,6 +54,7 @@ pub struct StorageArchiveView {
 }
 
 impl View {
+    /// The first and the last time that can be restored. There may be [`View::gaps`] in between.
     pub fn window(&self) -> Option<Span> {
         Some(Span { from: self.spans.first()?.from, to: self.spans.last()?.to })
     }
@@ -140,7 +142,9 @@ pub async fn resolve_config(
         return Err(Error::invalid("keep_days", "the recovery window must be 1 to 3650 days"));
     }
     let mut chosen: Vec<StorageId> = Vec::new();
-    if let (true, Some(before)) = (request.storages.is_empty(), before) {
+    if let Some(before) = before
+        && request.storages.is_empty()
+    {
         chosen.clone_from(&before.storages);
     } else {
         for name in &copies::named_or_default_storages(app, cluster, &request.storages).await? {
@@ -160,6 +164,8 @@ pub async fn resolve_config(
     Ok(Some(PitrConfig { storages: chosen, keep_days }))
 }
 
+/// Starts the operation that applies the request. If the request names no storages, the base backup
+/// may fail in the cluster's off-site storages.
 pub async fn set(
     app: &App,
     by: &Actor,
@@ -185,6 +191,7 @@ pub async fn set(
 }
 
 /// Deletes the parts that end before the oldest backup that is kept, as no restore needs them.
+/// Returns how many parts were removed from the list.
 pub async fn delete_expired_wal(app: &App, cluster: &Cluster) -> Result<usize> {
     let (catalogue, parts) = {
         let mut conn = app.store.read().await?;

@@ -108,6 +108,7 @@ pub async fn explain(app: &App, listed: &[Backup]) -> Result<Vec<RetentionExplan
         .collect())
 }
 
+/// Explains every backup that the cluster's retention plan keeps or deletes.
 fn explain_cluster(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, RetentionExplanation)> {
     let plan = catalogue.plan(Clock { now, last: Some(now) });
     let copies = catalogue.plan_copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
@@ -137,13 +138,14 @@ fn explain_backup(
     keep_reason: String,
     copy_plan: &CopyPlan,
 ) -> RetentionExplanation {
-    let in_bin = catalogue
+    // The backups of a cluster in the recycle bin expire with it, unless one of them is held.
+    let bin_until = catalogue
         .cluster
         .bin
         .as_ref()
         .filter(|_| !catalogue.has_held_backup())
         .and_then(|bin| bin.until);
-    let expires_at = in_bin.or(retention_rules(backup, &catalogue.policy).until);
+    let expires_at = bin_until.or(retention_rules(backup, &catalogue.policy).until);
     let deleting_until = backup.deleting.as_ref().map(|d| d.until);
     RetentionExplanation {
         keep_reason,
@@ -188,8 +190,7 @@ impl Preview {
     }
 }
 
-/// Returns the backups that the next run would delete with `policy`, but not with the current
-/// policy.
+/// Returns the backups and copies that the next run would delete if the cluster had `policy`.
 pub async fn preview(app: &App, cluster: &ClusterId, policy: &BackupPolicy) -> Result<Preview> {
     let catalogue = Catalogue::load(&mut *app.store.read().await?, cluster, app.now()).await?;
     let now = app.now();
@@ -298,6 +299,8 @@ pub async fn undelete(app: &App, backup: &Backup) -> Result<Backup> {
     Ok(row)
 }
 
+/// Cancels the announced deletion of a whole backup, and pins it. `None` if no deletion is
+/// announced, or its grace period has ended.
 async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Option<Backup>> {
     let Some(deleting) = row.deleting.take().filter(|d| d.until > app.now()) else {
         return Ok(None);
@@ -319,7 +322,8 @@ pub async fn restorable_group_backup(app: &App, backup: &Backup) -> Result<Optio
     Ok(group_backup.filter(is_part).map(|v| v.whole))
 }
 
-/// The other members' backups of the same group backup.
+/// The other members' backups of the same group backup. Empty if the group backup does not list
+/// `backup` as one of its parts.
 async fn other_parts(tx: &mut Tx, backup: &Backup) -> Result<Vec<Backup>> {
     let Some(id) = &backup.part_of else { return Ok(vec![]) };
     let parts = group_backups::find_backup(tx, id).await?.map(|v| v.parts).unwrap_or_default();

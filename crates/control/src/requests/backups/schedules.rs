@@ -131,7 +131,8 @@ pub(crate) async fn describe_first_schedule(
     ))
 }
 
-/// Inserts the schedule of a new cluster, in the transaction that creates the cluster.
+/// Inserts the schedule of a new cluster, in the transaction that creates the cluster. It also
+/// gives the cluster its list of storages.
 pub(crate) async fn insert_first(
     app: &App,
     tx: &mut Tx,
@@ -143,8 +144,9 @@ pub(crate) async fn insert_first(
     store::schedules::insert(tx, &schedule).await
 }
 
-/// Gives a new cluster the default list of storages, unless it has one. The data of a copy comes
-/// from its source, so a copy gets no list and uses `local`.
+/// Gives a new cluster the default list of storages, unless it has one. `of_schedule` are the
+/// storages that the request names for its schedule. The data of a copy comes from its source, so a
+/// copy gets no list and uses `local`.
 async fn assign_storages(
     tx: &mut Tx,
     cluster: &Cluster,
@@ -188,10 +190,11 @@ pub(crate) async fn copy_to_restored_cluster(
         copy.stop_nodes = source.stop_nodes;
         store::schedules::insert(tx, &copy).await?;
     }
-    match store::assertions::of_cluster(tx, from).await? {
-        none if none.is_empty() => Ok(()),
-        asserted => store::assertions::put(tx, &cluster.id, &asserted).await,
+    let assertions = store::assertions::of_cluster(tx, from).await?;
+    if assertions.is_empty() {
+        return Ok(());
     }
+    store::assertions::put(tx, &cluster.id, &assertions).await
 }
 
 fn new_schedule(
@@ -278,7 +281,7 @@ async fn require_cold_backup_support(app: &App, tx: &mut Tx, owner: &ScheduleOwn
     let ScheduleOwner::Cluster { cluster, .. } = owner else {
         return Err(Error::invalid("stop_nodes", cold::GROUP_REFUSAL));
     };
-    // The summary of a cluster's creation comes before its row.
+    // A cluster whose creation is only being planned has no row yet.
     let Some(cluster) = store::clusters::get(tx, cluster).await.optional()? else { return Ok(()) };
     cold::require_support(app, &cluster).await
 }
@@ -292,9 +295,9 @@ async fn apply_request(
     request: SetSchedule,
 ) -> Result<(Schedule, bool)> {
     let name = Name::parse(request.name.as_deref().unwrap_or(DEFAULT_NAME))?;
-    let all = store::schedules::of_owner(tx, owner.id()).await?;
-    let old = all.iter().find(|s| s.name == name).cloned();
-    if old.is_none() && all.len() >= MAX_SCHEDULES {
+    let existing = store::schedules::of_owner(tx, owner.id()).await?;
+    let old = existing.iter().find(|s| s.name == name).cloned();
+    if old.is_none() && existing.len() >= MAX_SCHEDULES {
         return Err(Error::conflict(
             ErrorCode::TooManySchedules,
             format!("{owner} already has {MAX_SCHEDULES} schedules"),
@@ -334,7 +337,7 @@ async fn apply_request(
     schedule.retention.keep_last = request.keep_last.or(schedule.retention.keep_last);
     validate_retention(&schedule.retention)?;
     schedule.copy_retention = shorter_copy_retention(tx, &schedule, request.copy_retention).await?;
-    // Always checked, as a time zone may have been removed from the database.
+    // This is checked also if it has not changed, as it may have left the time zone database.
     schedule::find_time_zone(&schedule.timing.time_zone)?;
     if is_new || schedule.timing != before {
         schedule::reset_due_times(&mut schedule, app.now(), timing_rules(app))?;
@@ -418,6 +421,7 @@ fn validate_retention(retention: &Retention) -> Result<()> {
 pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Result<ScheduleView> {
     let mut tx = app.store.begin_write().await?;
     let mut schedule = store::schedules::get(&mut tx, &schedule.id).await?;
+    // This fails if the owner was deleted.
     project_of(&mut tx, &schedule.owner).await?;
     if schedule.enabled != enabled {
         schedule.enabled = enabled;

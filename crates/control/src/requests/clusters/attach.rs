@@ -84,6 +84,8 @@ pub async fn plan_attach(
     Ok((topology, existing.is_none()))
 }
 
+/// Builds the rows of a newly attached cluster without saving them. It has one node, which only
+/// stands for the external cluster.
 async fn new_rows(
     app: &App,
     project: &Project,
@@ -107,15 +109,15 @@ async fn new_rows(
     cluster.setup.attached = true;
     cluster.auto_failover = false;
     let mut nodes = clusters::new_node_records(app, &mut cluster, None, 1, &[]).await?;
-    // Its directories are those of the first host, and it listens nowhere.
+    // The node is on the first host, which holds its directories, and it listens nowhere.
     nodes.iter_mut().for_each(|node| (node.host, node.address.host) = (None, "0.0.0.0".into()));
     let mut accounts = clusters::new_accounts(app, &cluster).await?;
     accounts.user = Credentials { user: String::new(), password: Secret::new(""), database: None };
     Ok(Topology { cluster, nodes, accounts, hosts: Default::default() })
 }
 
-/// Checks the URLs in the settings against the egress policy, as users choose them. Returns the
-/// main address.
+/// Checks the URLs in the settings against the egress policy, because users choose them. Returns
+/// the address of the main one, which is the setting `url`.
 async fn validate_addresses(
     app: &App,
     entry: &EngineEntry,
@@ -146,6 +148,8 @@ async fn validate_addresses(
     })
 }
 
+/// Saves the cluster, or its changed settings and login, and starts the operation that registers
+/// it.
 pub async fn attach(
     app: &App,
     by: &Actor,
@@ -168,6 +172,7 @@ pub async fn attach(
     let mut tx = app.store.begin_write().await?;
     if is_new {
         clusters::insert_rows(app, &mut tx, cluster, nodes, accounts).await?;
+        // An engine with such a limit keeps a fixed number of backups, like its vendor's service.
         if keep_last.is_some() {
             schedule.retention.get_or_insert(Retention { keep_last, ..Retention::default() });
             let policy = BackupPolicy {

@@ -15,7 +15,7 @@ use mainstay_store as store;
 const DEFAULT_LIFETIME: &str = "7d";
 const DEFAULT_MAX_COPIES: u32 = 20;
 
-/// The limits of a new token, as they were given.
+/// The limits of a new token, as they were given. [`CopyScope`] explains them.
 pub struct NewScope {
     pub script: String,
     pub allow_no_changes: bool,
@@ -43,6 +43,7 @@ pub async fn new_scope(
         ));
     }
     let prefix = new.prefix.unwrap_or_else(|| format!("{}-pr-", source.name));
+    // The prefix must make a valid name with at least one more character.
     if ClusterName::parse(&format!("{prefix}1")).is_err() {
         return Err(Error::invalid(
             "prefix",

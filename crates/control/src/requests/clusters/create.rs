@@ -66,7 +66,8 @@ pub struct NewCluster {
     pub pitr: pitr::PitrRequest,
 }
 
-/// Returns the mode and the number of replicas.
+/// Returns the mode and the number of replicas, which is per shard in a sharded cluster. Each is
+/// derived from the other if it is missing. Fails if the options contradict each other.
 async fn mode_and_replicas(app: &App, new: &NewCluster) -> Result<(ClusterMode, u32)> {
     let is_sharded = new.shards.is_some() || new.mode == Some(ClusterMode::Sharded);
     let default_replicas = match new.mode {
@@ -87,6 +88,7 @@ async fn mode_and_replicas(app: &App, new: &NewCluster) -> Result<(ClusterMode, 
         return Err(Error::invalid("engine", why).with_action(attach));
     }
     let modes = engine_entry.map(|entry| entry.modes).unwrap_or_default();
+    // An engine whose only mode with several nodes is multi-primary gets that one.
     let replicated_mode = if modes == [ClusterMode::Single, ClusterMode::MultiPrimary] {
         ClusterMode::MultiPrimary
     } else {
@@ -127,6 +129,8 @@ async fn mode_and_replicas(app: &App, new: &NewCluster) -> Result<(ClusterMode, 
     Ok((mode, replicas))
 }
 
+/// Validates the request, and returns what would be created, with the machines to rent if it asks
+/// for new ones. Nothing is saved.
 pub async fn plan_create(
     app: &App,
     project: &Project,
@@ -135,6 +139,7 @@ pub async fn plan_create(
     let name = ClusterName::parse(&new.name)?;
     let (mode, replicas) = mode_and_replicas(app, new).await?;
     let mut new = new.clone();
+    // New machines have no engine installed, so the version must be that of a build.
     if new.machines.is_some() {
         new.version =
             Some(engines::choose_build(app, &new.engine, new.version.as_deref(), mode).await?);
@@ -150,6 +155,7 @@ pub async fn plan_create(
             format!("{} sorts by bytes and does not support a locale", entry.title),
         ));
     }
+    // The locale, the settings and the window are only validated here. `submit_planned` saves them.
     new.locale.as_deref().map(locale::parse).transpose()?;
     let settings = plan::clusters::settings::validate_and_normalize(&entry, &new.settings)?;
     if app.cluster_by_name(&project.id, name.as_str()).await.is_ok() {
@@ -239,6 +245,7 @@ async fn place_on_hosts(
     Ok(warnings)
 }
 
+/// Plans one new machine for each node, and gives the nodes the size of those machines.
 async fn place_on_new_machines(
     app: &App,
     deployment: &mut Deployment,
@@ -260,6 +267,7 @@ async fn place_on_new_machines(
     Ok(rental)
 }
 
+/// Warns if clients could not reach a cluster on rented machines.
 fn unreachable_warnings(app: &App, new: &NewCluster) -> Vec<String> {
     match app.options.endpoint_address {
         None => vec!["only programs on the hosts themselves can connect; for others, start Mainstay with --endpoint-address".into()],
@@ -279,6 +287,7 @@ async fn install_warning(
     missing: Option<&EngineBuild>,
 ) -> Result<Option<String>> {
     let Some(build) = missing else { return Ok(None) };
+    // This fails with the offer to install the build, unless the user has allowed that.
     engines::choose(app, &new.engine, new.version.as_deref(), mode, new.install).await?;
     Ok(Some(format!(
         "{} will be installed first: {} to download, {} on disk{}",
@@ -311,6 +320,8 @@ pub async fn create(
     submit_planned(app, by, project, new, planned).await
 }
 
+/// Saves the cluster that [`plan_create`] has planned, with its nodes, accounts and schedule, and
+/// submits its creation in the same transaction.
 pub async fn submit_planned(
     app: &App,
     by: &Actor,
@@ -402,8 +413,9 @@ async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Resu
     }
 }
 
-/// WAL archiving begins by itself when the cluster runs, and goes on trying where a storage cannot
-/// be reached: that is no reason to have no cluster.
+/// Returns the settings for point-in-time recovery, or `None` if it is off. The storages are not
+/// contacted: WAL archiving begins by itself when the cluster runs, and keeps trying if one cannot
+/// be reached.
 async fn initial_pitr_config(
     app: &App,
     cluster: &Cluster,

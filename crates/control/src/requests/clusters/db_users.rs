@@ -1,4 +1,7 @@
 //! Database users, databases and replication slots of a cluster.
+//!
+//! The `plan_` functions validate a change of a user, and return the state of its operation.
+//! [`set`] then submits it.
 
 use crate::{
     Actor, App, app,
@@ -49,6 +52,8 @@ fn not_found<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>
     }
 }
 
+/// Finds a user's account. The cluster's own user and a user's second login are refused, with a
+/// hint.
 pub(crate) fn find<'a>(
     cluster: &Cluster,
     accounts: &'a Accounts,
@@ -90,8 +95,9 @@ async fn load_if_all_hosts_answer(app: &App, cluster: &Cluster) -> Result<Topolo
     Ok(topology)
 }
 
-/// An older host knows the verbs for users, but not for engines whose nodes vote. It would fail
-/// both the change and its undo.
+/// Fails if the node's host is too old to manage users of this engine. An older host knows the
+/// verbs for users, but not for engines whose nodes vote. It would fail both the change and its
+/// undo.
 async fn require_users_on_host(app: &App, cluster: &Cluster, node: &Node) -> Result<()> {
     let Some(host) = &node.host else { return Ok(()) };
     let has_users = |engine: &EngineEntry| {
@@ -113,6 +119,7 @@ async fn require_users_on_host(app: &App, cluster: &Cluster, node: &Node) -> Res
     Err(Error::conflict(ErrorCode::HostOutdated, sentence))
 }
 
+/// Fails if a host is so old that it would ignore a user's limits, old password or second login.
 fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
     topology
         .nodes
@@ -144,6 +151,7 @@ pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<s
     .await
 }
 
+/// For a replication user, adds the server settings that it needs to the operation.
 async fn with_replication_settings(
     app: &App,
     cluster: &Cluster,
@@ -211,7 +219,8 @@ pub async fn plan_overlap(
     })
 }
 
-/// Plans the change. Also returns notes on what changes besides the user.
+/// Plans a change that has no further arguments, such as a rotation or a deletion. Also returns
+/// notes on what changes besides the user.
 pub async fn plan_change(
     app: &App,
     cluster: &Cluster,
@@ -258,6 +267,7 @@ pub async fn plan_change(
     Ok((set_db_user::State::new(&cluster.id, user, change), notes))
 }
 
+/// Submits a planned change. A deletion must be confirmed with the user's name.
 pub async fn set(
     app: &App,
     by: &Actor,
@@ -292,7 +302,8 @@ pub async fn validate_new_database(app: &App, cluster: &Cluster, name: &str) -> 
         .map(drop)
 }
 
-/// Returns the database, and the users that are limited to it.
+/// Returns the database, and the names of the users that are limited to it. Fails if it does not
+/// exist or is the cluster's default database.
 pub async fn removable_database(
     app: &App,
     cluster: &Cluster,

@@ -36,6 +36,7 @@ enum Locks {
     Ignored,
 }
 
+/// A cluster's backups, with everything that decides which of them are kept.
 pub struct Catalogue {
     pub cluster: Cluster,
     pub policy: BackupPolicy,
@@ -44,6 +45,8 @@ pub struct Catalogue {
     pub pins: DeletionBlockers,
     /// Why nothing is deleted after a failed restore test.
     pub frozen: Option<String>,
+    /// The part of the planner's policy that is loaded from the store. [`Catalogue::planner_input`]
+    /// completes it.
     planner_policy: Policy,
     /// The group backup of each backup, if it can be restored completely.
     groups: BTreeMap<BackupId, GroupBackupId>,
@@ -52,6 +55,7 @@ pub struct Catalogue {
 }
 
 impl Catalogue {
+    /// Loads the cluster, and the other clusters with which it shares a complete group backup.
     pub async fn load(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
         let mut own = Catalogue::load_one_cluster(conn, id, now).await?;
         let group_backup_ids: BTreeSet<GroupBackupId> =
@@ -79,6 +83,8 @@ impl Catalogue {
         let cluster = store::clusters::get(conn, id).await?;
         let policy = store::retention::policy(conn, id).await?;
         let backups = store::backups::of_cluster(conn, id).await?;
+        // A backup has one hold, so a later `extend` replaces an earlier one: pinned, then in use,
+        // then locked is the order of precedence.
         let mut holds: BTreeMap<BackupId, Hold> = BTreeMap::new();
         holds.extend(
             backups.iter().filter_map(|b| Some((b.id.clone(), Hold::Locked(b.locked_until(now)?)))),
@@ -130,12 +136,13 @@ impl Catalogue {
             .collect();
     }
 
-    /// Whether retention may delete backups. Not while the whole cluster is being deleted.
+    /// Whether retention may delete backups. It may not while the deletion of the whole cluster is
+    /// under way, but it may again once that has ended.
     pub fn allows_deletions(&self) -> bool {
         self.cluster.desired_state != DesiredState::Deleted || self.cluster.deleted_at.is_some()
     }
 
-    /// Whether a backup is pinned or in use.
+    /// Whether a backup is pinned, locked or in use.
     pub fn has_held_backup(&self) -> bool {
         self.backups.iter().any(|b| self.pins.held.contains_key(&b.id))
     }
@@ -157,6 +164,7 @@ impl Catalogue {
         self.pins.unreachable.extend(silent);
     }
 
+    /// The plan with the cluster's own policy.
     pub fn plan(&self, clock: Clock) -> RetentionPlan {
         self.plan_under(&self.policy, clock)
     }
@@ -180,6 +188,7 @@ impl Catalogue {
         self.plans(&self.policy, clock, true).swap_remove(0)
     }
 
+    /// The plan that the cluster would have with `policy`.
     pub fn plan_under(&self, policy: &BackupPolicy, clock: Clock) -> RetentionPlan {
         self.plans(policy, clock, false).swap_remove(0)
     }
@@ -200,6 +209,8 @@ impl Catalogue {
         self.plan_all_clusters(policy, clock, confirmed, Locks::Respected)
     }
 
+    /// Like [`Catalogue::plans`]. The result is never empty: the first plan is this cluster's, and
+    /// the rest are in the order of `others`.
     fn plan_all_clusters(
         &self,
         policy: &BackupPolicy,
@@ -363,7 +374,8 @@ async fn load_schedule_facts(
     Ok(all)
 }
 
-/// Whether this backup may keep the other members' backups.
+/// Whether this part is intact, so that its group backup counts as complete. An announced deletion
+/// does not change that.
 fn is_usable_part(part: &Backup) -> bool {
     let status = part.deleting.as_ref().map_or(part.status, |d| d.previous_status);
     matches!(status, BackupStatus::Completed | BackupStatus::Partial)
@@ -424,6 +436,8 @@ pub(crate) fn retention_rules(backup: &Backup, policy: &BackupPolicy) -> Rules {
         (BackupKind::Manual | BackupKind::Scheduled, Some(retention), until, _) => {
             Rules { until, ..Rules::of(retention, backup.created_at) }
         }
+        // The policy's number of manual backups replaces the expiry date of one that has no
+        // retention of its own.
         (BackupKind::Manual, None, Some(_), Some(n)) => {
             Rules { keep_last: Some(n), ..Rules::default() }
         }

@@ -2,7 +2,7 @@
 //! the storages with the list of backups.
 //!
 //! Deletions in a storage are suspended while its snapshots differ from that list (drift), and wait
-//! while it does not answer. `Held` is a snapshot's ID with the ID of its backup.
+//! while it does not answer.
 
 use crate::{
     App,
@@ -80,6 +80,8 @@ pub(crate) async fn run(
     };
     let is_comparison_due = is_storage_comparison_due(&last_notes, clock.now);
     let has_no_warnings = last_notes.warnings.is_empty() && catalogue.frozen.is_none();
+    // The storages are listed only if there is something to delete, the daily comparison is due, or
+    // a warning has to be updated.
     if plan.delete.is_empty()
         && copies.delete.is_empty()
         && deletions.is_empty()
@@ -95,13 +97,13 @@ pub(crate) async fn run(
         suspended,
         unresponsive: compared.unresponsive.keys().cloned().collect(),
     };
-    let marked = marks::announce_deletions(app, id, &problems, clock, confirmed).await?;
+    let announced = marks::announce_deletions(app, id, &problems, clock, confirmed).await?;
     let delay_warnings = submit_deletions(app, &catalogue.cluster, deletions, &compared).await?;
-    let storage_warnings = compared.warnings(&marked, &catalogue);
+    let storage_warnings = compared.warnings(&announced, &catalogue);
     let warnings =
         catalogue.frozen.into_iter().chain(storage_warnings).chain(delay_warnings).collect();
     marks::save_warnings(app, id, warnings).await?;
-    Ok(marked)
+    Ok(announced)
 }
 
 /// Backups whose deletion is due and can no longer be cancelled.
@@ -157,25 +159,29 @@ async fn find_suspended_storages(
 /// The result of comparing the cluster's storages with the list of backups.
 #[derive(Default)]
 struct StorageComparison {
+    /// The storages whose content differs from the list, each with its warning.
     suspended: BTreeMap<StorageId, String>,
+    /// The storages that could not be listed, each with its warning.
     unresponsive: BTreeMap<StorageId, String>,
+    /// The copies whose snapshot is not in its storage.
     missing: Vec<(BackupId, StorageId)>,
 }
 
 impl StorageComparison {
-    fn warnings(&self, marked: &AnnouncedCounts, catalogue: &Catalogue) -> Vec<String> {
+    /// The warnings about the storages, and about deletions that a user has to confirm.
+    fn warnings(&self, announced: &AnnouncedCounts, catalogue: &Catalogue) -> Vec<String> {
         let until = format!(
             "until you confirm it with `mainstay cluster backup-policy {} --apply`",
             catalogue.cluster.name
         );
-        let limit_warnings = marked.to_confirm.map(|limit| {
+        let limit_warnings = announced.to_confirm.map(|limit| {
             format!(
                 "the retention policy would delete {} of {} good backups at once; nothing is \
                  deleted {until}",
                 limit.to_delete, limit.total
             )
         });
-        let copies = marked.copies_to_confirm.as_ref().map(|(storage, limit)| {
+        let copies = announced.copies_to_confirm.as_ref().map(|(storage, limit)| {
             let known =
                 catalogue.backups.iter().flat_map(|b| &b.copies).find(|c| &c.storage == storage);
             let name = known.map_or(storage.as_str(), |c| c.storage_name.as_str());
@@ -227,7 +233,8 @@ async fn compare_storages(app: &App, catalogue: &Catalogue) -> Result<StorageCom
                 continue;
             }
         };
-        // A trial recovery leaves snapshots, which must not suspend deletions for ever.
+        // A trial recovery on another installation leaves snapshots, which must not suspend
+        // deletions for ever.
         let foreign = comparison::foreign_snapshots(app, &storage, &catalogue.cluster.id).await?;
         let backups = listed.into_iter().filter(|s| {
             !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND)
@@ -249,6 +256,7 @@ async fn known_backups(app: &App, cluster: &ClusterId) -> Result<BTreeSet<Backup
 }
 
 impl StorageComparison {
+    /// If the storage differs from the list, suspends its deletions and notes the missing copies.
     fn record_drift(&mut self, storage: StorageId, name: &str, drift: Drift) {
         if drift.is_none() {
             return;
@@ -308,7 +316,8 @@ fn expected_snapshots(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Sn
     by_storage
 }
 
-/// Marks missing copies as failed.
+/// Marks missing copies as failed, or as expired if they were due and the backup has another good
+/// one.
 async fn record_missing(app: &App, compared: &StorageComparison) -> Result<()> {
     if compared.missing.is_empty() {
         return Ok(());
@@ -375,7 +384,8 @@ fn waiting_warning(count: usize, singular: &str, plural: &str) -> Option<String>
     (count > 0).then(|| format!("{subject} to be deleted; Mainstay retries every hour"))
 }
 
-/// If an earlier deletion is stuck, it is retried instead.
+/// Submits the operation with the lock `key`. If an earlier one of its kind is stuck with that
+/// lock, that is retried instead. If another holds the lock, nothing is done.
 async fn submit_or_retry<O: Operation>(
     app: &App,
     cluster: &Cluster,
