@@ -67,6 +67,8 @@ fn database_error(cause: &dyn DatabaseError) -> Error {
         return Error::conflict(ErrorCode::Reference, message).with_internal_detail(cause);
     }
     let code = cause.code().unwrap_or_default();
+    // An SQLSTATE of PostgreSQL always has five characters, which may all be digits. The codes of
+    // SQLite are shorter numbers.
     let known = match code.parse::<i32>() {
         Ok(number) if code.len() != 5 => sqlite_error(number),
         _ => postgres_error(&code),
@@ -113,11 +115,14 @@ fn sqlite_error(code: i32) -> Option<Error> {
 /// Converts an SQLSTATE of PostgreSQL. Its first two characters are the class.
 fn postgres_error(code: &str) -> Option<Error> {
     Some(match (code, code.get(..2).unwrap_or_default()) {
+        // disk_full
         ("53100", _) => no_space(),
+        // serialization_failure, deadlock_detected
         ("40001" | "40P01", _) => Error::unavailable(
             ErrorCode::StoreBusy,
             "another request changed the same object; try again",
         ),
+        // lock_not_available
         ("55P03", _) => Error::unavailable(
             ErrorCode::StoreBusy,
             "Mainstay's database is locked by another process; try again",
@@ -126,6 +131,7 @@ fn postgres_error(code: &str) -> Option<Error> {
             ErrorCode::StoreReadOnly,
             "Mainstay's database is read-only; check that it is not a replica",
         ),
+        // io_error
         ("58030", _) => disk_error(),
         ("22021", _) => Error::malformed("the text contains a NUL character, which is not allowed"),
         ("XX001" | "XX002", _) => Error::integrity(
@@ -139,6 +145,7 @@ fn postgres_error(code: &str) -> Option<Error> {
             ErrorCode::StoreOpen,
             "PostgreSQL rejected the user or password of Mainstay's database",
         ),
+        // The classes connection exception, operator intervention and insufficient resources.
         (_, "08" | "57" | "53") => {
             unavailable("the PostgreSQL server of Mainstay's database does not answer")
         }

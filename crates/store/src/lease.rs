@@ -10,7 +10,7 @@ pub(crate) const NAME: &str = "leader";
 /// A standby that has not reported for this long does not count.
 const STANDBY_MAX_SILENCE_SECONDS: i64 = 30;
 
-/// The value of the lease's row at one moment.
+/// The value of the lease's row at one moment: `<term> <counter>`, or `None` if there is no row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseHeartbeat(Option<String>);
 
@@ -62,7 +62,8 @@ impl Lease {
         tokio::spawn(take).await.map_err(Error::internal)?
     }
 
-    /// Renews the lease. Returns `false` if another term has begun.
+    /// Renews the lease. `number` is the new counter: it must differ from the last one, so that
+    /// standbys see the row change. Returns `false` if another term has begun.
     pub async fn renew(&self, term: i64, number: u64) -> Result<bool> {
         let query =
             sqlx::query("UPDATE kv SET value = $2 WHERE name = $1 AND value LIKE $3").bind(NAME);
@@ -116,6 +117,7 @@ pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
     sqlx::any::install_default_drivers();
     let inspection = async {
         let mut conn = <AnyConnection as sqlx::Connection>::connect(url).await?;
+        // Selects Mainstay's table `store_schema` if it exists, and otherwise any other table.
         let sql = "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema() \
             ORDER BY tablename <> 'store_schema' LIMIT 1";
         match sqlx::query_scalar::<_, String>(sql).fetch_optional(&mut conn).await? {
@@ -125,6 +127,7 @@ pub async fn inspect(url: &str) -> Result<DatabaseStatus, String> {
             } else {
                 DatabaseStatus::InUse
             }),
+            // The database is empty. Check that this user may create tables in it.
             None => sqlx::raw_sql("BEGIN; CREATE TABLE store_schema (); ROLLBACK")
                 .execute(&mut conn)
                 .await

@@ -1,4 +1,5 @@
-//! Links that can be used once. Only their hash is stored.
+//! Links that can be used once: to join a project, to become the first administrator, or to set a
+//! new password. Only the hash of a link's secret is stored.
 
 use crate::{doc, query::Query};
 use mainstay_model::{LinkId, ProjectId, Result, Time, UserId, user::OneTimeLink};
@@ -18,6 +19,7 @@ pub async fn insert(conn: &mut AnyConnection, link: &OneTimeLink, hash: &str) ->
         .await
 }
 
+/// Returns the link with this hash, unless it has expired.
 pub async fn by_hash(
     conn: &mut AnyConnection,
     hash: &str,
@@ -57,6 +59,7 @@ pub async fn without_project(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink
     )
 }
 
+/// Deletes the expired links, and returns their number.
 pub async fn forget_expired(conn: &mut AnyConnection, now: Time) -> Result<u64> {
     let delete = Query::new("DELETE FROM links WHERE expires_at <= $1").bind(now.micros());
     delete.execute_counted(conn).await

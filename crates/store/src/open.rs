@@ -39,6 +39,7 @@ impl StoreKind {
 
 /// How long a write waits for other writes before it fails as busy.
 const WRITE_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Serializes writes on PostgreSQL. The table `write_turn` is empty, and exists only to be locked.
 pub(crate) const LOCK_FOR_WRITE: &str = "LOCK TABLE write_turn IN EXCLUSIVE MODE";
 const READERS: u32 = 8;
 const MAX_WRITE_ATTEMPTS: u32 = 5;
@@ -67,6 +68,7 @@ struct Inner {
     writer: AnyPool,
     kind: StoreKind,
     sealer: Sealer,
+    /// The lease term that [`Store::lead_in`] has set. Without one, writes do not check the lease.
     term: std::sync::OnceLock<i64>,
 }
 
@@ -88,12 +90,13 @@ impl Store {
         Ok(store)
     }
 
-    /// From now on, writes succeed only in this term of the [lease](crate::lease).
+    /// From now on, writes succeed only in this term of the [lease](crate::lease). Only the first
+    /// call has an effect.
     pub fn lead_in(&self, term: i64) {
         let _ = self.0.term.set(term);
     }
 
-    /// Returns the read-only pool, which the journal uses too.
+    /// Returns the read-only pool, which the journal of operations uses too.
     pub fn pool(&self) -> &AnyPool {
         &self.0.readers
     }
@@ -115,8 +118,8 @@ impl Store {
         if self.0.kind == StoreKind::Sqlite {
             return self.0.writer.begin_with("BEGIN IMMEDIATE").await.map_err(error);
         }
-        // In a task: if sqlx is dropped while it begins, it returns the connection to the pool
-        // inside the transaction.
+        // BEGIN runs in its own task, which the caller cannot cancel. If sqlx's future were dropped
+        // halfway, the connection would return to the pool inside the transaction.
         let writer = self.0.writer.clone();
         let begin_task =
             tokio::spawn(
@@ -126,8 +129,8 @@ impl Store {
             .await
             .map_err(|e| Error::internal(format!("a write could not begin: {e}")))?
             .map_err(error)?;
-        // Taken before the first query, hence before the snapshot: what this write reads includes
-        // all that the writes before it committed, and it cannot fail to serialise.
+        // The lock is taken before the first query, and so before PostgreSQL takes the snapshot.
+        // This write therefore sees all earlier writes, and cannot fail to serialize.
         sqlx::raw_sql(LOCK_FOR_WRITE).execute(&mut *tx).await.map_err(error)?;
         if let Some(term) = self.0.term.get()
             && crate::lease::read_heartbeat(&mut tx).await?.term() != *term
@@ -178,7 +181,7 @@ impl Store {
     }
 
     /// Writes a consistent copy of the store to the new file `target`, which only its owner may
-    /// read. Writes wait while the copy is made.
+    /// read. Writes wait while the copy is made. It fails for a store in PostgreSQL.
     pub async fn copy_to(&self, target: &Path) -> Result<()> {
         if self.0.kind == StoreKind::Postgres {
             let why = "a database in PostgreSQL is copied row by row";
@@ -195,7 +198,7 @@ impl Store {
     }
 
     /// Checks the key at startup. A wrong key would otherwise go unnoticed until the first secret
-    /// is needed.
+    /// is needed. The first start stores a test secret, which each later start must decrypt.
     async fn check_key(&self) -> Result<()> {
         const OWNER: &str = "store";
         const KIND: &str = "key-check";
@@ -226,7 +229,7 @@ fn options(url: &str) -> Result<AnyConnectOptions> {
     AnyConnectOptions::from_str(url).map_err(error)
 }
 
-/// The pool of one connection that all writes go through.
+/// Opens the pool of one connection that all writes go through.
 pub(crate) async fn writer(url: &str, kind: StoreKind) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
     if kind == StoreKind::Sqlite {
@@ -238,7 +241,7 @@ pub(crate) async fn writer(url: &str, kind: StoreKind) -> Result<AnyPool> {
         .map_err(|e| error(e).context("cannot open Mainstay's database"))
 }
 
-/// One connection to PostgreSQL, made at the first use.
+/// Returns the lease's own pool: one connection to PostgreSQL, which is made at the first use.
 pub(crate) fn lease_pool(url: &str) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
     match StoreKind::from_url(url)? {
@@ -258,7 +261,7 @@ fn pool(kind: StoreKind, read_only: bool) -> PoolOptions<Any> {
         StoreKind::Sqlite => &SQLITE_SETTINGS,
         StoreKind::Postgres => &POSTGRES_SETTINGS,
     };
-    let read_only = read_only.then_some(match kind {
+    let read_only_setting = read_only.then_some(match kind {
         StoreKind::Sqlite => "PRAGMA query_only = ON",
         StoreKind::Postgres => "SET default_transaction_read_only = on",
     });
@@ -273,7 +276,7 @@ fn pool(kind: StoreKind, read_only: bool) -> PoolOptions<Any> {
         })
         .after_connect(move |conn, _| {
             Box::pin(async move {
-                for sql in settings.iter().copied().chain(read_only) {
+                for sql in settings.iter().copied().chain(read_only_setting) {
                     sqlx::raw_sql(sql).execute(&mut *conn).await?;
                 }
                 Ok(())

@@ -32,8 +32,13 @@ pub struct Overview {
     pub has_archive: bool,
 }
 
-/// Each row has a value, the part of the overview that it is, and its cluster. `CROSS JOIN` fixes
-/// the order of the tables in SQLite.
+/// The query, without the table `page` of cluster IDs that [`sql`] puts in front of it. The table
+/// `good` has each cluster's newest good backup; a `pre_restore` backup counts only if there is no
+/// other one. `$1` is `recent_days` in microseconds.
+///
+/// Each result row has three columns: a value, a tag that `Overview::add` maps to a field, and the
+/// cluster's ID. That ID is empty for an alert that belongs to no single cluster. `CROSS JOIN`
+/// keeps SQLite from changing the order in which the tables are joined.
 const PARTS: &str = "
     good (cluster, backup) AS (SELECT p.id, COALESCE(
         (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 AND b.kind <> 'pre_restore'
@@ -55,13 +60,13 @@ const PARTS: &str = "
     UNION ALL SELECT a.doc, 'alert', p.id FROM page p CROSS JOIN alerts a WHERE a.cluster = p.id AND a.cleared_at IS NULL
     UNION ALL SELECT a.doc, 'shared_alert', '' FROM alerts a WHERE a.cluster IS NULL AND a.cleared_at IS NULL";
 
-/// The query for clusters that are given by these parameters.
+/// Returns the whole query. `parameters` are the numbers of the placeholders for the cluster IDs.
 pub(crate) fn sql(parameters: std::ops::Range<usize>) -> String {
     let values: Vec<String> = parameters.map(|n| format!("(${n})")).collect();
     format!("WITH page (id) AS (VALUES {}), {PARTS}", values.join(", "))
 }
 
-/// The overviews have the order of the clusters, which must differ from each other.
+/// Returns one overview for each of `clusters`, in the same order. No cluster may appear twice.
 pub async fn read(
     conn: &mut AnyConnection,
     clusters: &[&ClusterId],
@@ -93,9 +98,14 @@ pub async fn read(
     Ok(overviews)
 }
 
-fn add_shared_alert(all: &mut [Overview], clusters: &[&ClusterId], row: &AnyRow) -> Result<()> {
+/// Adds an alert that belongs to no single cluster to the overview of each cluster that it names.
+fn add_shared_alert(
+    overviews: &mut [Overview],
+    clusters: &[&ClusterId],
+    row: &AnyRow,
+) -> Result<()> {
     let alert: Alert = doc::read(row)?;
-    for (overview, cluster) in all.iter_mut().zip(clusters) {
+    for (overview, cluster) in overviews.iter_mut().zip(clusters) {
         if alert.condition.clusters.contains(cluster) || alert.condition.object == cluster.as_str()
         {
             overview.alerts.push(alert.clone());
@@ -109,6 +119,7 @@ fn text(row: &AnyRow, column: usize) -> Result<&str> {
 }
 
 impl Overview {
+    /// Stores the row's value in the field that its tag names. The tags are those in `PARTS`.
     fn add(&mut self, row: &AnyRow) -> Result<()> {
         match text(row, 1)? {
             "node" => self.nodes.push(doc::read(row)?),

@@ -37,7 +37,8 @@ impl Paging {
         paging.rows().map(|_| paging)
     }
 
-    /// How many rows to ask for: one more than the page holds tells whether there is a next one.
+    /// Returns how many rows to fetch: one more than the page holds, because that row shows whether
+    /// there is a next page. Fails if the limit is out of range.
     pub(crate) fn rows(&self) -> Result<i64> {
         if (1..=MAX_LIMIT).contains(&self.limit) {
             return Ok(i64::from(self.limit) + 1);
@@ -48,14 +49,16 @@ impl Paging {
         ))
     }
 
-    /// The key after which the page starts.
+    /// Returns the sort key after which the page starts, or `None` for the first page. Fails unless
+    /// the cursor belongs to the list with the name `list`.
     pub(crate) fn after<K: DeserializeOwned>(&self, list: &str) -> Result<Option<K>> {
         self.cursor.as_deref().map(|c| decode(list, c)).transpose()
     }
 }
 
 impl<T> Page<T> {
-    /// Builds a page from as many rows as [`Paging::rows`] asked for.
+    /// Builds a page from as many rows as [`Paging::rows`] asked for. `key` returns an item's sort
+    /// key, which goes into the cursor together with the name `list`.
     pub(crate) fn from_rows<K: Serialize>(
         mut items: Vec<T>,
         paging: &Paging,

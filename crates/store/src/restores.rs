@@ -88,6 +88,7 @@ pub async fn with_expired_replaced_data(
 
 /// Records that the replaced data on this node is gone. Call it when the node is deleted.
 pub async fn forget_replaced_data(conn: &mut AnyConnection, node: &NodeId) -> Result<()> {
+    // With the latest possible time, this finds every restore that still keeps replaced data.
     for mut restore in with_expired_replaced_data(conn, Time(i64::MAX))
         .await?
         .into_iter()
@@ -100,7 +101,7 @@ pub async fn forget_replaced_data(conn: &mut AnyConnection, node: &NodeId) -> Re
     Ok(())
 }
 
-/// Backups that are being restored from.
+/// Returns the backups from which a restore is running.
 pub async fn backups_in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
     let sql = "SELECT DISTINCT backup FROM restores WHERE status = 'running'";
     let rows: Vec<String> = Query::new(sql).fetch_texts(conn).await?;

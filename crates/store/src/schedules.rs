@@ -5,7 +5,8 @@
 //! as missed can still be claimed, if the clock is set back to it.
 //!
 //! The column `cluster` holds the id of the cluster or group that a schedule backs up. Ids of
-//! different kinds never collide.
+//! different kinds never collide. The column `nominal` holds the time for which a run was
+//! scheduled, and `done_until` the time up to which all due runs were started, missed or skipped.
 
 use crate::{
     Page, Paging, doc,
@@ -144,10 +145,10 @@ pub async fn of_storage(
         WHERE s.project = $1 AND (s.cluster IN (SELECT id FROM backup_groups) OR s.cluster IN \
         (SELECT id FROM clusters \
         WHERE deleted_at IS NULL))";
-    let mut all: Vec<Schedule> =
+    let mut schedules: Vec<Schedule> =
         doc::read_all(&Query::new(sql).bind(project.as_str()).fetch_all(conn).await?)?;
-    all.retain(|s| s.storages.contains(storage));
-    Ok(all)
+    schedules.retain(|s| s.storages.contains(storage));
+    Ok(schedules)
 }
 
 /// Returns a page of the project's schedules, oldest first. `owner` limits it to one cluster or
@@ -158,6 +159,7 @@ pub async fn list(
     owner: Option<&str>,
     paging: &Paging,
 ) -> Result<Page<Schedule>> {
+    // A cursor's key is a number and an ID. This list is sorted by ID alone, so the number is 0.
     let select = Select::new("SELECT doc FROM schedules")
         .and_if("project = ?", Some(project.to_string()))?
         .and_if("cluster = ?", owner.map(ToString::to_string))?
@@ -195,7 +197,8 @@ pub async fn next_at(conn: &mut AnyConnection) -> Result<Option<Time>> {
 }
 
 /// Records the run of a scheduled time. Returns `false`, and changes nothing, if that time was
-/// already used. A time that was only missed can still be claimed.
+/// already used. A time that was only missed can still be claimed. It also deletes the schedule's
+/// oldest runs beyond the limit.
 pub async fn claim(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<bool> {
     let sql = "INSERT INTO schedule_runs (schedule, nominal, status, doc) VALUES ($1, $2, $3, $4)
         ON CONFLICT (schedule, nominal) DO UPDATE SET status = excluded.status, doc = excluded.doc
@@ -231,7 +234,7 @@ pub async fn runs(
     doc::read_all(&Query::new(sql).bind(schedule.as_str()).bind(limit).fetch_all(conn).await?)
 }
 
-/// The latest run that began a backup.
+/// Returns the schedule's latest run that began a backup.
 pub async fn last_started(
     conn: &mut AnyConnection,
     schedule: &ScheduleId,

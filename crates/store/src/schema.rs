@@ -44,6 +44,7 @@ const VERSIONS: &str = "CREATE TABLE IF NOT EXISTS store_schema (
     applied_at BIGINT NOT NULL
 )";
 
+/// Brings the tables to the newest version, and creates the triggers that record changes.
 pub(crate) async fn migrate(pool: &AnyPool, kind: StoreKind) -> Result<()> {
     migrate_to(pool, kind, MIGRATIONS).await?;
     let mut conn = pool.acquire().await.map_err(error)?;
@@ -70,7 +71,8 @@ async fn migrate_to(pool: &AnyPool, kind: StoreKind, known: &[Migration]) -> Res
     apply(&mut conn, kind, known).await
 }
 
-/// In one transaction: both databases roll table definitions back as well.
+/// Applies the missing migrations in one transaction. If one fails, none is applied, because both
+/// databases roll table definitions back too.
 async fn apply(conn: &mut AnyConnection, kind: StoreKind, known: &[Migration]) -> Result<()> {
     let begin = match kind {
         StoreKind::Sqlite => "BEGIN IMMEDIATE",
@@ -105,8 +107,8 @@ async fn record(conn: &mut AnyConnection, m: &Migration) -> Result<()> {
         .map_err(error)
 }
 
-/// Whether version 0.1.0 of Mainstay created this store. A later version applies the migration 12
-/// together with the first one.
+/// Whether version 0.1.0 of Mainstay created this store. A later version applies the migrations 1
+/// to 12 all at once. If their times are more than a minute apart, an upgrade has added some.
 pub async fn is_from_first_release(conn: &mut AnyConnection) -> Result<bool> {
     const SAME_RUN_MICROS: i64 = 60_000_000;
     let sql = "SELECT max(applied_at) - min(applied_at) FROM store_schema WHERE version <= 12";
@@ -114,7 +116,7 @@ pub async fn is_from_first_release(conn: &mut AnyConnection) -> Result<bool> {
     Ok(span > SAME_RUN_MICROS)
 }
 
-/// 0 for an empty store.
+/// Returns the number of the newest applied migration, or 0 for an empty store.
 async fn version(conn: &mut AnyConnection, kind: StoreKind) -> Result<i64> {
     let exists = match kind {
         StoreKind::Sqlite => {

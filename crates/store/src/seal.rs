@@ -83,7 +83,8 @@ impl SecretCipher for Sealer {
     }
 }
 
-/// The owner's length in front keeps `a` + `bc` and `ab` + `c` apart.
+/// Returns the text that is authenticated with a secret. It starts with the owner's length, so that
+/// no two pairs of owner and kind give the same text.
 fn associated_data(owner: &str, kind: &str) -> Aad<String> {
     Aad::from(format!("{}:{owner}:{kind}", owner.len()))
 }

@@ -13,7 +13,9 @@ use sqlx::{
 pub(crate) struct Select {
     sql: String,
     args: AnyArguments,
+    /// The number of placeholders in `sql` so far.
     bound: usize,
+    /// The number of conditions in `sql` so far.
     conditions: usize,
 }
 
@@ -30,6 +32,7 @@ impl Select {
         self.push_sql(text);
     }
 
+    /// Appends `text`, and replaces each `?` with the next numbered placeholder: `$1`, `$2`, ...
     fn push_sql(&mut self, text: &'static str) {
         for c in text.chars() {
             if c == '?' {
@@ -46,13 +49,13 @@ impl Select {
         self.args.add(value).map_err(|e| Error::internal(format!("a value does not bind: {e}")))
     }
 
-    /// A condition without values.
+    /// Adds a condition without values.
     pub(crate) fn and(mut self, condition: &'static str) -> Self {
         self.push_condition(condition);
         self
     }
 
-    /// A condition with one `?`, left out where there is no value.
+    /// Adds a condition with one `?`, unless `value` is `None`.
     pub(crate) fn and_if<V: for<'q> Encode<'q, Any> + Type<Any> + 'static>(
         mut self,
         condition: &'static str,
@@ -65,7 +68,7 @@ impl Select {
         Ok(self)
     }
 
-    /// A condition with two `?`, left out where there are no values.
+    /// Adds a condition with two `?`, unless `values` is `None`.
     pub(crate) fn and_if_both(
         mut self,
         condition: &'static str,
@@ -79,7 +82,8 @@ impl Select {
         Ok(self)
     }
 
-    /// A condition with two `?`, for a cursor's key.
+    /// Adds the condition that skips the earlier pages. Its two `?` take the number and the ID of
+    /// the cursor's key. The first page has no key, and gets no condition.
     pub(crate) fn after(
         mut self,
         condition: &'static str,
@@ -93,6 +97,7 @@ impl Select {
         Ok(self)
     }
 
+    /// Runs the query. `order` is the whole `ORDER BY` clause, and must start with a space.
     pub(crate) async fn rows(
         mut self,
         conn: &mut AnyConnection,

@@ -4,6 +4,7 @@ use crate::{error::error, query::Query};
 use mainstay_model::{Error, Result, SessionId, Time, UserId, user::UserSession};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
+/// Parses a row. Each query in this file must select its columns in this order.
 fn read(row: &AnyRow) -> Result<UserSession> {
     let text = |i: usize| row.try_get::<String, _>(i).map_err(error);
     let time = |i: usize| row.try_get::<i64, _>(i).map(Time::from_micros).map_err(error);
@@ -59,6 +60,7 @@ pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<User
     Query::new(sql).bind(user.as_str()).fetch_all(conn).await?.iter().map(read).collect()
 }
 
+/// Records that the session was used at `now`.
 pub async fn touch(conn: &mut AnyConnection, id: &SessionId, now: Time) -> Result<()> {
     let sql = "UPDATE sessions SET last_seen_at = $2 WHERE id = $1";
     Query::new(sql).bind(id.as_str()).bind(now.micros()).execute(conn).await

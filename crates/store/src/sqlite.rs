@@ -10,7 +10,7 @@ use std::{
     str::FromStr,
 };
 
-/// The URL of a store in the file `path`, whatever characters that has.
+/// Returns the URL of a store in the file `path`, with special characters percent-encoded.
 pub fn url(path: &Path) -> Result<String> {
     let text = path
         .to_str()
@@ -30,7 +30,7 @@ pub fn url(path: &Path) -> Result<String> {
     Ok(url)
 }
 
-/// The file that `url` names.
+/// Returns the file that `url` names. Its path must be absolute.
 pub(crate) fn path(url: &str) -> Result<PathBuf> {
     let options = SqliteConnectOptions::from_str(url).map_err(crate::error)?;
     let path = options.get_filename();
@@ -55,8 +55,8 @@ pub(crate) fn prepare(url: &str) -> Result<()> {
     })
 }
 
-/// Copies the whole store to a file beside it, complete or not at all. Not to be called inside a
-/// transaction.
+/// Copies the whole store to `<its file>.<name>`, and returns that path. The copy gets this name
+/// only once it is complete and synced. Do not call it inside a transaction.
 pub(crate) async fn copy(conn: &mut AnyConnection, name: &str) -> Result<PathBuf> {
     let source = database_file(conn).await?;
     let beside = |suffix: &str| PathBuf::from(format!("{}.{suffix}", source.display()));
@@ -76,7 +76,7 @@ pub(crate) async fn copy(conn: &mut AnyConnection, name: &str) -> Result<PathBuf
 /// Copies the whole store to the new file `target`. Not to be called inside a transaction.
 pub(crate) async fn copy_to(conn: &mut AnyConnection, target: &Path) -> Result<()> {
     let context = || format!("cannot copy Mainstay's database to {}", target.display());
-    // Created before SQLite writes it: an empty file is taken as it is, with its permissions.
+    // The file is created here to set its permissions. SQLite accepts an empty file and keeps them.
     let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(target);
     created.map_err(|e| Error::from(e).context(context()))?;
     let done = sqlx::query("VACUUM INTO $1").bind(target.display().to_string()).execute(conn).await;

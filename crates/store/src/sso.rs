@@ -7,7 +7,8 @@ use mainstay_model::{
 };
 use sqlx::AnyConnection;
 
-/// The key of the settings, and the owner of the client secret and of the last test.
+/// The name of the settings in the table `kv`. In the table `secrets`, it is the owner of the
+/// client secret and of the result of the last test.
 const SSO: &str = "sso";
 const CLIENT_SECRET: &str = "client secret";
 const TEST: &str = "test";
@@ -28,7 +29,7 @@ pub async fn put_settings(conn: &mut AnyConnection, settings: &SsoSettings) -> R
     kv::put(conn, SSO, &text).await
 }
 
-/// Deletes the client secret and the last test too.
+/// Deletes the settings, the client secret and the result of the last test.
 pub async fn delete_settings(conn: &mut AnyConnection) -> Result<()> {
     secrets::delete_owner(conn, SSO).await?;
     kv::delete(conn, SSO).await
@@ -51,12 +52,13 @@ pub async fn put_client_secret(
     secrets::put(conn, sealer, SSO, CLIENT_SECRET, secret).await
 }
 
-/// The last test of the settings. It is a secret, as it holds the claims of a person.
+/// Returns the result of the last test of the settings. It is stored as a secret, because it holds
+/// the identity provider's claims about a person.
 pub async fn last_test(conn: &mut AnyConnection, sealer: &Sealer) -> Result<Option<Secret>> {
     secrets::get(conn, sealer, SSO, TEST).await
 }
 
-/// Replaces the last test.
+/// Replaces the result of the last test.
 pub async fn put_test(conn: &mut AnyConnection, sealer: &Sealer, test: &Secret) -> Result<()> {
     secrets::put(conn, sealer, SSO, TEST, test).await
 }

@@ -25,8 +25,8 @@ pub struct TokenRow {
     pub revoked_at: Option<Time>,
     /// The user who created the token, if a user did. The token ends with that user.
     pub made_by: Option<UserId>,
-    /// A token with these limits has no rights from `role`, which is then the role that its creator
-    /// has to keep.
+    /// If set, the token may only create, read and delete masked copies of one cluster. `role` then
+    /// grants nothing: it is the role that the token's creator must keep, or the token is revoked.
     pub copies: Option<CopyScope>,
 }
 
@@ -40,6 +40,7 @@ impl TokenRow {
 /// `last_used_at` is exact to a minute: otherwise each request would be a write.
 const TOUCH_SECONDS: i64 = 60;
 
+/// Parses a row. The column numbers must match the queries of [`by_hash`] and [`list`].
 fn read(row: &AnyRow) -> Result<TokenRow> {
     let text = |i: usize| row.try_get::<Option<String>, _>(i).map_err(error);
     let time = |i: usize| {

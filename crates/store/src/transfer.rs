@@ -32,6 +32,7 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
         .fetch_all(sqlite.pool())
         .await
         .map_err(error)?;
+    // Only the tables that both stores have are copied.
     columns.retain(|column| sqlite_tables.contains(&column.table));
     let begin = if from.kind() == StoreKind::Postgres {
         "BEGIN ISOLATION LEVEL REPEATABLE READ"
@@ -40,7 +41,8 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     };
     let mut source = from.pool().begin_with(begin).await.map_err(error)?;
     let mut target = to.begin_write().await?;
-    let tables: Vec<_> = columns.chunk_by(|a, b| a.table == b.table).collect();
+    let tables: Vec<&[Column]> = columns.chunk_by(|a, b| a.table == b.table).collect();
+    // In reverse order, each row is deleted before the rows that it refers to.
     for table in tables.iter().rev() {
         sqlx::query(AssertSqlSafe(format!("DELETE FROM {}", table[0].table)))
             .execute(&mut *target)
@@ -50,10 +52,13 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     for table in tables {
         copy_rows(table, &mut source, &mut target).await?;
     }
+    // The lease is not carried over: no control plane has led in the target yet.
     kv::delete(&mut target, lease::NAME).await?;
     crate::commit(target).await
 }
 
+/// Copies all rows of one table, whose columns are `columns`. A NULL is written into the statement
+/// as text, so only the other values are bound as parameters.
 async fn copy_rows(
     columns: &[Column],
     source: &mut AnyConnection,
@@ -70,7 +75,7 @@ async fn copy_rows(
         let placeholder = |index| {
             non_null
                 .iter()
-                .position(|non_null| *non_null == index)
+                .position(|column| *column == index)
                 .map_or("NULL".into(), |n| format!("${}", n + 1))
         };
         let placeholders: Vec<String> = (0..columns.len()).map(placeholder).collect();

@@ -1,4 +1,7 @@
 //! Undeletable objects: backup data that is no longer wanted, but is still in a storage.
+//!
+//! Their table is `left_behind`. An object is one snapshot, or a cluster's whole repository. For a
+//! whole repository, the key column `snapshot` is the empty string.
 
 use crate::{doc, query::Query};
 use mainstay_model::{ClusterId, Result, StorageId, Time, undeletable::UndeletableObject};

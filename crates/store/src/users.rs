@@ -11,6 +11,7 @@ use mainstay_model::{
 };
 use sqlx::{AnyConnection, Row};
 
+/// Inserts the user. Here and in [`set_password`], `password` is the hash, never the plain text.
 pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Result<()> {
     let sql = "INSERT INTO users (id, name_key, email_key, created_at, password, doc) \
         VALUES ($1, $2, $3, $4, $5, $6)";
@@ -85,6 +86,7 @@ pub async fn named(conn: &mut AnyConnection, name: &str) -> Result<Option<(User,
     row.map(|row| Ok((doc::read(&row)?, row.try_get(1).map_err(error)?))).transpose()
 }
 
+/// Returns the hash of the user's password.
 pub async fn password(conn: &mut AnyConnection, id: &UserId) -> Result<String> {
     let hash = Query::new("SELECT password FROM users WHERE id = $1")
         .bind(id.as_str())

@@ -1,4 +1,7 @@
 //! The state of each cluster's WAL archiving, and the parts of its WAL archive in the storages.
+//!
+//! The table `log_archives` has the states, and `log_parts` has the parts. A part is a range of WAL
+//! that is stored as one snapshot, and its ID has the form of a backup's ID.
 
 use crate::{doc, error::error, query::Query};
 use mainstay_model::{
@@ -7,7 +10,8 @@ use mainstay_model::{
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
-/// Returns `None` if the cluster has no WAL archive, and none that still has to be ended.
+/// Returns the state of the cluster's WAL archiving. It is `None` if archiving was never turned on,
+/// or was turned off and has completely ended.
 pub async fn archive_state(
     conn: &mut AnyConnection,
     cluster: &ClusterId,
@@ -58,7 +62,8 @@ pub async fn clusters_in(conn: &mut AnyConnection, storage: &StorageId) -> Resul
     rows.iter().map(read_cluster_id).collect()
 }
 
-/// An unreadable ID is an error: if it were skipped, a storage that holds WAL could seem empty.
+/// Parses the first column. An unreadable ID is an error: if it were skipped, a storage that holds
+/// WAL could seem empty.
 fn read_cluster_id(row: &AnyRow) -> Result<ClusterId> {
     let text: &str = row.try_get(0).map_err(error)?;
     ClusterId::parse(text).ok_or_else(|| {
