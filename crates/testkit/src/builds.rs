@@ -150,8 +150,13 @@ pub enum Fault {
 pub struct Mirror {
     pub url: String,
     files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
-    /// The current fault, and the first line of each request so far.
-    state: Arc<Mutex<(Fault, Vec<String>)>>,
+    state: Arc<Mutex<MirrorState>>,
+}
+
+struct MirrorState {
+    fault: Fault,
+    /// The first line of each request so far.
+    requests: Vec<String>,
 }
 
 impl Mirror {
@@ -161,7 +166,7 @@ impl Mirror {
         let mirror = Mirror {
             url: format!("http://{}", listener.local_addr().unwrap()),
             files: files.clone(),
-            state: Arc::new(Mutex::new((Fault::None, vec![]))),
+            state: Arc::new(Mutex::new(MirrorState { fault: Fault::None, requests: vec![] })),
         };
         let state = mirror.state.clone();
         std::thread::spawn(move || {
@@ -180,27 +185,29 @@ impl Mirror {
     }
 
     pub fn set(&self, fault: Fault) {
-        self.state.lock().0 = fault;
+        self.state.lock().fault = fault;
     }
 
     /// Returns the first line of each request so far.
     pub fn requests(&self) -> Vec<String> {
-        self.state.lock().1.clone()
+        self.state.lock().requests.clone()
     }
 }
 
+/// Answers one request, with the current fault. The result means nothing: it only lets `?` end the
+/// connection early.
 fn respond(
     mut client: TcpStream,
     files: &Mutex<BTreeMap<String, Vec<u8>>>,
-    state: &Mutex<(Fault, Vec<String>)>,
+    state: &Mutex<MirrorState>,
 ) -> Option<()> {
     let head: Vec<String> = BufReader::new(&client)
         .lines()
         .map_while(Result::ok)
         .take_while(|line| !line.is_empty())
         .collect();
-    state.lock().1.push(head.first()?.clone());
-    let fault = state.lock().0;
+    state.lock().requests.push(head.first()?.clone());
+    let fault = state.lock().fault;
     let file = head[0]
         .split(' ')
         .nth(1)?
@@ -210,8 +217,8 @@ fn respond(
     let range = head.iter().find_map(|line| {
         line.strip_prefix("range: bytes=")?.strip_suffix('-')?.parse::<usize>().ok()
     });
-    let (status, mut body) = match (fault, file, range.filter(|_| fault != Fault::CutWithoutRanges))
-    {
+    let range = if fault == Fault::CutWithoutRanges { None } else { range };
+    let (status, mut body) = match (fault, file, range) {
         (Fault::Status(status), ..) => (status, vec![]),
         (_, None, _) => (404, vec![]),
         (_, Some(file), Some(from)) => (206, file[from..].to_vec()),
@@ -229,5 +236,6 @@ fn respond(
         Fault::None | Fault::Status(_) => {}
     }
     client.write_all(&body).ok()?;
+    // This read blocks until the client disconnects.
     (fault == Fault::Stall).then(|| client.read(&mut [0]).map(drop).unwrap_or_default())
 }

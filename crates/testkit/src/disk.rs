@@ -47,6 +47,8 @@ impl Disk {
         self.dir.path().join("below")
     }
 
+    /// Creates an image file, formats it with the `mkfs` options `options`, and mounts it. With
+    /// `room_mebibytes`, the sparse image is on a tmpfs of that size, which makes the disk thin.
     fn mount_with(
         kind: &str,
         mebibytes: u64,

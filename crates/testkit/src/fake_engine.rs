@@ -195,6 +195,7 @@ impl FakeEngine {
         })
     }
 
+    /// Returns the servers of this engine that run and respond.
     fn servers(&self) -> Vec<Server> {
         let program = self.program();
         let startup = self.faults.delay_of("engine.startup");
@@ -211,10 +212,12 @@ impl FakeEngine {
         self.runtime.processes().into_iter().filter_map(to_server).collect()
     }
 
+    /// Returns the responsive server that runs on this data directory.
     fn server_on(&self, data: &Path) -> Option<Server> {
         self.servers().into_iter().find(|s| s.data == data)
     }
 
+    /// Returns the responsive server that listens at the peer's address.
     fn server_at(&self, upstream: &ClusterPeer) -> Option<Server> {
         let address = listen_address(upstream.address, upstream.port);
         let found = self
@@ -225,8 +228,8 @@ impl FakeEngine {
         found.and_then(|(id, _)| self.servers().into_iter().find(|s| s.id == id))
     }
 
-    /// Copies to each running replica the rows of its running upstream. A chain needs one pass for
-    /// each link.
+    /// Copies to each running replica the rows of its running upstream. It makes one pass for each
+    /// server, so that rows also reach the replicas of replicas. The caller holds `files_lock`.
     fn replicate(&self) -> Result<()> {
         if self.faults.is_on("engine.replication_stopped") {
             return Ok(());
@@ -277,6 +280,7 @@ impl FakeEngine {
             return Ok(failures::observe_unresponsive(node, now));
         };
         let db = read_db(&server.data)?;
+        // `None` on a primary, and `Some(None)` on a replica that cannot follow its upstream.
         let lag = db.upstream.as_ref().map(|u| self.replica_lag(&server.data, u));
         let mut observation = NodeObservation::unknown(now, "");
         observation.detail = (lag == Some(None))
@@ -295,6 +299,7 @@ impl FakeEngine {
         Ok(observation)
     }
 
+    /// Returns the node IDs of the running replicas of `node`.
     fn followers(&self, node: &Node) -> Vec<String> {
         let follows = |s: &Server| {
             read_db(&s.data)
@@ -444,6 +449,7 @@ impl SettingsManager for FakeEngine {
             return Ok(ConfigureOutcome::Unchanged);
         }
         node.runtime.put_files(node.installed.user.as_deref(), vec![wanted]).await?;
+        // `shelves` is the only setting that needs a restart.
         let shelves =
             |text: &str| text.lines().find(|l| l.starts_with("shelves")).map(String::from);
         if shelves(&old) != shelves(&new) {

@@ -52,8 +52,11 @@ pub struct Process {
     pub state: InstanceState,
     pub pid: i32,
     pub since: Instant,
+    /// The automatic restarts since the last requested start. `spec.restarts` is their limit.
     pub restarted: u32,
+    /// All crashes and failed starts of this instance, including those of its earlier processes.
     pub crashes: u32,
+    /// The latest simulated crash.
     pub crash: Option<Crash>,
     /// The in-memory state of the process, which is lost when it exits.
     pub memory: BTreeMap<String, String>,
@@ -136,6 +139,7 @@ impl FakeRuntime {
             Some(guard) => guard.veto_reason(id).await,
             None => None,
         };
+        // The instance may have been stopped, removed or started again while the guard was asked.
         let has_changed = self.machine.lock().processes.get(id).is_none_or(|current| {
             current.pid != process.pid || current.state == InstanceState::Stopped
         });
@@ -186,6 +190,7 @@ impl FakeRuntime {
         }
     }
 
+    /// Runs the program of `spec`, and records a new process that either runs or has crashed.
     fn start(&self, id: &InstanceId, spec: InstanceSpec, restarted: u32) {
         let program = self.machine.lock().programs.get(&spec.program).cloned();
         // The previous process of this instance must not count as a user of its address or data.

@@ -192,6 +192,7 @@ impl Storages for FakeStorages {
         Ok(StorageReport { rows, free_bytes: Some(free), total_bytes: Some(200 << 30) })
     }
 
+    /// Parses the address `<storage>/<project>/<directory>` of each repository of the storage.
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         self.faults.before("storage.discover").await?;
         let ids = |address: &String| {
@@ -262,7 +263,8 @@ fn stored_entry(entry: SnapshotEntry, bytes: Vec<u8>) -> StoredEntry {
     StoredEntry { entry, hash: Sha256::digest(&bytes).to_vec(), bytes: Arc::new(bytes) }
 }
 
-/// Reads all entries of a source. Any error of the source fails the backup.
+/// Reads all entries of a source. A file that the source marks as unchanged is taken from `base`.
+/// Any error of the source fails the backup.
 fn read_source(
     mut source: Box<dyn SnapshotSource>,
     base: Option<&SnapshotRecord>,
@@ -496,6 +498,8 @@ impl Storage for FakeStorage {
         Ok(snapshots)
     }
 
+    /// Checks the hashes and remembers a damaged file. At the depth `Structure`, it checks only the
+    /// files that are already known to be damaged.
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, _: &Progress) -> Result<u64> {
         self.faults.before("storage.verify").await?;
         let record = self.find(snapshot)?;

@@ -160,21 +160,25 @@ impl Faults {
 
 /// Counts a call as held until the guard is dropped, which also happens when its future is
 /// cancelled.
-struct HoldGuard<'a>(&'a Faults, String);
+struct HoldGuard<'a> {
+    faults: &'a Faults,
+    point: String,
+}
 
 impl<'a> HoldGuard<'a> {
+    /// Returns `None` if no hold is set at `point`.
     fn enter(faults: &'a Faults, point: &str) -> Option<HoldGuard<'a>> {
         let mut state = faults.0.lock();
         state.holds.contains(point).then(|| {
             *state.held.entry(point.into()).or_default() += 1;
-            HoldGuard(faults, point.into())
+            HoldGuard { faults, point: point.into() }
         })
     }
 }
 
 impl Drop for HoldGuard<'_> {
     fn drop(&mut self) {
-        if let Some(n) = self.0.0.lock().held.get_mut(&self.1) {
+        if let Some(n) = self.faults.0.lock().held.get_mut(&self.point) {
             *n = n.saturating_sub(1);
         }
     }

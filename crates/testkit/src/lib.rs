@@ -41,8 +41,9 @@ pub use wait::{eventually, saw, until, until_within};
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Returns the pause after the `n`th write of a load. Except in `make soak`, the pause grows: a
-/// backup yields to writers, which at full speed would use most of the processors while it waits.
+/// Returns how long a test's writer pauses after its `n`th write: 1 ms in `make soak`, and else a
+/// time that grows from 1 to 10 ms. Backups have a lower priority than writers, so a writer at full
+/// speed would leave them little processor time.
 pub fn pause_after_write(n: u64) -> std::time::Duration {
     std::time::Duration::from_millis(if soaks() { 1 } else { (n / 150).clamp(1, 10) })
 }

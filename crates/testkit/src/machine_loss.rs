@@ -4,6 +4,10 @@
 //! A small model checks each cluster's rows, version and logins against what the status had
 //! promised, and that the rehearsal predicted the result. The walk runs on anything that implements
 //! [`Installation`]: the fake world, or the real program with real engines.
+//!
+//! A cluster's *promise* is the off-site restore point that its status shows: all rows up to that
+//! time must survive the loss. A *kit* is a recovery kit, and a *rehearsal* is a test of the
+//! recovery. To *settle* is to wait until all data that is due has reached the off-site storages.
 
 mod installation;
 mod loss;
@@ -21,7 +25,8 @@ use model::Cluster;
 use rand::{SeedableRng, rngs::StdRng};
 use std::collections::BTreeSet;
 
-/// The manual promises 15 seconds for a password to get off-site.
+/// How long [`Walk::settle`] waits at least after the last change. The manual promises that a new
+/// password is off-site within 15 seconds.
 const QUIET_SECONDS: i64 = 25;
 /// How long Mainstay may take to get everything off-site that is due, once the storages work.
 const SETTLE_TIMEOUT_SECONDS: i64 = 240;
@@ -44,6 +49,7 @@ pub struct Walk<'a> {
     has_group: bool,
     /// While the off-site storages are down: the number of steps until they return.
     outage_steps: Option<u32>,
+    /// When the last step or outage ended.
     changed_at: Time,
     /// The steps that were not refused.
     pub taken: BTreeSet<Step>,
@@ -106,7 +112,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Waits, without any command, until the status promises all data that is due off-site.
+    /// Ends any outage and waits, without any command, until the status promises all data that is
+    /// due off-site. From then on, a recovery must keep the current deletions and logins too.
     fn settle(&mut self) {
         self.end_outage();
         eprintln!("{} waiting", now());

@@ -40,6 +40,8 @@ pub struct EtcdServer {
 }
 
 impl EtcdServer {
+    /// Starts the server with these extra flags. If etcd is not installed, it is reported as
+    /// missing and `None` is returned.
     pub fn start(flags: &[&str]) -> Option<EtcdServer> {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/etcd/usr/bin/etcd");
         if !program.exists() {
@@ -262,6 +264,7 @@ fn descendants(root: u32) -> Vec<u32> {
             continue;
         };
         let stat = fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
+        // The line is `pid (name) state parent ...`, and the name may contain spaces.
         let parent = stat
             .rsplit(')')
             .next()

@@ -1,9 +1,10 @@
 //! Test data with a user's function that fails if Mainstay ever runs it as the database's
 //! administrator.
 
-/// The function returns its argument. It also tries to get back to the role that logged in, so
-/// `SET ROLE` does not get past it. Its error is that of damaged data, which no caller ignores. The
-/// source of a migration has no role `mainstay`, and may use any user.
+/// Creates the function `tripwire`, which returns its argument unless a superuser runs it. It also
+/// looks at the role that logged in, so a superuser is detected even after `SET ROLE`. It fails
+/// with the SQLSTATE of damaged data, which no caller ignores. On a server without the role
+/// `mainstay`, such as the source of a migration, it never fails.
 pub const POSTGRES_FUNCTION: &str = "
 CREATE OR REPLACE FUNCTION public.tripwire(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 DECLARE
@@ -71,8 +72,9 @@ CREATE TABLE wired_high PARTITION OF wired_parts FOR VALUES FROM (10) TO (20);
 INSERT INTO wired_parts VALUES (1), (11);
 ";
 
-/// Tables of MariaDB and MySQL cannot call functions, but views and triggers can. For the
-/// administrator the subquery has two rows, which is an error. No statement contains a semicolon.
+/// The statements that create the tripwire in MariaDB and MySQL. Tables cannot call functions
+/// there, so a trigger and a view do. When the administrator runs the function, its subquery has
+/// two rows, which is an error. No statement contains a semicolon.
 pub const MYSQL_FAMILY: [&str; 5] = [
     "CREATE FUNCTION tripwire(n int) RETURNS int DETERMINISTIC SQL SECURITY INVOKER
      RETURN (SELECT n UNION ALL SELECT n FROM DUAL WHERE CURRENT_USER() LIKE 'mainstay@%')",

@@ -89,6 +89,7 @@ impl Clients {
         self.state.lock().bypasses_endpoint = true;
     }
 
+    /// Forgets all writes, sessions and violations, and keeps the two options of the clients.
     pub(super) fn reset(&self) {
         let mut state = self.state.lock();
         *state = State {
@@ -132,6 +133,8 @@ impl Clients {
             }
         }
         for (cluster, route) in self.fakes.endpoint.routes() {
+            // The node that takes this round's write. An open session stays on its node while the
+            // route leads there. A hold keeps an open session, but admits no new one.
             let session = match &route.read_write.target {
                 RouteTarget::To(to) => state
                     .sessions
@@ -178,6 +181,7 @@ impl Clients {
         Some(read_db(Path::new(process.argument("--data")?)).ok()?.timeline)
     }
 
+    /// Writes the row to the node, and returns the timeline of the node's database.
     fn write(
         &self,
         processes: &BTreeMap<InstanceId, Process>,
@@ -212,8 +216,6 @@ impl Clients {
 }
 
 fn takes_writes(process: &Process) -> bool {
-    let primary =
-        || read_db(Path::new(process.argument("--data")?)).ok()?.upstream.is_none().then_some(());
     let is_paused = PAUSES.iter().any(|key| process.memory.contains_key(*key));
     let has_joined = process.argument(GROUP).is_none() || process.memory.contains_key(MEMBER);
     process.runs()
@@ -221,7 +223,12 @@ fn takes_writes(process: &Process) -> bool {
         && process.argument("--listen").is_some()
         && !is_paused
         && has_joined
-        && primary().is_some()
+        && is_primary(process)
+}
+
+fn is_primary(process: &Process) -> bool {
+    let Some(data) = process.argument("--data") else { return false };
+    read_db(Path::new(data)).is_ok_and(|db| db.upstream.is_none())
 }
 
 fn is_multi_primary_or_sharded(processes: &BTreeMap<InstanceId, Process>, node: &NodeId) -> bool {

@@ -28,16 +28,20 @@ use std::{
     sync::{Arc, Weak},
 };
 
+/// The address of the control plane's own host.
 pub const FIRST_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));
 
 #[derive(Debug, Clone)]
 pub struct FakeMachine {
     pub found: FoundMachine,
+    /// Whether the machine was destroyed. It stays in the list, whose indexes are the remote IDs.
     pub is_gone: bool,
+    /// The private host key. In this fake, a key's fingerprint is the key itself.
     pub host_key: String,
     pub facts: MachineInspection,
 }
 
+/// The state of the account at the fake provider.
 #[derive(Debug, Clone, Default)]
 pub struct Account {
     /// Whether control planes can have other hosts.
@@ -119,6 +123,7 @@ impl Provider for FakeCloud {
         Ok(SpreadStrategy::Unsupported)
     }
 
+    /// Adds a running machine, with the host key from the cloud-config in its user data.
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         self.faults.before("provider.create").await?;
         let config: serde_json::Value =

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// A token for each host, which is cancelled while the host is unreachable.
+/// The link to each host: a token that is cancelled while the host is unreachable.
 #[derive(Default)]
 pub struct Hosts(Mutex<BTreeMap<HostId, CancellationToken>>);
 
@@ -39,10 +39,12 @@ impl Hosts {
         self.0.lock().keys().cloned().collect()
     }
 
+    /// Returns the host's token. A host that is not known yet is added as reachable.
     fn link(&self, host: &HostId) -> CancellationToken {
         self.0.lock().entry(host.clone()).or_default().clone()
     }
 
+    /// Returns a client that reaches the agent at `socket` only while `host` is not silenced.
     pub(crate) fn agent(self: &Arc<Self>, host: &Host, socket: PathBuf) -> AgentClient {
         let hosts = self.clone();
         let id = host.id.clone();
@@ -51,6 +53,7 @@ impl Hosts {
     }
 }
 
+/// Connects to `socket` through a pipe that breaks when `link` is cancelled.
 async fn connect(link: CancellationToken, socket: PathBuf) -> io::Result<Box<dyn PeerStream>> {
     if link.is_cancelled() {
         return Err(io::ErrorKind::HostUnreachable.into());
@@ -63,7 +66,8 @@ async fn connect(link: CancellationToken, socket: PathBuf) -> io::Result<Box<dyn
     Ok(Box::new(near))
 }
 
-/// Storages that also open the tickets of other hosts, as the first host does for them.
+/// Storages that also accept tickets. Other hosts get no repository key, but a ticket in its place:
+/// the encrypted repository, which only the first host can decrypt. This type takes that role.
 pub struct Relay {
     pub storages: Arc<dyn Storages>,
     pub hosts: Arc<Hosts>,

@@ -62,6 +62,8 @@ impl Checker<'_> {
         }
     }
 
+    /// Checks that the cluster is in its desired state with no phase left over, has the right
+    /// route, and holds each acknowledged write exactly once.
     async fn check_cluster(
         &mut self,
         cluster: &Cluster,
@@ -187,6 +189,8 @@ impl Checker<'_> {
         });
     }
 
+    /// Checks that the backup's row is complete for its status, and agrees with the number of its
+    /// snapshots in the storages.
     fn check_backup(&mut self, backup: &Backup) {
         let name = format!("backup {} ({:?})", backup.id, backup.status);
         let published = self
@@ -307,6 +311,8 @@ impl Checker<'_> {
         self.check_addresses(&nodes);
     }
 
+    /// Checks that addresses are reserved for exactly the nodes and the clusters' endpoints. An
+    /// attached cluster and its node have none.
     fn check_addresses(&mut self, nodes: &BTreeSet<String>) {
         let mut expected = nodes.clone();
         // A cluster in the recycle bin keeps its address.
@@ -331,7 +337,8 @@ impl Checker<'_> {
         });
     }
 
-    /// Whether this path below the data directory is expected to exist.
+    /// Whether this path is expected to exist. It starts with `data/` for the data directory, or
+    /// with `s/` for the sockets' directory. The first pattern that matches decides.
     fn is_expected_path(&self, path: &str, nodes: &BTreeSet<String>) -> bool {
         let parts: Vec<&str> = path.split('/').skip(1).collect();
         match parts.as_slice() {
@@ -348,6 +355,7 @@ impl Checker<'_> {
                 file.strip_suffix(".json").is_some_and(|n| nodes.contains(n))
             }
             ["nodes", node] => nodes.contains(*node),
+            // No files of a temporary server, whose names start with `beside`, may be left.
             ["nodes", node, "run" | "log", inside @ ..] => {
                 nodes.contains(*node) && !inside.iter().any(|i| i.starts_with("beside"))
             }

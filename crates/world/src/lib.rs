@@ -79,8 +79,11 @@ pub struct World {
     agent: Mutex<Option<tokio::runtime::Runtime>>,
 }
 
-/// The saved state of a world, including its store.
-pub struct Saved(mainstay_testkit::fake_world::Saved, cloud::Account);
+/// The saved state of a world. The store is among the saved files of the fakes.
+pub struct Saved {
+    fakes: mainstay_testkit::fake_world::Saved,
+    cloud_account: cloud::Account,
+}
 
 /// A running control plane.
 pub struct ControlPlane {
@@ -95,8 +98,8 @@ pub struct ControlPlane {
     shutdown: CancellationToken,
 }
 
-/// Returns options for a runner that starts together with the task that starts nodes. As in
-/// production, its retries last until the nodes run.
+/// Returns options for a runner that retries for some seconds. Use them if operations resume while
+/// the nodes are still being started: as in production, the retries then outlast that start.
 pub fn many_retries() -> RunnerOptions {
     RunnerOptions {
         retry: RetryPolicy {
@@ -157,15 +160,15 @@ impl World {
     pub async fn save(&self) -> Result<Saved> {
         self.kill_agent().await;
         self.store().close().await;
-        Ok(Saved(self.fakes.save()?, self.cloud.account.lock().clone()))
+        Ok(Saved { fakes: self.fakes.save()?, cloud_account: self.cloud.account.lock().clone() })
     }
 
     /// Returns to a saved state, with a new agent and new clients.
     pub async fn reset_to(&self, saved: &Saved) -> Result<()> {
         self.kill_agent().await;
         self.store().close().await;
-        self.fakes.reset_to(&saved.0)?;
-        *self.cloud.account.lock() = saved.1.clone();
+        self.fakes.reset_to(&saved.fakes)?;
+        *self.cloud.account.lock() = saved.cloud_account.clone();
         *self.store.lock() = open_store(&self.fakes).await?;
         self.clients.reset();
         self.start_agent().await
@@ -202,6 +205,7 @@ impl World {
         self.fakes.scratch().join("agent.sock")
     }
 
+    /// Starts an agent on its own async runtime, and waits until it listens at [`World::socket`].
     pub async fn start_agent(&self) -> Result<()> {
         let process =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
@@ -461,6 +465,7 @@ impl ControlPlane {
         }
     }
 
+    /// Creates a cluster as `multi_primary` and `shards` specify, and waits for its creation.
     pub async fn deploy(&self, name: &str, engine: &str, replicas: u32) -> Result<Cluster> {
         let mode = self.multi_primary.load(Ordering::Relaxed).then_some(ClusterMode::MultiPrimary);
         let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
@@ -483,10 +488,12 @@ impl ControlPlane {
         services::backups::get(&self.app, &backup.id).await
     }
 
+    /// Like [`ControlPlane::stop`], but also drops the control plane.
     pub async fn close(self) {
         self.stop().await;
     }
 
+    /// Shuts the runner down, and waits until it has stopped.
     pub async fn stop(&self) {
         self.shutdown.cancel();
         self.app.runner.stopped().await;

@@ -20,7 +20,9 @@ pub(super) struct Rows {
     pub nodes: Vec<mainstay_model::node::Node>,
     pub backups: Vec<Backup>,
     pub restores: Vec<mainstay_model::restore::Restore>,
+    /// The owner and the number of each reserved address.
     pub addresses: Vec<(String, i64)>,
+    /// The parts of all WAL archives, including those that wait to be deleted.
     pub log_parts: Vec<BackupId>,
 }
 
@@ -68,14 +70,15 @@ impl World {
     /// checks.
     pub async fn snapshot(&self, excluded: &BTreeSet<BackupId>) -> Result<String> {
         let rows = self.all_rows().await?;
-        // An operation that was undone may have archived more WAL. Only parts without a row are
-        // shown.
+        // An operation that was undone may have archived more WAL, so the parts that the store
+        // knows are excluded too. A part that it does not know still shows.
         let excluded: &BTreeSet<BackupId> =
             &excluded.iter().chain(&rows.log_parts).cloned().collect();
         let mut text = String::new();
         // Writing to a string does not fail.
         let _ = write_rows(&mut text, &rows, excluded);
         let _ = self.write_fakes(&mut text, excluded);
+        // The first three numbers of the nodes' IPv4 addresses can differ between runs.
         let block = rows
             .nodes
             .iter()
@@ -211,8 +214,8 @@ fn write_rows(text: &mut String, rows: &Rows, excluded: &BTreeSet<BackupId>) -> 
 /// Removes the rows of the simulated clients from the summary of a database.
 fn without_client_rows(summary: &str) -> String {
     let Some((before, rows)) = summary.rsplit_once("rows ") else { return summary.into() };
-    let all: Vec<String> = serde_json::from_str(rows).unwrap_or_default();
-    let own: Vec<_> = all.into_iter().filter(|r| !is_client_row(r)).collect();
+    let all_rows: Vec<String> = serde_json::from_str(rows).unwrap_or_default();
+    let own: Vec<_> = all_rows.into_iter().filter(|r| !is_client_row(r)).collect();
     format!("{before}rows {own:?}")
 }
 

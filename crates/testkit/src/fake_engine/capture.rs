@@ -30,13 +30,23 @@ use std::{
 const MARK: &str = "mark";
 const LOG: &str = "data/log";
 
+/// How the captured rows relate to those of the base backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BaseRows {
+    /// There is no usable base, or the rows have changed.
+    NotReused,
+    /// The rows are unchanged, but some storage lacks the base, so they are still read.
+    InSomeStorages,
+    /// The rows are unchanged and all storages have the base, so they are not read.
+    InAllStorages,
+}
+
 /// A snapshot source whose files were all read at one moment.
 pub(super) struct Captured {
     faults: Faults,
+    /// The path and the content of each remaining entry. A directory has no content.
     entries: std::vec::IntoIter<(&'static str, Option<Vec<u8>>)>,
-    /// `Some` if the rows equal those of the base backup, and `Some(true)` if all storages have
-    /// that base, so that the rows need not be read.
-    same_rows: Option<bool>,
+    base_rows: BaseRows,
     facts: BackupMetadata,
     at: Time,
     bytes: u64,
@@ -63,8 +73,8 @@ impl SnapshotSource for Captured {
         let should_fail = self.faults.is_on("source.fails");
         let kind = match content {
             None => SourceEntryKind::Dir,
-            Some(bytes) if path == LOG && self.same_rows.is_some() => {
-                let is_in_all_storages = self.same_rows == Some(true);
+            Some(bytes) if path == LOG && self.base_rows != BaseRows::NotReused => {
+                let is_in_all_storages = self.base_rows == BaseRows::InAllStorages;
                 let read = if is_in_all_storages { vec![] } else { bytes.clone() };
                 let open = Box::new(move || {
                     Ok(Box::new(io::Cursor::new(read)) as Box<dyn io::Read + Send>)
@@ -148,7 +158,7 @@ impl FakeEngine {
         Ok(Captured {
             faults,
             entries: entries.into_iter(),
-            same_rows: None,
+            base_rows: BaseRows::NotReused,
             facts,
             at: crate::now(),
             bytes,
@@ -189,7 +199,11 @@ impl IncrementalBackups for FakeEngine {
             && has_log
             && base_backup.base.manifests.len() == self.manifest_paths().len()
         {
-            captured.same_rows = Some(base_backup.is_in_all_storages);
+            captured.base_rows = if base_backup.is_in_all_storages {
+                BaseRows::InAllStorages
+            } else {
+                BaseRows::InSomeStorages
+            };
             captured.facts.incremental = captured.facts.incremental.map(|state| IncrementalState {
                 base: Some(base_backup.backup.clone()),
                 kept_bytes: captured.bytes,
@@ -226,6 +240,8 @@ impl Backups for FakeEngine {
         )])
     }
 
+    /// Turns the restored database into a primary on a new timeline, with the node's own accounts,
+    /// and compares its number of rows with the backup's.
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.faults.before("engine.check").await?;
         let server = self.server_on(&node.paths.data).ok_or_else(|| {
@@ -269,6 +285,7 @@ impl Backups for FakeEngine {
         (self.style == Style::Pausing).then_some("data/log")
     }
 
+    /// The files of both captured directories, `data` and `late`, go into the data directory.
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
         let inside =
             captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;

@@ -117,6 +117,8 @@ impl Extractor for FakeEngine {
 }
 
 impl FakeEngine {
+    /// Applies `action` to the staged rows. `Publish` appends them to the log, once. `Withdraw`
+    /// removes them from the log again. `Withdraw` and `Finish` delete the staged copy.
     fn place_rows(&self, target: &Node, spec: &ExtractSpec, action: ExtractAction) -> Result<()> {
         let _guard = self.files_lock.lock();
         let data = &target.paths.data;

@@ -29,9 +29,12 @@ pub(super) fn settings_file(node: &Node) -> FileSpec {
     FileSpec { path: node.paths.run.join("fake.conf"), content: content.into_bytes(), mode: 0o600 }
 }
 
+/// Returns the arguments that pass `shelves` to the server. An isolated server gets none.
 pub(super) fn arguments(node: &Node) -> Vec<String> {
-    let shelves = node.plan.settings.get("shelves").filter(|_| node.exposure == Exposure::Served);
-    shelves.map(|n| vec![SHELVES.into(), n.clone()]).unwrap_or_default()
+    match node.plan.settings.get("shelves") {
+        Some(shelves) if node.exposure == Exposure::Served => vec![SHELVES.into(), shelves.clone()],
+        _ => vec![],
+    }
 }
 
 /// Fails if the server is started with too many shelves.
@@ -46,7 +49,7 @@ pub(super) fn check_limits(spec: &InstanceSpec) -> Result<(), String> {
 
 impl FakeEngine {
     /// Returns the settings that wait for a restart. A replica must not have fewer shelves than its
-    /// primary.
+    /// primary, so a decrease restarts the primary first, and an increase the replicas.
     pub(super) fn pending_settings(&self, server: &InstanceId, node: &Node) -> Vec<PendingSetting> {
         let number = |text: Option<&str>| text.and_then(|t| t.parse::<u32>().ok()).unwrap_or(10);
         let processes = self.runtime.processes();

@@ -40,6 +40,7 @@ impl MultiPrimary for FakeEngine {
     }
 
     async fn admit_member(&self, node: &Node) -> Result<()> {
+        // The caller repeats this call, and one that comes too early must not fail.
         self.change_voters(node, |voters| voters.insert(node.plan.id.to_string())).or(Ok(()))
     }
 
@@ -128,7 +129,7 @@ impl FakeEngine {
     }
 
     /// Admits each running process whose group has a member, and copies the longest log of the
-    /// group to it.
+    /// group to it. With the switch `VOTES`, a majority of the voters decides instead.
     pub(super) fn sync_members(&self) -> Result<()> {
         let program = self.program();
         let processes = self

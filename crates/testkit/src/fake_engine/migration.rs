@@ -22,6 +22,7 @@ pub const MOVED: &str = "moved ";
 pub const READ_ONLY: &str = "read-only";
 /// A source's file with rows that are moved and not copied, as the messages of a broker are.
 pub const QUEUE: &str = "queue";
+/// The mark that `verify` returns, and that `cut_over` demands as proof of the comparison.
 const VERIFIED: &str = "verified";
 
 fn source_dir(source: &SourceDatabase) -> &Path {
@@ -55,6 +56,7 @@ impl Migrator for FakeEngine {
         })
     }
 
+    /// Returns the source's number of rows as the mark, by which `compare` detects later writes.
     async fn stop_writes(&self, _: &Node, source: &SourceDatabase) -> Result<String> {
         self.faults.before("engine.stop_source").await?;
         std::fs::write(source_dir(source).join(READ_ONLY), "")?;

@@ -16,6 +16,7 @@ use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
 use std::path::{Path, PathBuf};
 
 struct Plan {
+    /// The data directory of the upstream.
     source: PathBuf,
 }
 
@@ -62,11 +63,13 @@ impl RewindPlan for Plan {
         _: &Progress,
     ) -> Result<RebuildMethod> {
         let rows = read_log(&self.source);
-        match rows.starts_with(&read_log(&old.paths.data)) {
+        let upstream_has_all_old_rows = rows.starts_with(&read_log(&old.paths.data));
+        match upstream_has_all_old_rows {
             true => std::fs::rename(&old.paths.data, into)?,
             false => std::fs::create_dir(into)?,
         }
-        // The runtime's faults interrupt the rewind here.
+        // The directory exists already. This call lets a fault at `runtime.put_dir` interrupt the
+        // rewind halfway.
         old.put_dir(into).await?;
         std::fs::write(into.join(UNVERIFIED_FILE), "")?;
         write_log(into, &rows)?;

@@ -21,6 +21,7 @@ use mainstay_model::{
 /// The argument of a server in a sharded cluster, followed by the cluster's ID.
 pub const SHARD_OF: &str = "--shard-of";
 
+/// Returns the row's hash slot. The hash is multiplicative, and its top 14 bits are used.
 pub fn slot_of(row: &str) -> u16 {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761);
     (row.bytes().fold(0, mix) >> 18) as u16 % SLOT_COUNT
@@ -50,6 +51,7 @@ impl FakeEngine {
     }
 }
 
+/// Returns the state of the server's shard, or `None` if its cluster is not sharded.
 pub(super) fn state(server: &Server, db: &Database) -> Option<Box<ShardState>> {
     let slots = db.hash_slots.clone();
     let keys = log_length(&server.data) as u64;
@@ -86,6 +88,8 @@ impl Sharding for FakeEngine {
         })
     }
 
+    /// Makes this replica the primary of its shard. The old primary and its other replicas follow
+    /// it afterwards, if they run.
     async fn take_over(&self, node: &Node, _: bool) -> Result<()> {
         let _guard = self.files_lock.lock();
         self.replicate()?;
@@ -169,6 +173,7 @@ impl Sharding for FakeEngine {
         );
         rows.retain(|row| slots.is_none_or(|slots| slots.contains(slot_of(row))));
         write_log(&node.paths.data, &rows)?;
+        // The first part is the data on which `node` runs.
         parts[1..].iter().try_for_each(|part| std::fs::remove_dir_all(&part.directory))?;
         Ok(vec![check])
     }

@@ -1,5 +1,6 @@
-//! Upgrade of the fake engine: it copies the files and begins a new timeline. While a switch is
-//! on, it has a feature level too.
+//! Upgrade of the fake engine: it copies the files and begins a new timeline. While the switch
+//! [`HAS_LEVEL`] is on, the engine also has a feature level, which is raised to finalize a minor
+//! upgrade.
 
 use super::{
     FakeEngine,

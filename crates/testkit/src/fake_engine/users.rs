@@ -1,4 +1,7 @@
 //! Database users, which are stored with the other accounts, and databases, which are only names.
+//!
+//! An engine of the halting style replicates its users, so `apply` sets them on the primary. One of
+//! the pausing style does not, so `enforce` sets them on each node.
 
 use super::{FakeEngine, Style, accounts_of, read_db};
 use async_trait::async_trait;
@@ -10,6 +13,8 @@ use mainstay_drivers::{
 use mainstay_model::db_user::{Database, DbUser};
 
 impl FakeEngine {
+    /// Makes the account `name` match the node's plan. It is deleted if the plan lacks it or
+    /// disables it.
     async fn set_user(&self, node: &Node, name: &str) -> Result<()> {
         self.faults.before("engine.user").await?;
         self.change(&node.paths.data, |db| {
@@ -19,10 +24,14 @@ impl FakeEngine {
         self.faults.after("engine.user")
     }
 
-    async fn set_database(&self, node: &Node, name: &str, wanted: bool) -> Result<()> {
+    async fn set_database(&self, node: &Node, name: &str, should_exist: bool) -> Result<()> {
         self.faults.before("engine.database").await?;
         self.change(&node.paths.data, |db| {
-            _ = if wanted { db.databases.insert(name.into()) } else { db.databases.remove(name) }
+            if should_exist {
+                db.databases.insert(name.into());
+            } else {
+                db.databases.remove(name);
+            }
         })?;
         self.faults.after("engine.database")
     }

@@ -91,29 +91,25 @@ impl FakeEngine {
             nodes.push((id, data, Membership::load(id, data)?));
         }
         for (id, data, stored) in &nodes {
+            // Running nodes belong to one cluster if their memberships have the same ID.
             let same_cluster =
                 || nodes.iter().filter(|(.., membership)| membership.id == stored.id);
             let membership = same_cluster()
                 .map(|(.., membership)| membership)
                 .max_by_key(|membership| membership.changes)
                 .unwrap_or(stored);
-            let votes: Vec<_> = same_cluster()
+            let voter_dirs: Vec<_> = same_cluster()
                 .filter(|(id, ..)| membership.voters.contains(&id.0))
                 .map(|(_, data, _)| *data)
                 .collect();
-            let newest = votes
-                .iter()
-                .max_by_key(|data| log_length(data))
-                .filter(|_| votes.len() * 2 > membership.voters.len());
-            if let Some(newest) = newest {
+            let has_majority = voter_dirs.len() * 2 > membership.voters.len();
+            let newest = voter_dirs.iter().max_by_key(|data| log_length(data));
+            if has_majority && let Some(newest) = newest {
                 catch_up(data, newest)?;
             }
             membership.write(data)?;
-            self.runtime.remember(
-                id,
-                MEMBER,
-                (newest.is_some() && membership.voters.contains(&id.0)).then_some("yes"),
-            );
+            let serves = has_majority && membership.voters.contains(&id.0);
+            self.runtime.remember(id, MEMBER, serves.then_some("yes"));
         }
         Ok(())
     }

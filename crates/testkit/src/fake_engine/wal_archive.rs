@@ -50,6 +50,8 @@ impl WalArchiver for FakeEngine {
         Ok(None)
     }
 
+    /// Appends the database's new rows to the spool, and returns where the spool ends. The archive
+    /// is broken if the database has fewer rows than the spool.
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let _guard = self.files_lock.lock();
         let at = crate::now();
@@ -103,10 +105,13 @@ impl WalArchiver for FakeEngine {
         self.faults.after("engine.release_log")
     }
 
+    /// Does the whole replay: appends the archived rows that follow the restored ones, up to the
+    /// first gap or the first row that is later than `until`.
     async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         self.faults.before("engine.replay").await?;
         let parts: Vec<PathBuf> =
             (0..).map(|n| fetched.join(n.to_string())).take_while(|part| part.is_dir()).collect();
+        // The time and the text of each archived row, by its number.
         let mut log = BTreeMap::new();
         for dir in parts.iter().map(|part| part.join(SEGMENTS_DIR)) {
             log.extend(

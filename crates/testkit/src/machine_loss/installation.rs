@@ -55,6 +55,7 @@ pub enum Administration {
 pub enum Failure {
     /// The command has changed nothing.
     Refused(String),
+    /// The command was accepted, and then failed.
     Failed(String),
 }
 
@@ -84,11 +85,13 @@ pub struct Status {
 /// The options of a recovery or a rehearsal.
 #[derive(Debug, Clone, Default)]
 pub struct Attempt {
-    /// The kits are numbered from 0, in the order in which they were saved.
+    /// The recovery kit to use. Kits are numbered from 0, in the order in which they were saved.
     pub kit: usize,
+    /// The point in time to recover to. `None` is the newest one.
     pub until: Option<Time>,
     /// Whether the user has chosen that groups come back together.
     pub keeps_groups: bool,
+    /// The names of the clusters whose data the user accepts to lose.
     pub allow_data_loss: Vec<String>,
 }
 
@@ -109,9 +112,10 @@ pub struct Report {
 pub trait Installation {
     fn supports_pitr(&self) -> bool;
 
-    /// Returns the ID of the backup or the restore, if the command makes one.
+    /// Runs the command, and returns the ID of the backup or the restore if it makes one.
     fn change(&mut self, cluster: &Target, change: &Change) -> Result<String, Failure>;
     fn administer(&mut self, task: Administration) -> Result<(), Failure>;
+    /// Saves a new recovery kit, and keeps the earlier ones.
     fn save_kit(&mut self);
     fn set_storages_down(&mut self, is_down: bool);
     /// Lets some seconds pass, in which Mainstay works in the background.
@@ -126,6 +130,7 @@ pub trait Installation {
     /// Returns the status of the clusters of all projects.
     fn status(&mut self) -> Vec<Status>;
 
+    /// Tests the recovery without performing it, and returns the result that this predicts.
     fn rehearse(&mut self, attempt: &Attempt) -> Report;
     /// Ends everything on the machine at once, and deletes its disk.
     fn destroy_machine(&mut self);

@@ -45,10 +45,11 @@ impl Walk<'_> {
         }
         self.site.start();
         self.check_clusters(&report, &promised, is_sudden);
-        // Clusters without data, and a project that may be missing, would need other steps.
-        report.restored.len() == self.site.status().len()
-            && (self.clusters.iter().any(|cluster| cluster.target.project != "default")
-                || !self.has_second_project)
+        // The walk has no steps for a cluster without data, or for a project that may be missing.
+        let all_clusters_have_data = report.restored.len() == self.site.status().len();
+        let second_project_may_be_missing = self.has_second_project
+            && self.clusters.iter().all(|cluster| cluster.target.project == "default");
+        all_clusters_have_data && !second_project_may_be_missing
     }
 
     /// Tries a recovery with an old kit or an earlier time. An old kit must fail or give the right
@@ -68,6 +69,8 @@ impl Walk<'_> {
         self.site.destroy_machine();
     }
 
+    /// Asserts that the exit code agrees with the report, and that each cluster with a promise was
+    /// restored to a time that includes its last promised row.
     fn check_report(&self, report: &Report, promised: &[Status]) {
         let is_whole = report.failed.is_empty() && report.error.is_none();
         assert_eq!(report.is_success, is_whole, "the exit code contradicts the report");
@@ -81,6 +84,8 @@ impl Walk<'_> {
         }
     }
 
+    /// Asserts that the rehearsal predicted the outcome and the restored clusters, and no more rows
+    /// than the recovery restored.
     fn check_rehearsal(&self, rehearsal: &Report, report: &Report) {
         assert_eq!(rehearsal.is_success, report.is_success, "the rehearsal predicts another end");
         let names = |report: &Report| report.restored.keys().cloned().collect::<Vec<_>>();
@@ -94,6 +99,8 @@ impl Walk<'_> {
         }
     }
 
+    /// Checks the state, rows and logins of each restored cluster, and starts it if it is stopped.
+    /// The model drops the other clusters, and continues from the recovered state.
     fn check_clusters(&mut self, report: &Report, promised: &[Status], is_sudden: bool) {
         let status = self.site.status();
         for returned in &status {
@@ -120,7 +127,9 @@ impl Walk<'_> {
         }
     }
 
-    /// Without a promise, the storages may know nothing of the live history.
+    /// Asserts that the recovered rows are an earlier state of the cluster's data, with all rows up
+    /// to the promise and the `reported` time. Without a promise, the current data may never have
+    /// got off-site, so a state of replaced data is accepted too. The model adopts the result.
     fn check_data(&mut self, index: usize, promise: Option<Time>, reported: Time) {
         let cluster = &mut self.clusters[index];
         let found = self.site.content(&cluster.target);
@@ -137,6 +146,8 @@ impl Walk<'_> {
         cluster.due_until = Some(Time(0));
     }
 
+    /// Asserts that the shown login and the settled logins work, and that the passwords which were
+    /// replaced before the last settling do not. The model then keeps only these logins.
     fn check_logins(&mut self, index: usize) {
         let cluster = &mut self.clusters[index];
         let target = &cluster.target;

@@ -36,7 +36,7 @@ impl Data {
 
 /// The last restore or upgrade, and the data that it replaced.
 pub(super) struct Undo {
-    /// `None` for an upgrade.
+    /// The ID of the restore, or `None` for an upgrade.
     pub restore: Option<String>,
     pub replaced: Data,
 }
@@ -51,12 +51,15 @@ pub(super) struct Cluster {
     pub data: Data,
     /// The data that restores, undos, upgrades and recoveries have replaced.
     pub past: Vec<Data>,
+    /// The ID of each backup, with the data in it.
     pub backups: Vec<(String, Data)>,
     pub undo: Option<Undo>,
-    /// Without any command, the off-site restore point has to reach this time.
+    /// The time that the off-site restore point must reach without any further command. `Time(0)`
+    /// demands any restore point, and `None` demands none.
     pub due_until: Option<Time>,
-    /// The first one is the cluster's own user.
+    /// The logins that must work. The first one is that of the cluster's default user.
     pub logins: Vec<Login>,
+    /// The logins whose password was replaced, which must be refused.
     pub old_logins: Vec<Login>,
     /// The logins that have had time to get off-site, which a recovery must restore.
     pub settled: Option<Settled>,
@@ -99,17 +102,19 @@ impl Cluster {
         self.status(all)?.promise
     }
 
-    /// The members of a group have a common point, which may be older than each one's own.
+    /// Demands an off-site restore point at `until` or later. For a member of a group any restore
+    /// point will do, because the group's common point may be older than the member's own.
     pub fn expect_offsite(&mut self, until: Time) {
         self.due_until = Some(if self.is_member { Time(0) } else { until });
     }
 
-    /// Returns the data that was replaced.
+    /// Makes `data` the current data. The previous data is added to `past`, and returned.
     pub fn replace(&mut self, data: Data) -> Data {
         self.past.push(self.data.clone());
         std::mem::replace(&mut self.data, data)
     }
 
+    /// Records that the current logins have had time to get off-site.
     pub fn settle(&mut self) {
         let logins = self.logins.clone();
         self.settled = Some(Settled { logins, old_logins: self.old_logins.clone() });

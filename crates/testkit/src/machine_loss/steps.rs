@@ -1,4 +1,8 @@
 //! The random steps that the walk takes between two losses of the machine.
+//!
+//! Each step sends commands to the installation, and applies the same change to the model. It
+//! returns `Some(())` if it was taken, and `None` if no cluster fits or its command did not
+//! succeed. An `index` is a position in `Walk::clusters`.
 
 use super::{
     Administration, Attempt, Change, Failure, SECOND_PROJECT, Target, Walk,
@@ -61,6 +65,7 @@ impl Walk<'_> {
         self.rng.random_bool(probability)
     }
 
+    /// Chooses the next step at random, by the weights in [`Step::ALL`].
     pub(super) fn draw(&mut self) -> Step {
         let is_down = self.outage_steps.is_some();
         let weight = |(_, weight, in_outage): &(Step, u32, bool)| {
@@ -213,6 +218,8 @@ impl Walk<'_> {
         Some(())
     }
 
+    /// Asks to undo the cluster's last restore or upgrade, and returns its record if that succeeds.
+    /// The model forgets the record in either case.
     pub(super) fn try_undo(&mut self, index: usize) -> Option<Undo> {
         let undo = self.clusters[index].undo.take()?;
         let change = match undo.restore.clone() {
@@ -235,13 +242,16 @@ impl Walk<'_> {
         self.change(index, &Change::Start)?;
         let cluster = &mut self.clusters[index];
         cluster.is_stopped = false;
-        // The backup of a stop is no longer due.
-        cluster.due_until = cluster.due_until.filter(|_| cluster.has_pitr);
+        // The backup that follows a stop is no longer due. Only a WAL archive continues by itself.
+        if !cluster.has_pitr {
+            cluster.due_until = None;
+        }
         Some(())
     }
 
     fn delete(&mut self) -> Option<()> {
         let index = self.pick(|cluster| cluster.is_running() && !cluster.is_member)?;
+        // A second draw must find another running cluster, so the last one is never deleted.
         self.pick(|cluster| !cluster.is_stopped).filter(|other| *other != index)?;
         self.change(index, &Change::Delete)?;
         self.clusters[index].is_deleted = true;
@@ -266,6 +276,8 @@ impl Walk<'_> {
         Some(())
     }
 
+    /// Puts two running clusters of the project `default` into a group, and backs it up. The walk
+    /// has at most one group.
     fn group(&mut self) -> Option<()> {
         let is_free = |c: &Cluster| c.is_running() && c.target.project == "default";
         let first = self.pick(is_free).filter(|_| !self.has_group)?;
@@ -289,6 +301,7 @@ impl Walk<'_> {
         None
     }
 
+    /// Creates a cluster in the second project, and first that project if it is missing.
     fn project(&mut self) -> Option<()> {
         if !self.has_second_project {
             self.administer(Administration::CreateProject)?;
@@ -302,7 +315,8 @@ impl Walk<'_> {
         let outcome = self.administer(task);
         self.save_kit();
         if !matches!(task, Administration::RotateKitKey) {
-            // The new repositories lack the WAL, and an alert asks for a second stop.
+            // The new repositories lack the WAL of a stopped cluster. It gets there only when the
+            // user starts and stops the cluster again, as an alert asks, so nothing is due.
             for cluster in self.clusters.iter_mut().filter(|c| c.is_stopped && c.has_pitr) {
                 cluster.due_until = None;
             }
@@ -324,7 +338,8 @@ impl Walk<'_> {
         Some(())
     }
 
-    /// Returns a time at which some cluster lacked its later rows.
+    /// Returns an early point to recover to: the time of a random cluster's second row, or of its
+    /// only row.
     pub(super) fn earlier_time(&mut self) -> Option<Time> {
         let cluster = self.clusters.choose(&mut self.rng)?;
         let rows = &cluster.data.rows;
