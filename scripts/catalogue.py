@@ -38,7 +38,7 @@ class Recipe:
     extensions: list[str]
 
 
-# Mainstay reads this file too; crates/builds/src/recipes.rs explains its fields.
+# Mainstay reads recipes.json too; crates/builds/src/recipes.rs explains its fields.
 SHARED: Json = json.loads(CATALOGUE.with_name("recipes.json").read_text())
 GLIBC: str = SHARED["glibc"]
 UNUSED: tuple[str, ...] = tuple(SHARED["unused"])
@@ -46,10 +46,11 @@ RECIPES = [Recipe(**recipe) for recipe in SHARED["recipes"]]
 
 
 class Refused(Exception):
-    pass
+    """A recipe cannot be added to the catalogue. The message says why."""
 
 
 def solve(recipe: Recipe, platform: str) -> list[Json]:
+    """Returns the packages that micromamba would install for the recipe, except those whose names start with one of UNUSED."""
     with tempfile.TemporaryDirectory() as scratch:
         command = ["micromamba", "create", "--no-rc", "--dry-run", "--json", "--yes", "--prefix", f"{scratch}/env", "--platform", platform]
         command += ["--override-channels", "--channel", "conda-forge", *recipe.specs]
@@ -61,6 +62,7 @@ def solve(recipe: Recipe, platform: str) -> list[Json]:
 
 
 def info_file(package: Path, name: str) -> Json:
+    """Reads a JSON file from the metadata of a .conda package, which is a .tar.zst archive inside a zip file."""
     with zipfile.ZipFile(package) as outer:
         packed = outer.read(next(member for member in outer.namelist() if member.startswith("info-")))
     with tarfile.open(fileobj=io.BytesIO(subprocess.run(["zstd", "-d"], input=packed, capture_output=True, check=True).stdout)) as info:
@@ -69,7 +71,7 @@ def info_file(package: Path, name: str) -> Json:
 
 
 def examine(package: Json, cache: Path) -> tuple[Json, int]:
-    """The package's entry, and the size of its unpacked files."""
+    """Downloads and checks a package. Returns its catalogue entry, and the size of its unpacked files."""
     name, file = package["fn"], cache / package["subdir"] / package["fn"]
     if not name.endswith(".conda"):
         raise Refused(f"{name} is not a .conda file; ask for a newer version of it")
@@ -89,6 +91,7 @@ def examine(package: Json, cache: Path) -> tuple[Json, int]:
 
 
 def build(recipe: Recipe, arch: str, cache: Path) -> Json:
+    """Returns the catalogue entry of the recipe's newest build."""
     packages = solve(recipe, PLATFORMS[arch])
     main = next(package for package in packages if package["name"] == recipe.specs[0].split("=")[0])
     with ThreadPoolExecutor(4) as pool:
@@ -107,7 +110,7 @@ def build(recipe: Recipe, arch: str, cache: Path) -> Json:
 
 
 def render(builds: list[Json]) -> str:
-    """One line for each file, so that a change can be read."""
+    """Formats the catalogue as JSON with one line for each file, so that its diffs are readable."""
 
     def one(entry: Json) -> str:
         head = json.dumps({key: value for key, value in entry.items() if key != "files"})

@@ -25,18 +25,20 @@ OBVIOUS = re.compile(r"\w+ (name or )?ID")
 
 
 def read_help(command: list[str]) -> str:
-    # Help shows the values of environment variables.
+    # The environment is empty, because help would show the values of its variables.
     return subprocess.check_output([PROGRAM, *command, "--help"], env={}, text=True)
 
 
 def entries(help_text: str, title: str) -> list[tuple[str, str]]:
     """Name and description of each entry of a section, such as `Options`. A description may begin on the next line."""
     section = re.search(rf"^{title}:\n((?: .*\n|\n)*)", help_text, re.MULTILINE)
+    # A name is indented by 2 to 6 spaces, and ends at two spaces in a row. Its description continues on lines that are indented further.
     found = re.findall(r"^ {2,6}(\S+(?: \S+)*)(.*(?:\n(?: {7}.*)?$)*)", section[1] if section else "", re.MULTILINE)
     return [(name, description) for name, description in found if name not in ("help", "-h, --help")]
 
 
 def one_line(description: str) -> str:
+    """Joins the paragraphs of a description into one line of Markdown."""
     line = ""
     for paragraph in filter(None, map(str.strip, re.split(r"\n\s*\n", description))):
         if paragraph.startswith("Possible values:"):
@@ -44,6 +46,7 @@ def one_line(description: str) -> str:
             paragraph = "[possible values: " + ", ".join(f"{value} ({text})" if text else value for value, text in values) + "]"
         line += (" " if not line or line.endswith(".") or paragraph.startswith("[") else ". ") + paragraph
     line = re.sub(r"(\[env: \w+)=\]", r"\1]", " ".join(line.split()))
+    # Escapes Markdown's special characters, except inside code spans.
     return re.sub(r"(`[^`]*`)|[<*\\]", lambda found: found[1] or "\\" + found[0], line)
 
 
@@ -52,11 +55,15 @@ def row(name: str, description: str) -> str:
 
 
 def code(usage: str) -> str:
+    """Formats a usage or an option as a code span, without angle brackets and `[OPTIONS]`."""
     return "`" + re.sub(r"[<>]| \[OPTIONS\]", "", usage) + "`"
 
 
 def option_rows(command: str, options: list[tuple[str, str]], first_use: dict[tuple[str, str], str]) -> Iterator[str]:
-    """Three or more options that an earlier command has too share one row."""
+    """Yields a row for each option. If three or more were first seen at the same earlier command, one row refers to that command instead.
+
+    `first_use` maps an option's name and description to the first command that had it. New options are added to it.
+    """
     by_command: dict[str, list[tuple[str, str]]] = {}
     for name, text in options:
         by_command.setdefault(first_use.setdefault((name, one_line(text)), command), []).append((name, text))
@@ -66,7 +73,7 @@ def option_rows(command: str, options: list[tuple[str, str]], first_use: dict[tu
 
 
 def rows(command: list[str], first_use: dict[tuple[str, str], str]) -> Iterator[str]:
-    """A command with its arguments and options, and then its subcommands."""
+    """Yields the rows of a command with its arguments and options, and then those of its subcommands."""
     help_text = read_help(command)
     subcommands, arguments, options = (entries(help_text, title) for title in ("Commands", "Arguments", "Options"))
     description, usage = re.split(r"^Usage: mainstay ", help_text, maxsplit=1, flags=re.MULTILINE)
@@ -83,7 +90,7 @@ def render() -> str:
     commands = [name for name, _ in entries(help_text, "Commands")]
     lines = [INTRODUCTION, ", ".join(f"[{name}](#{name})" for name in commands), "", "## Common options", ""]
     lines += [*TABLE, *(row(code(name), text) for name, text in entries(help_text, "Common options"))]
-    # How the server is chosen, and the exit codes.
+    # The last two paragraphs of the help explain how the server is chosen, and the exit codes.
     lines += [line for paragraph in help_text.split("\n\n")[-2:] for line in ("", paragraph.strip())]
     first_use: dict[tuple[str, str], str] = {}
     for name in commands:

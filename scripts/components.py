@@ -50,7 +50,10 @@ def standard_library() -> Component:
 
 
 def crates() -> Iterator[Component]:
-    """Only `cargo tree` knows what is linked: `cargo metadata` also turns on the features that tests need."""
+    """Yields the third-party crates that are linked into the program.
+
+    `cargo tree` selects them, because `cargo metadata` also turns on the features that tests need.
+    """
     tree = output("cargo", "tree", "--locked", "--package=mainstay", "--edges=normal,no-proc-macro", "--prefix=none", "--color=never")
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     locked = re.findall(r'name = "(.+)"\nversion = "(.+)"\nsource = .+\nchecksum = "(.+)"', (ROOT / "Cargo.lock").read_text())
@@ -70,7 +73,7 @@ def crates() -> Iterator[Component]:
 
 
 def npm_packages(web: Path) -> Iterator[Component]:
-    """These are all run-time dependencies of the dashboard and the manual, including those that the bundler finds no use for."""
+    """Yields all run-time dependencies of the dashboard and the manual, including those that the bundler leaves out."""
     for path, locked in json.loads((web / "package-lock.json").read_bytes())["packages"].items():
         if not path or locked.get("dev") or locked.get("devOptional"):
             continue
@@ -88,7 +91,7 @@ def npm_packages(web: Path) -> Iterator[Component]:
 
 
 def own_texts(folder: Path) -> Iterator[tuple[str, Path]]:
-    """Subfolders count too, because bundled libraries such as zstd have their own licences."""
+    """Yields the label and path of each licence file. Subfolders count too, because bundled libraries such as zstd have their own."""
     for file in sorted(file for file in folder.rglob("*") if LICENCE_FILE.match(file.name)):
         relative = file.relative_to(folder)
         if file.is_file() and file.suffix not in CODE_SUFFIXES and "node_modules" not in relative.parts:
@@ -96,7 +99,7 @@ def own_texts(folder: Path) -> Iterator[tuple[str, Path]]:
 
 
 def texts(component: Component) -> list[tuple[str, Path]]:
-    """Each file comes with a label. A component that was published without one gets the standard text of its licence."""
+    """Returns the label and path of the component's licence files. If it was published without any, a standard text stands in."""
     if not component.licence:
         raise ValueError(f"{component.purl} declares no licence; replace it, or ask its authors to declare one")
     if component.folder and (found := list(own_texts(component.folder))):
@@ -110,17 +113,18 @@ def texts(component: Component) -> list[tuple[str, Path]]:
 
 
 def licences(components: list[Component]) -> str:
-    users: dict[str, list[str]] = {}
+    """Returns the text of THIRD-PARTY-LICENSES.txt. Each licence text appears once, below the headings of all components that have it."""
+    headings_by_text: dict[str, list[str]] = {}
     for component in components:
         for label, file in texts(component):
             text = file.read_text(encoding="utf-8", errors="replace").strip("\n")
             heading = f"{component.name} {component.version} ({label})\n    {component.licence}; {component.source}\n"
-            users.setdefault(text, []).append(heading)
-    return INTRODUCTION + "".join(f"\n{'=' * 80}\n{''.join(headings)}{'-' * 80}\n{text}\n" for text, headings in users.items())
+            headings_by_text.setdefault(text, []).append(heading)
+    return INTRODUCTION + "".join(f"\n{'=' * 80}\n{''.join(headings)}{'-' * 80}\n{text}\n" for text, headings in headings_by_text.items())
 
 
 def cyclonedx(components: list[Component], version: str) -> str:
-    """The document has no time and no serial number, so that packing again gives the same bytes."""
+    """Returns the CycloneDX document. It has no time and no serial number, so that packing again gives the same bytes."""
     program = {"type": "application", "name": "mainstay", "version": version, "licenses": [{"expression": "Apache-2.0"}]}
     libraries = [
         {

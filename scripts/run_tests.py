@@ -63,6 +63,7 @@ def call(*command: str) -> None:
 
 
 def choose(args: argparse.Namespace) -> list[Group]:
+    """Builds the tests, assigns them to their groups, and returns the groups with the tests that the arguments select."""
     tiers = Tiers((ROOT / "tests" / "tiers.toml").read_text())
     groups = tiers.of(args.tier or "test", args.only.lower().replace(",", " ").split())
     call("scripts/setup.sh", "build")
@@ -71,6 +72,7 @@ def choose(args: argparse.Namespace) -> list[Group]:
     tiers.assign(suites.discover(tiers.engines, selection), is_complete=selection == suites.EVERYTHING)
     if args.tier or not (args.words or args.list):
         return select(groups, args.words)
+    # Names without a tier, and --list, search all tiers. Soak tests then run only if nothing else matches.
     selected = select(tiers.groups, args.words)
     regular = [group for group in selected if group.tier != "soak"]
     if args.list or not regular:
@@ -126,6 +128,7 @@ def record(summary: str, seed: int) -> None:
 
 
 def run_groups(groups: list[Group], args: argparse.Namespace) -> int:
+    """Runs the groups, prints the report, and returns the exit code: 0, 1 after a failure, or 130 after an interruption."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         # Under nohup, a closed terminal ends nothing.
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
@@ -137,6 +140,7 @@ def run_groups(groups: list[Group], args: argparse.Namespace) -> int:
         started = time.monotonic()
         results = run_group(group, seed, args)
         summaries.append(f"{time.monotonic() - started:7.0f} s  {group.title}: {report.totals(results)}")
+        # The command that repeats a test of this run, without the test's name.
         command = (
             "scripts/test.sh" + (f" --{group.tier}" if group.tier in ("soak", "bench") else "") + (f" --seed {seed}" if seed != 1 else "")
         )
@@ -157,7 +161,7 @@ def run_groups(groups: list[Group], args: argparse.Namespace) -> int:
 
 
 def delete_users() -> None:
-    """Those of clusters that tests did not delete. Their home is the data directory, which was temporary."""
+    """Deletes the system users of clusters that tests left behind: those whose home was a temporary directory that is gone."""
     for user in pwd.getpwall():
         is_of_test = user.pw_name.startswith("mainstay-") and user.pw_dir.startswith((tempfile.gettempdir(), "/var/tmp/", "/dev/shm/"))
         if is_of_test and os.geteuid() == 0 and not os.path.exists(user.pw_dir):

@@ -21,7 +21,7 @@ USAGE_ERROR = 2
 
 
 class Shell:
-    """One shell for a whole page, as its reader has."""
+    """A bash process that runs all examples of a page, so that variables carry over as they do for the page's reader."""
 
     def __init__(self, folder: Path) -> None:
         environment = {
@@ -39,6 +39,7 @@ class Shell:
         )
 
     def run(self, script: str) -> tuple[int, str]:
+        """Returns the script's exit code and output. The shell prints the marker END and the code when the script has finished."""
         assert self.process.stdin and self.process.stdout
         print(f"{{ {script}\n}} </dev/null 2>&1; echo {END} $?", file=self.process.stdin, flush=True)
         output = ""
@@ -57,12 +58,14 @@ class Shell:
 
 
 def run_step(shell: Shell, step: plan.Step) -> None:
+    """Runs the step's fixtures and its example, and exits unless the example has the expected exit code."""
     for script in step.before:
         shell.prepare(script)
     print(f"$ {step.command}", flush=True)
     started = time.monotonic()
     code, output = shell.run(step.command)
     # A reader confirms at the terminal. Without one, the program refuses and asks for --yes.
+    # fixtures.sh passes $confirmed to the program, and interrupts it after $interrupt_after seconds. Both apply to one step only.
     if code == USAGE_ERROR and "--yes" in output:
         code, output = shell.run(f"confirmed=--yes; {step.command}")
     shell.run("unset confirmed interrupt_after")
@@ -95,6 +98,7 @@ def run_in_sandbox(page: plan.Page, folder: Path) -> None:
 
 
 def run_page(page: plan.Page) -> int:
+    """Starts this program again in a sandbox, where `--inside` leads to run_in_sandbox. The folder is kept after a failure."""
     if not sandbox.is_possible():
         print("SKIPPED only root can make the namespaces in which the examples run")
         return 0

@@ -32,7 +32,7 @@ class Example:
 
 
 def pages() -> list[Path]:
-    """The reference is written from the program's help. Decisions and the architecture are not about using the program."""
+    """Returns the pages with examples: all but the generated reference, the decisions and the architecture."""
     others = {REFERENCE, ROOT / "docs/ARCHITECTURE.md", *ROOT.glob("docs/decisions/*")}
     return [ROOT / "README.md", ROOT / "SECURITY.md", *sorted(set(ROOT.glob("docs/**/*.md")) - others)]
 
@@ -48,6 +48,10 @@ def calls(text: str) -> list[list[str]]:
 
 
 def in_blocks(page: str, text: str) -> Iterator[Example]:
+    """Yields the examples in fenced code blocks. In a `console` block, only lines after the prompt `$` are commands.
+
+    A backslash continues a command. A trailing comment is removed, but one with `or: mainstay ...` gives a second example.
+    """
     for block in BLOCK.finditer(text):
         if block[1] == "hcl":
             continue
@@ -61,6 +65,10 @@ def in_blocks(page: str, text: str) -> Iterator[Example]:
 
 
 def in_prose(page: str, text: str) -> Iterator[Example]:
+    """Yields the code spans that start with `mainstay`, or with one of its commands such as `cluster`.
+
+    A span can be run only if it starts with `mainstay`, omits nothing, and has a value after the command and the subcommand.
+    """
     nouns = re.findall(r"^## ([a-z-]+)$", REFERENCE.read_text(), re.MULTILINE)
     prose = BLOCK.sub(lambda block: "\n" * block[0].count("\n"), text)
     for found in re.finditer(r"`([^`]+)`", prose):
@@ -82,6 +90,7 @@ def in_manual() -> list[Example]:
 
 
 def for_parser(examples: list[Example]) -> Iterator[dict[str, object]]:
+    """Yields the arguments of each call, with variables and placeholders filled in. Without `is_whole`, some may be missing."""
     variables: dict[str, str] = {}
     for example in examples:
         if assignment := ASSIGNMENT.fullmatch(example.text):

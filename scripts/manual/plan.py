@@ -13,6 +13,8 @@ PLACEHOLDERS = {"bk_…": '"$backup"'}
 
 @dataclass(frozen=True)
 class Step:
+    """An example with the rules that apply to it. `command` has its placeholders replaced, and the scripts in `before` run first."""
+
     example: Example
     command: str
     before: list[str]
@@ -22,7 +24,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Rules:
-    """A table of pages.toml, which explains the fields."""
+    """The rules of one page: its table in pages.toml. The header of that file explains the fields."""
 
     setup: str = "start"
     skip_all: str | None = None
@@ -59,6 +61,7 @@ class Page:
         return [step.example for step in self.steps if not step.skip_reason]
 
     def unused_rules(self) -> list[str]:
+        """Returns the keys of the rules that match no example, or the page's path if it has no examples at all."""
         unused = [key for key in self.rules.skip if not any(matches(key, step.example) for step in self.steps)]
         keys = [*self.rules.before, *self.rules.replace, *self.rules.exit]
         unused += [key for key in keys if not any(matches(key, example) for example in self.executed)]
@@ -66,10 +69,12 @@ class Page:
 
 
 def matches(key: str, example: Example) -> bool:
+    """Whether a rule's key is a part of the example. A `$` in the key stands for the example's end."""
     return key in f"{example.text}$"
 
 
 def join(examples: list[Example], rules: dict[str, Rules]) -> list[Page]:
+    """Returns each page that has runnable examples or rules. A page without rules gets the defaults."""
     runnable = [example for example in examples if not example.is_mention]
     tables = {**{example.page: Rules() for example in runnable}, **rules}
     return [Page(path, table, [table.step(each) for each in runnable if each.page == path]) for path, table in tables.items()]

@@ -23,7 +23,7 @@ interrupted = threading.Event()
 
 @cache
 def temporary_root() -> str:
-    """Memory if there is enough of it: syncing files to a disk costs processor time as well."""
+    """Returns where the tests' directories go: /dev/shm if it has 12 GiB to spare, because syncing files to a disk is costly."""
     place, needed = "/dev/shm", 12 << 30
     if "TMPDIR" in os.environ or not os.access(place, os.W_OK):
         return tempfile.gettempdir()
@@ -33,7 +33,7 @@ def temporary_root() -> str:
 
 
 def processes_in(directory: str) -> list[int]:
-    """Engines have sessions of their own, so they are found by the test's directory in their arguments or working directory."""
+    """Returns the processes that run in `directory` or name it in their arguments. Engines leave the test's process group."""
     found = []
     for pid in filter(str.isdigit, os.listdir("/proc")):
         with suppress(OSError):
@@ -43,6 +43,7 @@ def processes_in(directory: str) -> list[int]:
 
 
 def clean_up(directory: str) -> None:
+    """Ends the processes that a test left in its directory, and unmounts the file systems below it."""
     # A supervisor may start a process again before it is killed itself.
     for attempt in range(100):
         if not (pids := processes_in(directory)):
@@ -72,6 +73,7 @@ def wait(pid: int, log: Path, timeout: float) -> bool:
 
 
 def run_test(test: Test, env: dict[str, str], logs: Path, timeout: float) -> Result:
+    """Runs the test with its output in a log file, cleans up, and returns its checks. The directory of a failed test is kept."""
     if interrupted.is_set():
         return Result(test, [Check(Status.SKIPPED, "the run was interrupted")], 0, "")
     log = logs / f"{test.name}.log"

@@ -1,4 +1,4 @@
-"""Turns the exit code and the output of a test into checks."""
+"""Turns the exit code and the output of a test into checks. There is one parser for each kind of test program."""
 
 import json
 import os
@@ -12,7 +12,7 @@ def crashed(code: int, output: str) -> Check:
 
 
 def skips(output: str) -> list[Check]:
-    """The lines that `skipped` and `missing` of the testkit write."""
+    """Returns one check if the testkit's `skipped` or `missing` has written a line, else none. In CI, a missing program is a failure."""
     if missing := re.search(r"(?:^|\.\.\. )MISSING (.*)", output, re.MULTILINE):
         return [Check(Status.FAILED if os.environ.get("CI") else Status.SKIPPED, f"missing: {missing[1]}")]
     reasons = re.findall(r"^(?:SKIPPED|package test skipped:) (.*)", output, re.MULTILINE)
@@ -20,11 +20,12 @@ def skips(output: str) -> list[Check]:
 
 
 def script(code: int, output: str) -> list[Check]:
+    """Parses a script that is one check: it passes with exit code 0, unless it reports a skip."""
     return [crashed(code, output)] if code else skips(output) or [Check(Status.PASSED)]
 
 
 def cases(code: int, output: str) -> list[Check]:
-    """A script that names its cases in a line CASES, and ends each with a line PASSED or FAILED."""
+    """Parses a script that names its cases in a line CASES, and ends each with a line PASSED or FAILED."""
     named = re.search(r"^CASES (.+)", output, re.MULTILINE)
     if not named:
         return (not code and skips(output)) or [crashed(code, output)]
@@ -40,6 +41,7 @@ def cases(code: int, output: str) -> list[Check]:
 
 
 def unittest(code: int, output: str) -> list[Check]:
+    """Parses a module of Python's unittest: one check for each failure, or else one for the module. Running no test is a failure."""
     if code or not re.search(r"^Ran [1-9]\d* tests? ", output, re.MULTILINE):
         failures = re.findall(r"^(?:FAIL|ERROR): (\S+).*?^Traceback.*?^(\S[^\n]*)", output, re.MULTILINE | re.DOTALL)
         return [Check(Status.FAILED, error, title) for title, error in failures] or [crashed(code, output)]
@@ -48,6 +50,7 @@ def unittest(code: int, output: str) -> list[Check]:
 
 
 def libtest(code: int, output: str) -> list[Check]:
+    """Parses one Rust test. A conformance case that does not apply to its engine gives no check."""
     if code or "test result: ok. 1 passed" not in output:
         panics = re.findall(
             r"^thread '[^\n]* panicked at (.*?)(?=^(?:note: run with|stack backtrace|thread '|FAILED|failures:)|\Z)", output, re.M | re.S
@@ -60,6 +63,7 @@ def libtest(code: int, output: str) -> list[Check]:
 
 
 def vitest(code: int, output: str) -> list[Check]:
+    """Parses the JSON report in Vitest's output: one check for each test, and one for each file that fails as a whole."""
     report = re.search(r'^\{"numTotalTestSuites".*', output, re.MULTILINE)
     if not report:
         return [crashed(code, output)]

@@ -5,13 +5,13 @@ from collections import Counter, defaultdict
 
 from .model import Result, Status
 
-# With the totals, and the lines that make and .ci/run add, these are the last 60.
+# The most lines for failures. With the totals, and the lines that make and .ci/run add, they fit into the last 60 lines of a log.
 FAILURE_LINES = 54
 SLOW_SECONDS = 5
 
 
 def progress(result: Result, done: int, total: int, verbose: bool) -> list[str]:
-    """Quick tests that pass are shown only now and then."""
+    """Returns the lines for a finished test, with its output if it failed. In a large run, only every 200th quick test gets a line."""
     status = next((status.value for status in (Status.FAILED, Status.SKIPPED, Status.PASSED) if result.having(status)), "n/a")
     line = f"[{done}/{total}] {status:7} {result.seconds:6.1f} s  {result.test.name}"
     output = [text[:1000] for text in result.output.splitlines() if text.strip() and not text.startswith('{"numTotal')]
@@ -25,6 +25,7 @@ def totals(results: list[Result]) -> str:
 
 
 def suites(results: list[Result]) -> list[str]:
+    """Returns a line with the time and the totals of each suite, slowest first."""
     by_suite = defaultdict(list)
     for result in results:
         by_suite[result.test.suite].append(result)
@@ -41,6 +42,7 @@ def servers(results: list[Result]) -> list[str]:
 
 
 def skips(results: list[Result]) -> list[str]:
+    """Returns a line for each reason of a skip, with the first test that gave it and the number of others."""
     skipped = [(check.detail, result.test.name) for result in results for check in result.having(Status.SKIPPED)]
     first, counts = dict(reversed(skipped)), Counter(why for why, _ in skipped)
     return [f"skipped: {first[why]}{f' and {count - 1} more' if count > 1 else ''}: {why}" for why, count in counts.items()]
@@ -56,6 +58,7 @@ def failures(results: list[tuple[str, Result]]) -> list[str]:
             entries.append([f"FAILED {name}", f"  {detail[:500]}", f"  rerun: {command} {result.test.name}"])
     if 3 * len(entries) <= FAILURE_LINES:
         return [line for entry in entries for line in entry]
+    # There are too many for three lines each. They are shortened, and several share a line if necessary (the division rounds up).
     short = [f"{name}{detail[:160]}{rerun}" for name, detail, rerun in entries]
     per_line = -(-len(short) // FAILURE_LINES)
     return [" | ".join(short[at : at + per_line]) for at in range(0, len(short), per_line)]

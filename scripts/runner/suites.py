@@ -27,7 +27,10 @@ NOT_IN_RUST = ("web/", "manual::", "released::", "terraform::", "scripts/")
 
 
 def target_of(word: str) -> list[str] | None:
-    """Cargo's arguments for the one suite that has all tests with this word, or None if they may be in several."""
+    """Returns Cargo's arguments for the one suite that a word of the command line names, or None if its tests may be in several.
+
+    The arguments are `-p`, the package, and then the flags that select the suite.
+    """
     name = "mainstay/cli" if name_from_path(word).startswith(NOT_IN_RUST) else name_from_path(word)
     crate, _, suite = name.split("::")[0].partition("/")
     folders = [folder for folder in (ROOT / "crates" / crate, ROOT / "crates/engines" / crate) if (folder / "Cargo.toml").is_file()]
@@ -42,7 +45,7 @@ def target_of(word: str) -> list[str] | None:
 
 
 def targets(words: list[str]) -> list[str]:
-    """What Cargo has to build for these words. The program's package is always named, as it decides the features of the dependencies."""
+    """Returns Cargo's arguments for all these words. The program's package is always named, as it decides the dependencies' features."""
     found = [target_of(word) for word in words]
     if not found or None in found:
         return EVERYTHING
@@ -52,7 +55,7 @@ def targets(words: list[str]) -> list[str]:
 
 
 def compile_rust(selection: list[str]) -> list[tuple[str, str, Path]]:
-    """Suite, program and package of each test program. The linting compiler makes them: a warning fails the build."""
+    """Builds the test programs, and returns the suite, path and package folder of each. The build lints too: a warning fails it."""
     command = ["cargo", "test", "--locked", *selection, "--no-run"]
     # The compiler is faster with huge pages.
     env = {"MALLOC_CONF": "thp:always,metadata_thp:always", **os.environ, "RUSTC_WORKSPACE_WRAPPER": str(ROOT / "scripts" / "lint.sh")}
@@ -124,6 +127,7 @@ def terraform() -> Iterator[Test]:
 
 
 def machine(compiled: list[Test]) -> Iterator[Test]:
+    """Yields the test in a virtual machine, but only if the program with the LIMITS tests was built, because the guest runs it."""
     if limits := next((test.command[0] for test in compiled if test.name.startswith(LIMITS)), None):
         yield Test("machine::all", ["make", "test-machine"], outputs.cases, env={"MAINSTAY_LIMITS_TEST": limits})
 

@@ -43,13 +43,17 @@ class Tiers:
         ]
 
     def of(self, tier: str, names: list[str] | None = None) -> list[Group]:
+        """Returns the tier's groups with these names, or all its groups if there are no names."""
         groups = {group.name: group for group in self.groups if group.tier == tier}
         if unknown := [name for name in names or [] if name not in groups]:
             raise RunError(f"unknown: {', '.join(unknown)}; choose from: {', '.join(groups)}")
         return [groups[name] for name in names or groups]
 
     def assign(self, tests: list[Test], is_complete: bool = True) -> None:
-        """A pattern without tests is a mistake only if these are all tests."""
+        """Adds each test to its groups, in the order of their patterns. Fails if a test has no tier, or if two groups tie for it.
+
+        `is_complete` says that these are all tests of the project. A pattern that matches none is then an error too.
+        """
         patterns = self.alone + [pattern for group in self.groups for pattern in group.patterns] if is_complete else []
         faults = [f"{pattern} matches no test" for pattern in patterns if not any(fnmatchcase(test.name, pattern) for test in tests)]
         for test in tests:
@@ -67,12 +71,13 @@ class Tiers:
 
 
 def best(test: Test, groups: list[Group]) -> list[Group]:
+    """Returns the groups with the longest pattern that matches the test: none, one, or several if they tie."""
     scores = [specificity(test, group.patterns) for group in groups]
     return [group for group, score in zip(groups, scores, strict=True) if score and score == max(scores)]
 
 
 def name_from_path(word: str) -> str:
-    """The start of the names of the tests in a file or folder. Any other word stays as it is."""
+    """Turns a path into the start of its tests' names: `crates/store/src/page.rs` gives `store/unit::page`. Other words stay."""
     if path := re.search(r"crates/([\w-]+)(?:/(src|tests)/?(.*?)(?:/?\b(?:mod|main|lib)\.rs|\.rs)?)?/?$", word):
         return f"{path[1]}/{'unit::' if path[2] == 'src' else ''}{(path[3] or '').replace('/', '::')}"
     return re.sub(r".*e2e/(.*)\.test\.ts$", r"web/e2e::\1", word)
