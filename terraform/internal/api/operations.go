@@ -9,6 +9,7 @@ import (
 	"time"
 )
 
+// Wait gives up after stallLimit without progress. Run waits for at most maxBlockers other operations in a row.
 const (
 	pollInterval = 300 * time.Millisecond
 	stallLimit   = time.Hour
@@ -18,7 +19,7 @@ const (
 // ErrFailed marks an operation that has ended without success.
 var ErrFailed = errors.New("the operation did not succeed")
 
-// errUnknownResult marks an operation that has ended with a status of a later version. It may or may not have succeeded.
+// errUnknownResult marks an operation that has ended with a status that only a newer Mainstay knows. It may or may not have succeeded.
 var errUnknownResult = errors.New("the operation has ended with a status that this provider does not know")
 
 // Run sends a request that starts an operation, and waits for the operation's success.
@@ -59,6 +60,7 @@ func (c *Client) WaitForCluster(ctx context.Context, cluster string, kinds ...st
 	return nil
 }
 
+// waitForEnd is like Wait, but accepts any result of an operation that has ended.
 func (c *Client) waitForEnd(ctx context.Context, id string) error {
 	if err := c.Wait(ctx, id); !errors.Is(err, ErrFailed) && !errors.Is(err, errUnknownResult) {
 		return err

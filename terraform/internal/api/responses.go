@@ -14,7 +14,8 @@ func (p *Problem) Error() string {
 	return p.Detail
 }
 
-// parseProblem gives an answer that is not Mainstay's no code, so that a proxy's 404 never means that an object is gone.
+// parseProblem turns an error response into a Problem. If the response does not come from Mainstay, the Problem has no code,
+// so that a proxy's 404 never means that an object is gone.
 func parseProblem(response *http.Response, body []byte) *Problem {
 	var problem Problem
 	if json.Unmarshal(body, &problem) == nil && problem.Type == "about:blank#"+problem.Code {
@@ -35,7 +36,7 @@ func IsNotFound(err error) bool {
 	return HasCode(err, "not_found")
 }
 
-// NotFound is the error for an object whose absence follows from a successful answer.
+// NotFound makes an error that IsNotFound accepts. Use it if a successful answer, such as a list, shows that an object is missing.
 func NotFound(detail string) error {
 	return &Problem{Status: http.StatusNotFound, Code: "not_found", Detail: detail}
 }

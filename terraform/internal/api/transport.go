@@ -19,7 +19,7 @@ const (
 	requestTimeout = 5 * time.Minute
 )
 
-// The wait doubles with each attempt, which bridges a restart of half a minute.
+// firstRetry is the wait before the second attempt. It doubles each time, so the attempts outlast a restart of half a minute.
 var firstRetry = 500 * time.Millisecond
 
 // Connect returns a client that trusts the PEM certificates in ca besides those of the system.
@@ -63,6 +63,8 @@ type transport struct {
 	token  string
 }
 
+// Do sends the request, and repeats it after a transient error. A POST gets an idempotency key, so that it takes effect only once.
+// A DELETE is never repeated.
 func (t transport) Do(request *http.Request) (*http.Response, error) {
 	request.Header.Set("Authorization", "Bearer "+t.token)
 	request.Header.Set("User-Agent", "terraform-provider-mainstay")
@@ -106,6 +108,7 @@ func (t transport) send(original *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
+// isTransient reports whether a later attempt may succeed. Of the errors without a response, only an untrusted certificate is final.
 func isTransient(err error) bool {
 	if problem, ok := errors.AsType[*Problem](err); ok {
 		statuses := []int32{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}

@@ -13,6 +13,7 @@ const (
 	required trait = 1 << iota
 	// A defaulted attribute that is left out keeps the value that the server has.
 	defaulted
+	// An output comes from the server, and cannot be configured.
 	output
 	sensitive
 	// The plan refuses a change of an immutable attribute.
@@ -42,6 +43,7 @@ var (
 	stringMap = types.MapType{ElemType: types.StringType}
 )
 
+// inProject adds the attributes that every resource in a project has.
 func inProject(own attributes) attributes {
 	own["id"] = attribute{types.StringType, output, "ID of the object."}
 	own["project"] = attribute{types.StringType, defaulted | immutable, "Name of the project. Default: that of cluster_id, or else of the provider."}
@@ -53,6 +55,7 @@ func (a attribute) is(anyOf trait) bool {
 	return a.traits&anyOf != 0
 }
 
+// schema returns the attribute in the framework's form. Only strings can be required or sensitive.
 func (a attribute) schema() schema.Attribute {
 	isRequired := a.is(required)
 	isOptional := !a.is(required | output)

@@ -85,6 +85,7 @@ func (c *cluster) validate() error {
 	return nil
 }
 
+// creation returns the body of the request that creates the cluster.
 func (c *cluster) creation() api.CreateCluster {
 	body := api.CreateCluster{
 		Name:              c.name(),
@@ -120,10 +121,11 @@ func (c *cluster) create(ctx context.Context, s session, key *string) error {
 	if err := s.Wait(ctx, operation.Id); err != nil {
 		return err
 	}
-	// A repeated key may have led to a cluster that was deleted since.
+	// If the idempotency key is from an earlier run, the answer may name a cluster that was deleted since.
 	if _, err := s.liveCluster(ctx, c.id()); err != nil {
 		return err
 	}
+	// This sets protected, which the creation does not take. auto_failover is passed as unchanged.
 	return c.updateFlags(ctx, s, &cluster{AutoFailover: c.AutoFailover})
 }
 
@@ -150,7 +152,8 @@ func (c *cluster) read(ctx context.Context, s session) error {
 	return nil
 }
 
-// observe takes nothing that a failover changes, and keeps the version that was asked for.
+// observe copies the server's cluster into the attributes. None of them changes in a failover, so a failover causes no drift.
+// The attribute version keeps its configured value, and is the running major version if it has none.
 func (c *cluster) observe(found api.Cluster) {
 	c.Named = Named{types.StringValue(found.Id), types.StringValue(found.Name)}
 	c.Engine = types.StringValue(found.Engine)

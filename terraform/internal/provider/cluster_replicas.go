@@ -11,8 +11,10 @@ import (
 
 const maxReplicas = 7
 
+// errCountReached is no failure: addOrRemoveNode returns it to end the loop of updateReplicas.
 var errCountReached = errors.New("the cluster has the planned number of nodes")
 
+// updateReplicas adds or removes one node at a time. The largest change takes maxReplicas rounds, and one more finds the count right.
 func (c *cluster) updateReplicas(ctx context.Context, s session, prior *cluster) error {
 	if c.Replicas.Equal(prior.Replicas) {
 		return nil
@@ -29,7 +31,8 @@ func (c *cluster) updateReplicas(ctx context.Context, s session, prior *cluster)
 	return errors.New("something else keeps changing the number of nodes; see `mainstay operation list`")
 }
 
-// addOrRemoveNode counts anew each time, because an interrupted run or a failover may have changed the nodes since the plan.
+// addOrRemoveNode starts the operation that brings the cluster one node closer to the plan.
+// It counts the nodes each time, because an interrupted run or a failover may have changed them since the plan.
 func (c *cluster) addOrRemoveNode(ctx context.Context, s session) (*http.Response, error) {
 	found, err := s.liveCluster(ctx, c.id())
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"mainstay/terraform/internal/api"
 )
 
+// planChange refuses the changes that the provider cannot make, and marks the URLs as unknown if the change may alter them.
 func (c *cluster) planChange(prior *cluster) error {
 	running := prior.RunningVersion.ValueString()
 	version := changed(c.Version, prior.Version)
@@ -36,7 +37,8 @@ func (c *cluster) planChange(prior *cluster) error {
 	return nil
 }
 
-// planDefaults lets the server choose the storages of a WAL archive that names none, if it starts or the cluster's storages change.
+// planDefaults marks pitr_storages as unknown if the configuration leaves it out and the server will choose it:
+// when point-in-time recovery is turned on, or when the cluster's storages change while it is on.
 func (c *cluster) planDefaults(config, prior *cluster) {
 	mayBeOn := c.PITRDays.IsUnknown() || c.pitr().On
 	if config.PITRStorages.IsNull() && mayBeOn && (!prior.pitr().On || !c.Storages.Equal(prior.Storages)) {
@@ -76,7 +78,7 @@ func (c *cluster) updateFlags(ctx context.Context, s session, prior *cluster) er
 	return err
 }
 
-// allowList keeps the notes that people have given to the existing entries.
+// allowList returns the planned entries, with the notes of the existing ones. The server writes a single address with /32 or /128.
 func (c *cluster) allowList(existing []api.AllowEntry) []api.AllowListEntry {
 	notes := map[string]*string{}
 	for _, entry := range existing {
@@ -119,6 +121,7 @@ func (c *cluster) settings() map[string]string {
 	return values
 }
 
+// settingsChange returns all planned settings, and nil for each one that was removed, which resets it.
 func (c *cluster) settingsChange(prior *cluster) api.PatchSettings {
 	changes := map[string]*string{}
 	for name := range prior.settings() {
@@ -157,6 +160,7 @@ func (c *cluster) updateStorages(ctx context.Context, s session, prior *cluster)
 	return err
 }
 
+// pitr returns the request body for point-in-time recovery. It is off if pitr_days is 0, null or unknown.
 func (c *cluster) pitr() api.SetPointInTime {
 	if c.PITRDays.ValueInt64() == 0 {
 		return api.SetPointInTime{}
@@ -164,7 +168,8 @@ func (c *cluster) pitr() api.SetPointInTime {
 	return api.SetPointInTime{On: true, KeepDays: toInt64(c.PITRDays), Storages: toStrings[string](c.PITRStorages)}
 }
 
-// updatePITR also sends pitr_storages after a change of the cluster's storages, because the WAL archive may have followed that.
+// updatePITR sends the settings of point-in-time recovery if they have changed. It also sends pitr_storages again after a change of
+// the cluster's storages, because the server may have moved the WAL archive to those.
 func (c *cluster) updatePITR(ctx context.Context, s session, prior *cluster) error {
 	mayDiffer := !c.PITRStorages.Equal(prior.PITRStorages) || !c.Storages.Equal(prior.Storages)
 	if c.PITRDays.Equal(prior.PITRDays) && (c.pitr().Storages == nil || !mayDiffer) {

@@ -42,6 +42,7 @@ func (d *database) read(ctx context.Context, s session) error {
 	return err
 }
 
+// update sends nothing: only drop_on_destroy can change, and that exists only in the state.
 func (d *database) update(context.Context, session, *database) error {
 	return nil
 }

@@ -30,6 +30,7 @@ type databaseUser struct {
 }
 
 func (u *databaseUser) creation() api.CreateDbUser {
+	// A limit of 0 means none, so it is left out of the request.
 	noLimit := types.Int32Value(0)
 	return api.CreateDbUser{
 		Name:               u.name(),
@@ -71,7 +72,7 @@ func (u *databaseUser) read(ctx context.Context, s session) error {
 	return nil
 }
 
-// planChange expects new URLs, since they name one of the user's databases.
+// planChange marks the URLs as unknown if the user's databases change, because the URLs name one of them.
 func (u *databaseUser) planChange(prior *databaseUser) error {
 	if !u.Databases.Equal(prior.Databases) {
 		u.URL = types.StringUnknown()

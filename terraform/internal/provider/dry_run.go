@@ -16,16 +16,17 @@ import (
 const dryRunTimeout = 30 * time.Second
 
 // dryRunner is a resource whose values the server can check. Prior is empty for a new object.
-// A storage is none, because its check needs the bucket or directory, which the same apply may create.
+// A storage is no dryRunner, because its check needs the bucket or directory, which the same apply may create.
 type dryRunner[M any] interface {
 	dryRun(ctx context.Context, s session, prior *M) error
 }
 
-// checkValues waits until all arguments are known, because the server judges them together.
+// checkValues sends a planned creation or change to the server as a dry run, so that an invalid value fails in the plan.
+// It does nothing until all arguments are known, because the server judges them together.
 func (l *lifecycle[M, P]) checkValues(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
 	object, prior, verb := P(new(M)), new(M), "create"
 	runner, ok := any(object).(dryRunner[M])
-	// Terraform plans a replacement a second time, as a creation.
+	// A destroy and an unchanged object need no check. Nor does a replacement: Terraform plans it a second time, as a creation.
 	if !ok || resp.Plan.Raw.IsNull() || resp.Plan.Raw.Equal(req.State.Raw) || len(resp.RequiresReplace) > 0 || !req.Config.Raw.IsFullyKnown() {
 		return
 	}
@@ -43,6 +44,7 @@ func (l *lifecycle[M, P]) checkValues(ctx context.Context, req resource.ModifyPl
 	if errors.Is(err, errNoProject) {
 		s, err = new(InProject).open(ctx, l.connection, &resp.Diagnostics)
 	}
+	// Of the errors of open, only a cluster in another project is reported here.
 	if err == nil {
 		err = runner.dryRun(ctx, s, prior)
 	} else if !errors.Is(err, errOtherProject) {
@@ -59,6 +61,7 @@ func invalidValue(_ *http.Response, err error) error {
 	if !ok || problem.Status != http.StatusUnprocessableEntity || problem.Install != nil {
 		return nil
 	}
+	// An answer without a code is not from Mainstay. The other two codes are about the hosts, not about a value.
 	switch problem.Code {
 	case "", "machine_too_small", "engine_not_installed":
 		return nil
@@ -66,7 +69,7 @@ func invalidValue(_ *http.Response, err error) error {
 	return err
 }
 
-// dryRun leaves out the storages, which the same apply may create.
+// dryRun checks the creation of a cluster, or each changed part of one. It leaves out the storages, which the same apply may create.
 func (c *cluster) dryRun(ctx context.Context, s session, prior *cluster) error {
 	yes, pitr := new("true"), c.pitr()
 	pitr.Storages = nil
@@ -85,7 +88,7 @@ func (c *cluster) dryRun(ctx context.Context, s session, prior *cluster) error {
 	}
 	if !c.Plan.Equal(prior.Plan) {
 		response, err := s.ResizeCluster(ctx, c.id(), &api.ResizeClusterParams{DryRun: yes}, api.NodeSize{Plan: toString(c.Plan)})
-		// A resize also checks the settings, which the apply changes first.
+		// Only an error about the plan counts. A resize also checks the current settings, but the apply changes those first.
 		if problem, ok := errors.AsType[*api.Problem](err); ok && orZero(problem.Field) == "plan" {
 			check(response, err)
 		}

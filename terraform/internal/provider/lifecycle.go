@@ -16,7 +16,9 @@ import (
 	"mainstay/terraform/internal/api"
 )
 
-// model is the pointer to a resource's attributes, with the requests for that resource.
+// model is what each resource implements, on a pointer to the struct M that holds its attributes.
+// The method open returns a client for the object's project, create sends key as its idempotency key,
+// and read fills in the struct from the server.
 type model[M any] interface {
 	*M
 	id() string
@@ -78,15 +80,18 @@ func (l *lifecycle[M, P]) title(object P) string {
 	return strings.ReplaceAll(l.kind, "_", " ") + " " + object.name()
 }
 
+// pending returns the file that holds the idempotency key of the object's unfinished creation, if there is one.
 func (l *lifecycle[M, P]) pending(object P) pendingCreate {
 	return pendingCreateOf(l.connection.client.Server, l.kind, object.address())
 }
 
-// Create never returns both a state and an error. Terraform would taint the resource, and destroy it in the next run.
+// Create creates the object, or continues the creation that an earlier run began. It never returns both a state and an error,
+// because Terraform would then taint the resource, and destroy it in the next run.
 func (l *lifecycle[M, P]) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
 	l.perform(ctx, "create", req.Plan, &resp.Diagnostics, func(object P, s session) error {
 		planned := *object
 		err := l.pending(object).run(func(key *string) error {
+			// This may run twice, and the second attempt must start from the plan again.
 			*object = planned
 			if err := object.create(ctx, s, key); err != nil {
 				return err
@@ -94,6 +99,7 @@ func (l *lifecycle[M, P]) Create(ctx context.Context, req resource.CreateRequest
 			return object.read(ctx, s)
 		})
 		if err != nil {
+			// If the run was interrupted after the object got its ID, the object is saved with a warning instead.
 			if ctx.Err() == nil || object.id() == "" {
 				return err
 			}
@@ -104,6 +110,7 @@ func (l *lifecycle[M, P]) Create(ctx context.Context, req resource.CreateRequest
 	})
 }
 
+// Read refreshes the state, and keeps the user's spelling of unchanged values. A missing object leaves the state, but fails an import.
 func (l *lifecycle[M, P]) Read(ctx context.Context, req resource.ReadRequest, resp *resource.ReadResponse) {
 	l.perform(ctx, "read", req.State, &resp.Diagnostics, func(object P, s session) error {
 		isImport := object.id() == ""
@@ -172,6 +179,7 @@ func (l *lifecycle[M, P]) saveApplied(
 	return append(diagnostics, known.save(ctx, private)...)
 }
 
+// ImportState splits an ID such as PROJECT/CLUSTER/NAME into those address attributes that the resource has. Read finds the rest.
 func (l *lifecycle[M, P]) ImportState(ctx context.Context, req resource.ImportStateRequest, resp *resource.ImportStateResponse) {
 	names := slices.DeleteFunc(slices.Clone(addressAttributes), func(name string) bool { return l.attributes[name].kind == nil })
 	parts := strings.Split(req.ID, "/")

@@ -57,6 +57,7 @@ func (n *notifier) creation() api.AddNotifier {
 	}
 }
 
+// create sets enabled with a second request, because the creation does not take it.
 func (n *notifier) create(ctx context.Context, s session, key *string) error {
 	_, err := s.AddNotifier(ctx, &api.AddNotifierParams{IdempotencyKey: key}, n.creation())
 	if err == nil && isSet(n.Enabled) {
@@ -71,6 +72,7 @@ func (n *notifier) read(ctx context.Context, s session) error {
 		return err
 	}
 	// The API does not return the URL, but a new target shows that somebody has changed its host.
+	// With a null URL in the state, the next apply sends the configured one again.
 	if isSet(n.Target) && n.Target.ValueString() != found.Target {
 		n.URL = types.StringNull()
 	}

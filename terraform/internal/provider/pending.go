@@ -13,11 +13,12 @@ import (
 	"mainstay/terraform/internal/api"
 )
 
-// pendingCreate is a file with the idempotency key of a creation whose result is not in the state yet. It outlives a killed run.
+// pendingCreate is the path of a file with the idempotency key of a creation whose result is not in the state yet.
+// The file outlives a killed run, so that the next run repeats the request and gets the same object.
 // The key is random: a key derived from the arguments would hand the object to any other configuration with the same arguments.
 type pendingCreate string
 
-// creating keeps two resources of one run from sharing a file, and thereby an object.
+// creating has the files of the creations that are running. It keeps two resources from sharing a file, and thereby an object.
 var creating sync.Map
 
 func pendingCreateOf(server, kind, address string) pendingCreate {
@@ -38,7 +39,8 @@ func (p pendingCreate) forget() {
 	os.Remove(string(p))
 }
 
-// run continues the pending creation, or else starts a new one.
+// run calls create with the pending key. If there is none, or it is outdated, run saves a new key and calls create with that.
+// A key is outdated if its creation failed, its object is gone, or the arguments have changed.
 func (p pendingCreate) run(create func(key *string) error) error {
 	if _, isTaken := creating.LoadOrStore(p, true); isTaken {
 		return errors.New("another resource of this configuration has the same name; rename one of them")
@@ -61,7 +63,8 @@ func (p pendingCreate) run(create func(key *string) error) error {
 	return p.settle(create(&key))
 }
 
-// settle keeps the key only if the result of the creation is unknown.
+// settle returns the creation's error, and deletes the key after a success, a failed operation or a name that is taken.
+// After any other error the object may exist, so the key stays.
 func (p pendingCreate) settle(err error) error {
 	isTaken := api.HasCode(err, "name_taken") || api.HasCode(err, "database_exists") || api.HasCode(err, "already_exists")
 	if err == nil || isTaken || errors.Is(err, api.ErrFailed) {

@@ -17,7 +17,7 @@ import (
 // addressAttributes name an object, in the order of an import's ID.
 var addressAttributes = []string{"project", "cluster_id", "name"}
 
-// dataHolder is a resource that must never be replaced.
+// dataHolder is a resource that holds data, and so must never be replaced: a cluster or a database.
 type dataHolder interface {
 	checkDestroy(ctx context.Context, s session) error
 }
@@ -35,6 +35,7 @@ type defaultPlanner[M any] interface {
 // ModifyPlan runs in the plan, and again before each change is applied. Values that are unknown at first are checked then.
 func (l *lifecycle[M, P]) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
 	_, holdsData := any(new(M)).(dataHolder)
+	// The cases are a change, a destroy (the plan is null) and a creation (the state is null).
 	switch {
 	case !req.State.Raw.IsNull() && !req.Plan.Raw.IsNull():
 		l.planAttributes(ctx, req, resp, holdsData)
@@ -56,6 +57,8 @@ func (l *lifecycle[M, P]) ValidateConfig(ctx context.Context, req resource.Valid
 	}
 }
 
+// planAttributes builds the plan of an existing object from its configuration and the attributes' traits. Each attribute keeps its
+// prior value, changes in place, forces a replacement, or is refused. The first case that matches decides.
 func (l *lifecycle[M, P]) planAttributes(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse, holdsData bool) {
 	prior := fields(req.State.Raw)
 	planned := fields(req.Config.Raw)
@@ -103,10 +106,12 @@ func engineName(ctx context.Context, client *api.Client, spelling string) string
 	return found.Name
 }
 
+// planChange lets a changePlanner adjust or refuse the planned change of an existing object.
 func (l *lifecycle[M, P]) planChange(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
 	prior := new(M)
 	resp.Diagnostics.Append(req.State.Get(ctx, prior)...)
-	// A pending key would let a replacement pass checkCreate in a run without a refresh.
+	// The object is in the state, so its creation is over. Read deletes the pending key too, but a run without a refresh skips Read,
+	// and checkCreate accepts a replacement while the key exists.
 	l.pending(prior).forget()
 	planner, ok := any(new(M)).(changePlanner[M])
 	if !ok {
@@ -146,7 +151,7 @@ func (l *lifecycle[M, P]) checkCreate(ctx context.Context, req resource.ModifyPl
 	object := P(new(M))
 	resp.Diagnostics.Append(req.Plan.Get(ctx, object)...)
 	s, err := object.open(ctx, l.connection, &resp.Diagnostics)
-	// The same run may create the project.
+	// The same run may create the project. With a pending key, an existing object is the one that an interrupted run created.
 	if errors.Is(err, errNoProject) || l.pending(object).key() != "" {
 		return
 	}

@@ -38,7 +38,8 @@ type schedule struct {
 	Enabled       types.Bool   `tfsdk:"enabled"`
 }
 
-// create looks first, because the request would overwrite the retention of somebody else's schedule.
+// create checks that the name is free, because the same request also changes a schedule, and would overwrite somebody else's.
+// It takes over only the cluster's default schedule, or one that an interrupted run has created.
 func (c *schedule) create(ctx context.Context, s session, key *string) error {
 	_, err := c.find(ctx, s)
 	if api.IsNotFound(err) {
@@ -110,6 +111,7 @@ func (c *schedule) update(ctx context.Context, s session, prior *schedule) error
 	return c.save(ctx, s, prior, nil)
 }
 
+// save creates or changes the schedule, and then pauses or resumes it if enabled has changed.
 func (c *schedule) save(ctx context.Context, s session, prior *schedule, key *string) error {
 	params := &api.SetScheduleParams{IdempotencyKey: key}
 	saved, err := api.Decode[api.Schedule](s.SetSchedule(ctx, c.clusterID(), params, c.change(prior)))

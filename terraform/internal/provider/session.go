@@ -65,7 +65,9 @@ type InProject struct {
 
 func (p *InProject) address() string { return p.Project.ValueString() + "/" + p.name() }
 
-// open makes sure that the project is visible. Another server, or a token of another project, would report every object as not found.
+// open returns a session for the resource's project, and fills in the project's name and ID. The project is the resource's own,
+// or else the provider's, the token's only one, or "default". It must be visible to the token: another server, or a token of
+// another project, would report every object as not found.
 func (p *InProject) open(ctx context.Context, c *connection, diagnostics *diag.Diagnostics) (session, error) {
 	wanted := cmp.Or(p.ProjectID.ValueString(), p.Project.ValueString(), c.project)
 	me, err := api.Decode[api.Me](c.client.ShowMe(ctx, nil))
@@ -108,7 +110,8 @@ func (c *InCluster) open(ctx context.Context, to *connection, diagnostics *diag.
 	return c.InProject.open(ctx, to, diagnostics)
 }
 
-// findProject asks each project of the token, because the API finds a cluster only in its own project.
+// findProject sets ProjectID to the cluster's project, if it finds the cluster. It asks each project of the token,
+// because the API finds a cluster only in its own project.
 func (c *InCluster) findProject(ctx context.Context, client *api.Client) error {
 	me, err := api.Decode[api.Me](client.ShowMe(ctx, nil))
 	if err != nil {
@@ -137,7 +140,7 @@ func (c *InCluster) validate() error {
 	return nil
 }
 
-// readCluster also turns the cluster's name, which an import gives, into its ID.
+// readCluster returns the resource's cluster, and stores its ID in ClusterID, where an import may have put its name.
 func (c *InCluster) readCluster(ctx context.Context, s session) (api.Cluster, error) {
 	found, err := s.liveCluster(ctx, c.clusterID())
 	if err == nil {
@@ -151,7 +154,8 @@ var changeKinds = []string{
 	"add_node", "remove_node", "resize", "configure", "set_allow_list", "set_tls", "set_log", "set_database", "set_db_user",
 }
 
-// liveCluster waits for a creation, change or deletion, which an interrupted run may have left. A deleted cluster is not found.
+// liveCluster returns the cluster once no creation, change or deletion runs on it; an interrupted run may have left one running.
+// A deleted cluster counts as not found.
 func (s session) liveCluster(ctx context.Context, idOrName string) (api.Cluster, error) {
 	if err := s.WaitForCluster(ctx, idOrName, changeKinds...); err != nil && !api.IsNotFound(err) {
 		return api.Cluster{}, err

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/terraform-plugin-go/tftypes"
 )
 
-// spellings has, for each normalized attribute, what the server made of the value that was last applied.
+// spellings maps each normalized attribute to the server's form of the value that was last applied: the user may write 10.0.0.1,
+// and the server reports 10.0.0.1/32. It is stored in the resource's private state.
 // While the server still reports that, the state keeps the user's spelling. So the provider needs no parser for sizes, times or networks.
 type spellings map[string]string
 
@@ -32,7 +33,8 @@ func (s spellings) save(ctx context.Context, private privateState) diag.Diagnost
 	return private.SetKey(ctx, spellingsKey, encoded)
 }
 
-// learn looks only at what was just applied. Any other difference from the plan is drift.
+// learn records the server's form of each normalized attribute that the apply has just set or changed.
+// The others are skipped: a new difference in one of them is drift, not a spelling.
 func (s spellings) learn(all attributes, prior, plan, observed tftypes.Value) {
 	before := fields(prior)
 	after := fields(observed)
@@ -43,7 +45,8 @@ func (s spellings) learn(all attributes, prior, plan, observed tftypes.Value) {
 	}
 }
 
-// remember also records each key of a map, so that the drift of one setting leaves the spellings of the others.
+// remember records the server's form of one attribute. For a map it also records each entry as "name.key",
+// so that the drift of one setting leaves the spellings of the others.
 func (s spellings) remember(name string, observed tftypes.Value) {
 	s[name] = observed.String()
 	if hasKeys(observed) {
@@ -62,6 +65,7 @@ func (s spellings) restore(prior, observed tftypes.Value) tftypes.Value {
 	return s.restoreBelow("", prior, observed)
 }
 
+// restoreBelow does the work of restore for the attributes of an object, or with the prefix "name." for the entries of a map.
 func (s spellings) restoreBelow(prefix string, prior, observed tftypes.Value) tftypes.Value {
 	values := fields(observed)
 	for key, before := range fields(prior) {

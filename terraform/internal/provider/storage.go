@@ -61,7 +61,8 @@ type storage struct {
 	ReadBudget types.String `tfsdk:"read_budget"`
 }
 
-// create takes over a storage of the same name and location, such as the one that a destroy has left for its backups.
+// create adds the storage. If one with the same name and location exists, for example because a destroy has kept it,
+// create takes that one over.
 func (t *storage) create(ctx context.Context, s session, key *string) error {
 	existing := storage{InProject: t.InProject}
 	if existing.read(ctx, s) == nil && existing.identity() == t.identity() {
@@ -100,7 +101,7 @@ func (t *storage) create(ctx context.Context, s session, key *string) error {
 	return err
 }
 
-// read goes by name, which passes to a new storage when the encryption key is changed.
+// read finds the storage by name, not by ID: a change of the encryption key gives the name to a new storage.
 func (t *storage) read(ctx context.Context, s session) error {
 	found, err := api.Decode[api.Storage](s.ShowStorage(ctx, t.name(), nil))
 	if err != nil {
@@ -116,6 +117,7 @@ func (t *storage) read(ctx context.Context, s session) error {
 	return nil
 }
 
+// update always sends the region and the limits. It sends the login only if a part of it has changed, and then all of it.
 func (t *storage) update(ctx context.Context, s session, prior *storage) error {
 	body := api.PatchStorage{Region: toString(t.Region), Bandwidth: toInt64(t.Bandwidth), Parallel: toInt32(t.Parallel)}
 	body.Offsite = toBool(changed(t.Offsite, prior.Offsite))

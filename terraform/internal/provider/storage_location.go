@@ -27,6 +27,7 @@ type Location struct {
 
 const sshPort = 22
 
+// The API writes locations as s3:ENDPOINT/BUCKET/PREFIX and sftp://USER@HOST:PORT/PATH.
 var (
 	s3Location   = regexp.MustCompile(`^s3:(https?://[^/]+/?)/([^/]+)/?(.*)$`)
 	sftpLocation = regexp.MustCompile(`^sftp://([^/]+)@([^/]+):(\d+)/(.*)$`)
@@ -52,7 +53,7 @@ func locationOf(found api.Storage) Location {
 	return location
 }
 
-// identity is equal for two locations that differ only in whether their defaults are written out.
+// identity returns a string by which locations can be compared. A missing port counts as 22, and any other missing part as empty.
 func (l Location) identity() string {
 	parts := []string{fmt.Sprint(cmp.Or(l.Port.ValueInt32(), sshPort))}
 	for _, part := range []types.String{l.Kind, l.Path, l.Endpoint, l.Bucket, l.Prefix, l.Host, l.User, l.Repository} {
