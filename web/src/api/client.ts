@@ -3,23 +3,25 @@ import { heard, lost, setConnection } from './connection';
 import { ApiProblem, problemOf, Unreachable } from './problem';
 import type { paths, Plan } from './schema';
 
-/** Where somebody who is not signed in is expected; a 401 there opens nothing. */
-const AT_THE_DOOR = /\/api\/v1\/(session|welcome)/;
+/** The requests of a user who is not signed in yet. A 401 from them does not mean that the session has ended. */
+const SIGN_IN_PATHS = /\/api\/v1\/(session|welcome)/;
 
-const house: Middleware = {
+/** Adds the CSRF header, tracks whether the server answers, and throws an `ApiProblem` or `Unreachable` for every failed request. */
+const middleware: Middleware = {
   onRequest({ request }) {
-    // A header of one's own cannot be sent by a form of another site.
+    // A form on another site cannot set a custom header, so this one proves that the dashboard sent the request.
     if (request.method !== 'GET') request.headers.set('x-mainstay-csrf', '1');
     return request;
   },
   async onResponse({ request, response }) {
+    // Without Mainstay's own error format, these statuses come from a proxy that cannot reach the server.
     if ([502, 503, 504].includes(response.status) && !response.headers.get('content-type')?.includes('problem+json')) {
       lost();
       throw new Unreachable();
     }
     heard();
     if (response.ok) return undefined;
-    if (response.status === 401 && !AT_THE_DOOR.test(request.url)) setConnection({ signedOut: true });
+    if (response.status === 401 && !SIGN_IN_PATHS.test(request.url)) setConnection({ signedOut: true });
     throw await problemOf(response);
   },
   onError({ error }) {
@@ -32,33 +34,33 @@ const house: Middleware = {
 
 // `fetch` is looked up at each call, so that a test can stand in for it.
 export const api = createClient<paths>({ baseUrl: '/', fetch: (request) => globalThis.fetch(request), credentials: 'same-origin' });
-api.use(house);
+api.use(middleware);
 
 interface Answer<T> {
   data?: T;
   response: Response;
 }
 
-/** The body of an answer; anything that is not one was thrown before. */
+/** Returns the body of a response. The middleware has already thrown if the request failed. */
 export async function ask<T>(answer: Promise<Answer<T>>): Promise<T> {
   return (await answer).data as T;
 }
 
-/** The body of the answer to a request that is not a dry run. */
+/** Like `ask`, for a request that is not a dry run: the type of the result excludes `Plan`. */
 export const askResult = <T>(answer: Promise<Answer<T>>) => ask(answer) as Promise<Exclude<T, Plan>>;
 
-/** The body with its ETag, which goes back as `If-Match` with the act that rests on it. */
+/** Returns the body and its ETag. A later change sends the tag as `If-Match`, so that it fails if the object has changed since. */
 export async function askTagged<T>(answer: Promise<Answer<T>>): Promise<{ data: T; tag?: string }> {
   const { data, response } = await answer;
   return { data: data as T, tag: response.headers.get('etag') ?? undefined };
 }
 
-/** The body, and what the server warns of with it. Headers are read as Latin-1, and the sentence is UTF-8. */
+/** Returns the body and the server's warning header. The browser reads headers as Latin-1, so the warning is decoded again as UTF-8. */
 export async function askWarned<T>(answer: Promise<Answer<T>>): Promise<{ data: T; warning?: string }> {
   const { data, response } = await answer;
   const warning = response.headers.get('x-mainstay-warning');
   return { data: data as T, warning: warning ? new TextDecoder().decode(Uint8Array.from(warning, (c) => c.charCodeAt(0))) : undefined };
 }
 
-/** One for each time a dialog is opened: a double click or a retry does nothing twice. */
+/** Returns a new idempotency key. A dialog keeps one while it is open, so that a double click or a retry takes effect only once. */
 export const newKey = () => crypto.randomUUID();

@@ -1,18 +1,18 @@
 import { useSyncExternalStore } from 'react';
 
 /**
- * How the page hears from the server. `live`: events come by themselves. `polling`: the server has no
- * event stream, so lists are asked for again every few seconds, and the page says so.
+ * The state of the connection to the server. `live`: changes arrive as events. `polling`: the server has no event stream, so lists
+ * are fetched again every few seconds. `reconnecting` and `offline`: the server has not answered for 3 or for 10 seconds.
  */
 export type Link = 'connecting' | 'live' | 'polling' | 'reconnecting' | 'offline';
 
 export interface Connection {
   link: Link;
-  /** When the server was last heard. */
+  /** When the server last answered, in milliseconds since 1970. */
   heardAt: number;
-  /** Since when it is not heard. */
+  /** When the server stopped answering. It is undefined while the server answers. */
   lostAt?: number;
-  /** When it is tried again. */
+  /** When the event stream will next try to connect. */
   retryAt?: number;
   signedOut: boolean;
 }
@@ -40,7 +40,7 @@ export function useConnection(): Connection {
   return useSyncExternalStore(subscribeConnection, connection);
 }
 
-/** Acting needs a server that answers. */
+/** Whether the user can send commands, which is the case unless the link is `offline`. */
 export function useConnected(): boolean {
   return useConnection().link !== 'offline';
 }
@@ -48,16 +48,17 @@ export function useConnected(): boolean {
 const RECONNECTING_MS = 3000;
 const OFFLINE_MS = 10_000;
 let timers: ReturnType<typeof setTimeout>[] = [];
+/** The link to return to when the server answers again. */
 let mode: 'connecting' | 'live' | 'polling' = 'connecting';
 
-/** Whether events come or the page asks. */
+/** Records that the server answers, and whether the page gets events or has to poll. */
 export function setMode(to: 'live' | 'polling') {
   mode = to;
   heard();
   setConnection({ link: mode });
 }
 
-/** Each answer, good or bad, is a sign of life. */
+/** Records that the server has answered, even if with an error. This ends an outage. */
 export function heard() {
   const at = Date.now();
   if (current.lostAt !== undefined) {
@@ -65,12 +66,12 @@ export function heard() {
     timers = [];
     setConnection({ heardAt: at, lostAt: undefined, retryAt: undefined, link: mode });
   } else if (at - current.heardAt > 1000) {
-    // Ten a second would wake every listener for nothing.
+    // The time is updated at most once a second, because each update notifies every listener.
     setConnection({ heardAt: at });
   }
 }
 
-/** A moment without an answer is not told at once: most are over before anybody reads it. */
+/** Records that the server has not answered. The link changes only after a delay, because most interruptions are very short. */
 export function lost() {
   if (current.lostAt !== undefined) return;
   setConnection({ lostAt: Date.now() });

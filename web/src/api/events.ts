@@ -3,16 +3,14 @@ import { connection, heard, lost, setConnection, setMode } from './connection';
 import { apply, type Change } from './merge';
 import { read } from './sse';
 
-/**
- * One stream of changes for all tabs of the browser: HTTP/1.1 allows six connections in all. The tab that holds
- * the lock listens and tells the others.
- */
-const BACK_OFF = [1, 2, 4, 8, 15];
+/** The wait after each failure in a row. The last one repeats. */
+const BACK_OFF_SECONDS = [1, 2, 4, 8, 15];
 const GATHER_MS = 100;
-/** The server sends something at least each 15 s. */
+/** A stream that is silent for this long is dropped. The server sends something at least every 15 s. */
 const SILENCE_MS = 35_000;
 
-type Told = { kind: 'changes'; changes: Change[] } | { kind: 'reset' } | { kind: 'link'; link: 'live' | 'polling' | 'lost' | 'signed_out' };
+/** What the tab that reads the stream passes on to itself and the other tabs. After `reset`, all data must be fetched again. */
+type TabMessage = { kind: 'changes'; changes: Change[] } | { kind: 'reset' } | { kind: 'link'; link: 'live' | 'polling' | 'lost' | 'signed_out' };
 
 export interface Measurement {
   cluster?: string;
@@ -22,35 +20,41 @@ export interface Measurement {
 
 const watchers = new Set<(m: Measurement) => void>();
 
-/** Measurements go to who draws them, not into the cache. */
+/** Calls `watch` with each measurement, and returns a function that unsubscribes. Measurements do not go into the query cache. */
 export function onMeasurement(watch: (m: Measurement) => void) {
   watchers.add(watch);
   return () => watchers.delete(watch);
 }
 
-let again: (() => void) | undefined;
+/** Ends the current wait between two attempts to connect, if there is one. */
+let endPause: (() => void) | undefined;
 
-/** Tries now instead of after the back-off. */
+/** Tries to connect at once, without waiting for the end of the back-off. */
 export function reconnect() {
-  again?.();
+  endPause?.();
 }
 
+/**
+ * Keeps the project's cached queries up to date from the server's event stream, and returns a function that stops this. All tabs
+ * share one stream, because HTTP/1.1 allows only six connections to a server: the tab that holds the lock reads it, and broadcasts
+ * each message to the others. A new tab sends `who` to learn the state of the link.
+ */
 export function follow(client: QueryClient, project: string): () => void {
   const stop = new AbortController();
   const channel = new BroadcastChannel(`mainstay-events-${project}`);
   const gatherer = new Gatherer(client, project);
-  const hear = (told: Told) => {
+  const hear = (told: TabMessage) => {
     if (told.kind === 'changes') gatherer.add(told.changes);
     else if (told.kind === 'reset') void client.invalidateQueries({ queryKey: [project] });
-    else linked(client, project, told.link);
+    else updateLink(client, project, told.link);
   };
-  const tell = (told: Told) => {
+  const tell = (told: TabMessage) => {
     hear(told);
     channel.postMessage(told);
   };
-  channel.addEventListener('message', (event: MessageEvent<Told | { kind: 'who' }>) => {
+  channel.addEventListener('message', (event: MessageEvent<TabMessage | { kind: 'who' }>) => {
     if (event.data.kind === 'who') {
-      if (leading) channel.postMessage({ kind: 'link', link: connection().link === 'polling' ? 'polling' : 'live' } satisfies Told);
+      if (leading) channel.postMessage({ kind: 'link', link: connection().link === 'polling' ? 'polling' : 'live' } satisfies TabMessage);
       return;
     }
     hear(event.data);
@@ -71,22 +75,23 @@ export function follow(client: QueryClient, project: string): () => void {
   };
 }
 
-function linked(client: QueryClient, project: string, link: 'live' | 'polling' | 'lost' | 'signed_out') {
+function updateLink(client: QueryClient, project: string, link: 'live' | 'polling' | 'lost' | 'signed_out') {
   if (link === 'signed_out') setConnection({ signedOut: true });
   else if (link === 'lost') lost();
   else {
     const was = connection();
     setMode(link);
-    // What was missed is asked for once.
+    // Changes may have been missed while the link was in another state, so everything is fetched again.
     if (was.link !== link && was.link !== 'connecting') void client.invalidateQueries({ queryKey: [project] });
   }
 }
 
-async function listen(project: string, tell: (told: Told) => void, signal: AbortSignal) {
-  let last: string | undefined;
+/** Reads the stream until `signal` aborts, and connects again after each failure. If the server has no stream, it retries every minute. */
+async function listen(project: string, tell: (told: TabMessage) => void, signal: AbortSignal) {
+  let lastEventId: string | undefined;
   for (let failures = 0; !signal.aborted; ) {
-    const end = await once(project, last, tell, signal, (id) => {
-      last = id;
+    const end = await readStream(project, lastEventId, tell, signal, (id) => {
+      lastEventId = id;
       failures = 0;
     });
     if (signal.aborted) return;
@@ -96,7 +101,7 @@ async function listen(project: string, tell: (told: Told) => void, signal: Abort
       continue;
     }
     tell({ kind: 'link', link: end === 'signed_out' ? 'signed_out' : 'lost' });
-    const wait = (BACK_OFF[Math.min(failures, BACK_OFF.length - 1)] ?? 15) * 1000 * (0.8 + Math.random() * 0.4);
+    const wait = (BACK_OFF_SECONDS[Math.min(failures, BACK_OFF_SECONDS.length - 1)] ?? 15) * 1000 * (0.8 + Math.random() * 0.4);
     failures += 1;
     setConnection({ retryAt: Date.now() + wait });
     await pause(wait, signal);
@@ -105,27 +110,31 @@ async function listen(project: string, tell: (told: Told) => void, signal: Abort
 
 type End = 'closed' | 'absent' | 'signed_out' | 'failed';
 
-async function once(project: string, last: string | undefined, tell: (told: Told) => void, signal: AbortSignal, on: (id?: string) => void): Promise<End> {
+/**
+ * Reads one connection of the stream, starting after `lastEventId`, and returns why it ended. It calls `onReceived` with the newest
+ * event ID when the stream opens and for each event.
+ */
+async function readStream(project: string, lastEventId: string | undefined, tell: (told: TabMessage) => void, signal: AbortSignal, onReceived: (id?: string) => void): Promise<End> {
   const silence = new AbortController();
   const both = AbortSignal.any([signal, silence.signal]);
   let timer = setTimeout(() => silence.abort(), SILENCE_MS);
-  const sign = () => {
+  const onActivity = () => {
     clearTimeout(timer);
     timer = setTimeout(() => silence.abort(), SILENCE_MS);
     heard();
   };
   try {
     const headers: Record<string, string> = { accept: 'text/event-stream' };
-    if (last) headers['last-event-id'] = last;
+    if (lastEventId) headers['last-event-id'] = lastEventId;
     const response = await fetch(`/api/v1/events?project=${encodeURIComponent(project)}`, { headers, signal: both });
     if (response.status === 401) return 'signed_out';
     if (response.status === 404) return 'absent';
     if (!response.ok || !response.body) return 'failed';
-    sign();
-    on(last);
+    onActivity();
+    onReceived(lastEventId);
     tell({ kind: 'link', link: 'live' });
-    for await (const message of read(response.body, sign)) {
-      on(message.id ?? last);
+    for await (const message of read(response.body, onActivity)) {
+      onReceived(message.id ?? lastEventId);
       dispatch(message.event, message.data, tell);
     }
     return 'closed';
@@ -136,7 +145,7 @@ async function once(project: string, last: string | undefined, tell: (told: Told
   }
 }
 
-function dispatch(event: string, data: string, tell: (told: Told) => void) {
+function dispatch(event: string, data: string, tell: (told: TabMessage) => void) {
   if (event === 'reset') return tell({ kind: 'reset' });
   if (!data) return;
   const change = JSON.parse(data) as Change;
@@ -149,16 +158,16 @@ function pause(ms: number, signal: AbortSignal): Promise<void> {
     const done = () => {
       clearTimeout(timer);
       signal.removeEventListener('abort', done);
-      again = undefined;
+      endPause = undefined;
       resolve();
     };
     const timer = setTimeout(done, ms);
     signal.addEventListener('abort', done);
-    again = done;
+    endPause = done;
   });
 }
 
-/** Collects for a moment, then writes once; a hidden tab writes when it is shown. */
+/** Collects changes for `GATHER_MS`, and writes them to the cache together. A hidden tab keeps them until it is visible again. */
 class Gatherer {
   private waiting: Change[] = [];
   private timer: ReturnType<typeof setTimeout> | undefined;

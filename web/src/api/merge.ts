@@ -1,6 +1,6 @@
 import type { QueryClient, QueryMeta } from '@tanstack/react-query';
 
-/** What the stream brings; `noun` is one of them: `cluster`, `backup`. */
+/** An event from the server's stream. `noun` is the kind of the object in the singular, such as `cluster` or `backup`. */
 export interface Change {
   seq: number;
   noun: string;
@@ -22,7 +22,7 @@ const isPage = (data: unknown): data is Page => typeof data === 'object' && data
 const isPages = (data: unknown): data is { pages: Page[] } =>
   typeof data === 'object' && data !== null && Array.isArray((data as { pages?: unknown }).pages);
 
-/** New ones come first, as the server lists them; what is there keeps its place. */
+/** Replaces the object in `items`, or adds it at the start, where the server lists new ones. Unless it `belongs`, it is removed. */
 function put(items: Thing[], object: Thing, belongs: boolean): Thing[] {
   const at = items.findIndex((i) => i.id === object.id);
   if (!belongs) return at < 0 ? items : items.filter((i) => i.id !== object.id);
@@ -30,6 +30,7 @@ function put(items: Thing[], object: Thing, belongs: boolean): Thing[] {
   return items.with(at, object);
 }
 
+/** Applies `edit` to the items of a single page, or of each page of an infinite query. `first` is true for the first page. */
 function onPages(data: unknown, edit: (items: Thing[], first: boolean) => Thing[]): unknown {
   if (isPage(data)) return { ...data, items: edit(data.items, true) };
   if (!isPages(data)) return data;
@@ -42,8 +43,8 @@ function has(data: unknown, id: string): boolean {
 }
 
 /**
- * Writes what changed into everything that shows it: the object itself, under its id and its name, and each
- * list it is in or now belongs to. Events come in order, so the last of each object is the one that counts.
+ * Writes the changes into each cached query that shows their objects: a single object, or a list that has it or should have it. Only
+ * the last change of each object counts. A query's key is `[project, plural noun, 'one' or 'list', ...]`; see `keys.ts`.
  */
 export function apply(client: QueryClient, project: string, changes: readonly Change[]) {
   const last = new Map<string, Change>();
@@ -53,23 +54,27 @@ export function apply(client: QueryClient, project: string, changes: readonly Ch
       const [, , shape] = query.queryKey;
       const write = () => {
         if (query.state.data === undefined) return;
-        if (shape === 'one') one(client, query.queryKey, query.state.data, change);
-        else if (shape === 'list') list(client, query.queryKey, query.state.data, change, query.meta);
+        if (shape === 'one') updateObject(client, query.queryKey, query.state.data, change);
+        else if (shape === 'list') updateList(client, query.queryKey, query.state.data, change, query.meta);
       };
-      // An answer that is under way may be older than the change, and would overwrite it.
+      // A running request may return older data and overwrite the change, so the change is written again after it.
       if (query.state.fetchStatus !== 'idle') query.promise?.then(write, () => undefined);
       write();
     }
   }
 }
 
-function one(client: QueryClient, key: readonly unknown[], data: unknown, change: Change) {
+function updateObject(client: QueryClient, key: readonly unknown[], data: unknown, change: Change) {
   if ((data as Thing).id !== change.id) return;
   if (change.action === 'remove') void client.invalidateQueries({ queryKey: key });
   else client.setQueryData(key, change.object);
 }
 
-function list(client: QueryClient, key: readonly unknown[], data: unknown, change: Change, { belongs, most }: QueryMeta = {}) {
+/**
+ * Applies a change to a cached list. `belongs` says whether an object matches the list's filters, which are the fourth part of its
+ * key. A filtered list without `belongs` is fetched again. `most` limits the length of a page.
+ */
+function updateList(client: QueryClient, key: readonly unknown[], data: unknown, change: Change, { belongs, most }: QueryMeta = {}) {
   const { id, action } = change;
   if (action === 'remove') {
     if (has(data, id)) client.setQueryData(key, onPages(data, (items) => items.filter((i) => i.id !== id)));
@@ -82,12 +87,12 @@ function list(client: QueryClient, key: readonly unknown[], data: unknown, chang
     return;
   }
   const fits = belongs ? belongs(object as never) : true;
-  const there = has(data, id);
+  const isInList = has(data, id);
   client.setQueryData(
     key,
     onPages(data, (items, first) => {
-      const here = items.some((i) => i.id === id);
-      return here || (first && !there) ? put(items, object, fits).slice(0, most) : items;
+      const isOnPage = items.some((i) => i.id === id);
+      return isOnPage || (first && !isInList) ? put(items, object, fits).slice(0, most) : items;
     }),
   );
 }

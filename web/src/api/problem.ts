@@ -1,12 +1,12 @@
 import { plainText } from '~/shared/lib/messages';
 import type { Action, InstallOffer, Problem } from './schema';
 
-/** What the server said when it said no. Its `message` is plain text, with the labels of its actions in place of their commands. */
+/** An error response of the server. Its `message` is plain text, with the labels of its actions in place of their commands. */
 export class ApiProblem extends Error {
   readonly status: number;
   readonly code: string;
   readonly title: string;
-  /** The words of the server. */
+  /** The server's message as it was sent, with the commands of its actions. */
   readonly text: string;
   readonly actions?: Action[];
   /** The message, to show below a field. */
@@ -14,31 +14,31 @@ export class ApiProblem extends Error {
   readonly field?: string;
   /** Values with which the request can be repeated. */
   readonly choices?: string[];
-  /** The operation that holds the lock. */
+  /** The ID of the running operation that blocks the request. */
   readonly operation?: string;
   /** What to install before the request can succeed. */
   readonly install?: InstallOffer;
   readonly requestId?: string;
-  /** Seconds. */
+  /** How many seconds to wait before the next attempt. */
   readonly retryAfter?: number;
-  /** When it was said. */
+  /** When the response arrived. */
   readonly at = Date.now();
 
-  constructor(status: number, said: Partial<Problem>, retryAfter?: number) {
-    const text = said.detail || said.title || `The server returned HTTP status ${status}.`;
-    super(plainText(text, said.actions));
+  constructor(status: number, body: Partial<Problem>, retryAfter?: number) {
+    const text = body.detail || body.title || `The server returned HTTP status ${status}.`;
+    super(plainText(text, body.actions));
     this.name = 'ApiProblem';
     this.status = status;
-    this.code = said.code ?? 'unknown';
-    this.title = said.title ?? `HTTP ${status}`;
+    this.code = body.code ?? 'unknown';
+    this.title = body.title ?? `HTTP ${status}`;
     this.text = text;
-    this.actions = said.actions;
+    this.actions = body.actions;
     this.detail = this.message;
-    this.field = said.field ?? undefined;
-    this.choices = said.choices;
-    this.operation = said.operation ?? undefined;
-    this.install = said.install ?? undefined;
-    this.requestId = said.request_id;
+    this.field = body.field ?? undefined;
+    this.choices = body.choices;
+    this.operation = body.operation ?? undefined;
+    this.install = body.install ?? undefined;
+    this.requestId = body.request_id;
     this.retryAfter = retryAfter;
   }
 }
@@ -53,13 +53,13 @@ export class Unreachable extends Error {
 
 export async function problemOf(response: Response): Promise<ApiProblem> {
   const wait = Number(response.headers.get('retry-after'));
-  let said: Partial<Problem> = {};
+  let body: Partial<Problem> = {};
   try {
-    said = (await response.json()) as Partial<Problem>;
+    body = (await response.json()) as Partial<Problem>;
   } catch {
-    // A proxy between us and the server speaks for itself: the status has to do.
+    // The body is not JSON, for example because it is a proxy's error page. The status alone describes the problem.
   }
-  return new ApiProblem(response.status, said, Number.isFinite(wait) && wait > 0 ? wait : undefined);
+  return new ApiProblem(response.status, body, Number.isFinite(wait) && wait > 0 ? wait : undefined);
 }
 
 export function isProblem(error: unknown, status?: number): error is ApiProblem {

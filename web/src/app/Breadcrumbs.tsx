@@ -18,7 +18,7 @@ const outsideProjects = new Map([
   ['cli-login', 'Command line'],
 ]);
 
-/** project / noun / object / tab, from the address. */
+/** Builds the crumbs from a path of the form `/p/PROJECT/NOUN/OBJECT/TAB`. A page outside of projects has a single crumb. */
 function crumbs(pathname: string, project: string): Crumb[] {
   const [first, , noun, object, tab] = pathname.split('/').filter(Boolean).map(decodeURIComponent);
   if (first !== 'p') return first ? [{ text: outsideProjects.get(first) ?? first, to: pathname }] : [];
@@ -34,12 +34,13 @@ function crumbs(pathname: string, project: string): Crumb[] {
 export function Breadcrumbs({ project }: { project: string }) {
   const { pathname } = useLocation();
   const small = useMediaQuery('(max-width: 767px)') ?? false;
-  const all = crumbs(pathname, project);
-  // A deleted cluster is found by its id; people know it by its name.
-  const id = all.find((crumb) => crumb.text.startsWith('cl_'));
-  const { data: deleted } = useQuery({ ...clusterQuery(project, id?.text ?? ''), enabled: id !== undefined });
-  if (id && deleted) id.text = deleted.name;
-  const above = all.at(all.length > 3 ? -3 : -2);
+  const trail = crumbs(pathname, project);
+  // The path of a deleted cluster has its ID. The crumb shows the cluster's name instead.
+  const idCrumb = trail.find((crumb) => crumb.text.startsWith('cl_'));
+  const { data: deleted } = useQuery({ ...clusterQuery(project, idCrumb?.text ?? ''), enabled: idCrumb !== undefined });
+  if (idCrumb && deleted) idCrumb.text = deleted.name;
+  // A small screen shows only a link back to the parent. From a tab of an object, that is the list of such objects.
+  const above = trail.at(trail.length > 3 ? -3 : -2);
   if (small && above?.to === pathname) return above.text;
   if (small && above) {
     return (
@@ -54,9 +55,9 @@ export function Breadcrumbs({ project }: { project: string }) {
   return (
     <nav aria-label="Breadcrumbs">
       <ol className={classes.list}>
-        {all.map((crumb, n) => (
+        {trail.map((crumb, n) => (
           <li key={crumb.to + crumb.text} className={classes.item}>
-            {n === all.length - 1 ? (
+            {n === trail.length - 1 ? (
               <span aria-current="page">{crumb.text}</span>
             ) : (
               <Link to={crumb.to} className={classes.link}>

@@ -15,6 +15,7 @@ import { paletteStore, usePageCommands } from './palette';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
+/** Keeps the actions that match the query. In each group, those whose label matches come first. */
 const filter: SpotlightFilterFunction = (query, groups) => {
   const fits = (a: SpotlightActionData) => matches(query, [a.label ?? '', a.description ?? '', a.keywords ?? ''].flat());
   const isNamed = (a: SpotlightActionData) => Number(matches(query, [a.label ?? '']));
@@ -22,7 +23,7 @@ const filter: SpotlightFilterFunction = (query, groups) => {
   return (groups as SpotlightActionGroupData[]).map((group) => ({ ...group, actions: best(group.actions) })).filter((group) => group.actions.length > 0);
 };
 
-/** Finds names, ids and commands. A command opens its dialog; nothing acts from here. */
+/** Searches clusters, nodes and commands. A command that changes a cluster only opens its dialog. `onKeys` shows the keyboard shortcuts. */
 export function CommandPalette({ project, onKeys }: { project: string; onKeys: () => void }) {
   const { data } = useQuery(clustersQuery(project));
   const page = usePageCommands();
@@ -34,7 +35,7 @@ export function CommandPalette({ project, onKeys }: { project: string; onKeys: (
   const mayCreate = useMay('admin');
   const help = usePageHelp();
   const clusters = data?.items ?? [];
-  const cluster = (name: string, tab = '') => void navigate({ to: `/p/$project/clusters/$cluster${tab}` as '/p/$project/clusters/$cluster', params: { project, cluster: name } });
+  const openCluster = (name: string, tab = '') => void navigate({ to: `/p/$project/clusters/$cluster${tab}` as '/p/$project/clusters/$cluster', params: { project, cluster: name } });
   const go: SpotlightActionData[] = nouns.map((noun) => {
     const Icon = noun.icon;
     const open = () => void navigate({ to: `/p/$project/${noun.path}` as '/p/$project/clusters', params: { project } });
@@ -50,13 +51,13 @@ export function CommandPalette({ project, onKeys }: { project: string; onKeys: (
         keywords: [c.id, c.engine],
         description: lookOf('cluster', c.status).word,
         leftSection: <IconDatabase {...icon} />,
-        onClick: () => cluster(c.name),
+        onClick: () => openCluster(c.name),
       })),
     },
     {
       group: 'Nodes',
       actions: clusters.flatMap((c) =>
-        c.nodes.map((n) => ({ id: n.id, label: n.name, keywords: [n.id, n.address], leftSection: <IconServer {...icon} />, onClick: () => cluster(c.name, '/nodes') })),
+        c.nodes.map((n) => ({ id: n.id, label: n.name, keywords: [n.id, n.address], leftSection: <IconServer {...icon} />, onClick: () => openCluster(c.name, '/nodes') })),
       ),
     },
     {

@@ -11,16 +11,16 @@ import { usePreference } from '~/shared/lib/preferences';
 import { wall } from '~/shared/lib/time';
 import { Sentence } from '~/shared/ui/Sentence';
 
-/** The server does not answer: databases keep running, and what is seen is from then. */
+/** The banner that is shown while the server does not answer. It says since when, and counts down to the next attempt. */
 export function OfflineBar({ project }: { project: string }) {
   const { link, lostAt, retryAt } = useConnection();
   const hour12 = usePreference('hour12');
   const client = useQueryClient();
-  useBack(project);
+  useRefreshOnReconnect(project);
   const now = useNow(1000);
   if (link !== 'offline') return null;
   const wait = retryAt ? Math.max(0, Math.ceil((retryAt - now) / 1000)) : 0;
-  const again = () => {
+  const retry = () => {
     reconnect();
     void client.refetchQueries({ type: 'active' });
   };
@@ -30,7 +30,7 @@ export function OfflineBar({ project }: { project: string }) {
         tone="unknown"
         banner
         action={
-          <Button variant="default" size="compact-sm" onClick={again}>
+          <Button variant="default" size="compact-sm" onClick={retry}>
             Retry now
           </Button>
         }
@@ -42,8 +42,8 @@ export function OfflineBar({ project }: { project: string }) {
   );
 }
 
-/** When it is back: everything is asked for again, and what was missed is counted. */
-function useBack(project: string) {
+/** When the server answers again after being offline, fetches all queries again and reports how many operations were missed. */
+function useRefreshOnReconnect(project: string) {
   const { link, lostAt } = useConnection();
   const client = useQueryClient();
   const since = useRef<number>(undefined);

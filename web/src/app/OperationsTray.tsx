@@ -14,11 +14,12 @@ import { active, currentStep, progress } from '~/shared/ui/OperationBar';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import classes from './OperationsTray.module.css';
 
-/** What runs in this project, from every page. */
+/** A header button with the number of the project's running operations. It opens a drawer with them and the recently finished ones. */
 export function OperationsTray({ project }: { project: string }) {
   const [opened, setOpened] = useState(false);
   const { data } = useQuery(recentOperationsQuery(project));
   const unfinished = useQuery(activeOperationsQuery(project));
+  // Renders again each minute, so that finished operations leave the list on time.
   useNow(60_000);
   const { running, ended } = tray(merged(unfinished.data?.items ?? [], data?.items ?? []), serverNow());
   const stuck = running.filter((o) => o.status === 'stuck').length;

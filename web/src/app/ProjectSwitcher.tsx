@@ -7,11 +7,11 @@ import { meQuery } from '~/features/auth';
 import { NewProjectDialog } from '~/features/projects';
 import classes from './ProjectSwitcher.module.css';
 
-/** Which project is looked at. Changing it keeps the noun. */
+/** Shows the current project, and lets the user switch to another one. A switch stays in the same section, such as Backups. */
 export function ProjectSwitcher({ project }: { project: string }) {
   const { data: me } = useQuery(meQuery);
   const roles = me?.roles ?? [];
-  const [making, setMaking] = useState(false);
+  const [isCreating, setIsCreating] = useState(false);
   return (
     <div className={classes.place}>
       <div className={classes.brand}>
@@ -28,13 +28,13 @@ export function ProjectSwitcher({ project }: { project: string }) {
         )}
         {me?.administrator ? (
           <Tooltip label="New project">
-            <ActionIcon variant="subtle" color="gray" size={28} aria-label="New project" onClick={() => setMaking(true)}>
+            <ActionIcon variant="subtle" color="gray" size={28} aria-label="New project" onClick={() => setIsCreating(true)}>
               <IconPlus size={16} stroke={1.75} />
             </ActionIcon>
           </Tooltip>
         ) : null}
       </div>
-      {making ? <NewProjectDialog taken={roles.map((r) => r.project)} onClose={() => setMaking(false)} /> : null}
+      {isCreating ? <NewProjectDialog taken={roles.map((r) => r.project)} onClose={() => setIsCreating(false)} /> : null}
     </div>
   );
 }
@@ -46,6 +46,7 @@ function Chooser({ project, roles }: { project: string; roles: readonly { projec
   const { pathname } = useLocation();
   const choose = (to: string) => {
     combobox.closeDropdown();
+    // The path is `/p/PROJECT/NOUN/...`.
     const noun = pathname.split('/')[3] ?? 'clusters';
     void navigate({ to: `/p/$project/${noun}` as '/p/$project/clusters', params: { project: to } });
   };

@@ -25,13 +25,13 @@ import { UserMenu } from './UserMenu';
 import { useWatch } from './useWatch';
 import classes from './Shell.module.css';
 
-/** What stands around every page. */
+/** The frame around every page: header, navigation and global dialogs. It provides the user's role in the project as `StandingContext`. */
 export function Shell() {
   const { project = 'default' } = useParams({ strict: false });
   const { data: me } = useQuery(meQuery);
   const [menu, { toggle, close }] = useDisclosure(false);
   const wide = useMediaQuery('(min-width: 992px)', true);
-  const [help, setHelp] = useState(false);
+  const [showsKeys, setShowsKeys] = useState(false);
   const { pathname } = useLocation();
   useStream(project);
   useWatch(project);
@@ -66,7 +66,7 @@ export function Shell() {
             <LiveIndicator />
             <OperationsTray project={project} />
             {wide ? <HelpButton /> : null}
-            <UserMenu onKeys={() => setHelp(true)} />
+            <UserMenu onKeys={() => setShowsKeys(true)} />
           </Group>
         </AppShell.Header>
         <AppShell.Navbar className={classes.navbar} aria-label="Main">
@@ -81,14 +81,14 @@ export function Shell() {
           </div>
         </AppShell.Main>
       </AppShell>
-      <CommandPalette project={project} onKeys={() => setHelp(true)} />
-      <KeysHelp opened={help} onClose={() => setHelp(false)} onOpen={() => setHelp(true)} project={project} />
+      <CommandPalette project={project} onKeys={() => setShowsKeys(true)} />
+      <KeysHelp opened={showsKeys} onClose={() => setShowsKeys(false)} onOpen={() => setShowsKeys(true)} project={project} />
       <SignInAgain />
     </StandingContext>
   );
 }
 
-/** A narrow header has no room for it. The user menu has the same link. */
+/** Opens the manual for this page. A narrow header leaves it out, as the user menu has the same link. */
 function HelpButton() {
   return (
     <ActionIcon component="a" href={usePageHelp()} target="_blank" variant="subtle" color="gray" size={36} aria-label="Help for this page" title="Help for this page">
@@ -97,7 +97,7 @@ function HelpButton() {
   );
 }
 
-/** The stream of the project that is looked at; where the page was left off is kept for the next visit. */
+/** Follows the project's event stream, and remembers the project for the user's next visit. */
 function useStream(project: string) {
   const client = useQueryClient();
   useEffect(() => {

@@ -1,30 +1,31 @@
 import type { AllowEntry } from '~/api/schema';
 
-/** An address as its bits, of 4 or 16 bytes; or nothing, where it is none. */
+/** Parses an IP address or a CIDR range into its 4 or 16 bytes and its prefix length. Returns `undefined` if the text is invalid. */
 export function parse(text: string): { bytes: number[]; prefix: number } | undefined {
-  // An IPv4 address that is written as an IPv6 one is the IPv4 one.
+  // An IPv4-mapped address, such as ::ffff:192.0.2.1, counts as the IPv4 address.
   const plain = text.trim().replace(/^::ffff:(?=\d+\.\d+\.\d+\.\d+$)/i, '');
   const [address = '', length, more] = plain.split('/');
   if (more !== undefined) return undefined;
-  const bytes = address.includes(':') ? six(address) : four(address);
+  const bytes = address.includes(':') ? parseIpv6(address) : parseIpv4(address);
   if (!bytes) return undefined;
-  const most = bytes.length * 8;
-  if (length === undefined) return { bytes, prefix: most };
-  if (!/^\d{1,3}$/.test(length) || Number(length) > most) return undefined;
+  const maxPrefix = bytes.length * 8;
+  if (length === undefined) return { bytes, prefix: maxPrefix };
+  if (!/^\d{1,3}$/.test(length) || Number(length) > maxPrefix) return undefined;
   return { bytes, prefix: Number(length) };
 }
 
-function four(text: string): number[] | undefined {
+function parseIpv4(text: string): number[] | undefined {
   const parts = text.split('.');
   if (parts.length !== 4 || !parts.every((p) => /^(0|[1-9]\d{0,2})$/.test(p) && Number(p) < 256)) return undefined;
   return parts.map(Number);
 }
 
-function six(text: string): number[] | undefined {
+function parseIpv6(text: string): number[] | undefined {
   const halves = text.split('::');
   if (halves.length > 2) return undefined;
   const words = (half: string) => (half === '' ? [] : half.split(':'));
   const [head, tail] = [words(halves[0] ?? ''), words(halves[1] ?? '')];
+  // An address has eight groups. `::` stands for one or more groups of zeros.
   const missing = 8 - head.length - tail.length;
   if (halves.length === 1 ? missing !== 0 : missing < 1) return undefined;
   const all = [...head, ...Array<string>(Math.max(0, missing)).fill('0'), ...tail];
@@ -32,13 +33,14 @@ function six(text: string): number[] | undefined {
   return all.flatMap((w) => [Number.parseInt(w, 16) >> 8, Number.parseInt(w, 16) & 255]);
 }
 
-/** Whether a list lets an address in; an empty one lets everybody. */
+/** Whether the allow-list admits the address. An empty list admits all, and an address that cannot be parsed counts as admitted. */
 export function allows(list: readonly AllowEntry[], address: string): boolean {
-  const who = parse(address);
-  if (!who) return true;
-  return list.length === 0 || list.some((e) => inside(e.cidr, who.bytes));
+  const client = parse(address);
+  if (!client) return true;
+  return list.length === 0 || list.some((e) => inside(e.cidr, client.bytes));
 }
 
+/** Whether the address is in the range. An IPv4 address is never in an IPv6 range, nor the reverse. */
 function inside(cidr: string, bytes: readonly number[]): boolean {
   const range = parse(cidr);
   if (range?.bytes.length !== bytes.length) return false;
@@ -54,7 +56,7 @@ const itemsOf = (text: string): string[] => [...new Set(text.split(/[\s,;]+/).fi
 /** The addresses of a typed list that the allow-list does not have yet. */
 export const newAddresses = (text: string, list: readonly AllowEntry[]): string[] => itemsOf(text).filter((cidr) => !list.some((e) => e.cidr === cidr));
 
-/** Why a typed list cannot be added, or nothing. */
+/** Returns why the typed addresses cannot be added, or `undefined` if they can. */
 export function entryFault(text: string, list: readonly AllowEntry[]): string | undefined {
   const items = itemsOf(text);
   const wrong = items.find((item) => !parse(item));
@@ -65,7 +67,7 @@ export function entryFault(text: string, list: readonly AllowEntry[]): string | 
 export interface Changes {
   added: AllowEntry[];
   removed: AllowEntry[];
-  /** A note that is another now. */
+  /** The entries whose note has changed. */
   noted: AllowEntry[];
 }
 
@@ -78,4 +80,5 @@ export function changes(before: readonly AllowEntry[], after: readonly AllowEntr
   };
 }
 
+/** Counts the added, removed and changed entries. */
 export const howMany = (c: Changes): number => c.added.length + c.removed.length + c.noted.length;

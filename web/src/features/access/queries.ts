@@ -4,6 +4,7 @@ import { keys } from '~/api/keys';
 import type { AllowEntry, Operation, Plan } from '~/api/schema';
 import { began } from '~/features/operations';
 
+/** The allow-list with its ETag as `tag`. `useSetAllowList` sends the tag back, and fails if somebody else has changed the list. */
 export const allowListQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'allow-list'),
@@ -14,6 +15,7 @@ export const allowListQuery = (project: string, cluster: string) =>
     staleTime: 0,
   });
 
+/** A dry run of setting the allow-list. */
 export const allowPlanQuery = (project: string, cluster: string, list: readonly AllowEntry[]) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', cluster, 'allow-plan', { list }),
@@ -47,6 +49,7 @@ export const tlsQuery = (project: string, cluster: string) =>
     staleTime: 0,
   });
 
+/** A dry run of changing whether TLS is required. */
 export const tlsPlanQuery = (project: string, cluster: string, requireTls: boolean) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', cluster, 'tls-plan', { requireTls }),

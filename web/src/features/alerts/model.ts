@@ -4,7 +4,7 @@ import { nameWrong } from '~/shared/lib/name';
 import { OUTAGES } from '~/shared/lib/outages';
 import { unknownLook, type Look } from '~/shared/lib/statuses';
 
-/** An alert that somebody has seen is still an alert. */
+/** Returns the badge of an alert. An acknowledged alert stays a warning until it is resolved. */
 export function alertLook(a: Pick<Alert, 'kind' | 'state' | 'acknowledged_at'>): Look {
   if (a.state === 'cleared') return { word: 'Resolved', tone: 'idle', icon: IconCircleCheck };
   if (a.state !== 'open') return unknownLook(a.state);
@@ -62,13 +62,14 @@ const kinds: Record<string, string> = {
   known_password: 'Publicly known password',
 };
 
+/** Returns the title of a kind of alert. A kind that is not listed above gets its name with spaces. */
 export function alertKind(kind: string): string {
   if (Object.hasOwn(kinds, kind)) return kinds[kind] ?? kind;
   const words = kind.replaceAll('_', ' ');
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** What a notifier can pass on, in the order people ask for it. */
+/** The events that a notification channel can send, in the order in which they are offered. */
 export const events: readonly { value: string; label: string }[] = [
   { value: 'backup_failed', label: 'Backup failed' },
   { value: 'backup_partial', label: 'Backup partial' },
@@ -86,7 +87,7 @@ export const events: readonly { value: string; label: string }[] = [
   { value: 'storage_unwell', label: 'Storage unhealthy' },
 ];
 
-/** A channel with one of these has no other event. */
+/** The three values below are presets. A channel that has one of them has no other event. */
 export const PROBLEMS = 'problems';
 export const ALL = 'all';
 export const HEARTBEAT = 'heartbeat';
@@ -99,7 +100,7 @@ export function eventsText(chosen: readonly string[]): string {
   return chosen.map((e) => events.find((known) => known.value === e)?.label ?? alertKind(e)).join(', ');
 }
 
-/** Whether it does what it is there for. */
+/** Returns the badge that shows whether a channel delivers its messages. */
 export function notifierLook(n: Pick<Notifier, 'enabled' | 'failing_since' | 'last_delivered_at'>): Look {
   if (!n.enabled) return { word: 'Off', tone: 'idle', icon: IconPlayerPause };
   if (n.failing_since) return { word: 'Failing', tone: 'bad', icon: IconCircleX };
@@ -132,11 +133,12 @@ export interface NotifierDraft {
   events: string[];
 }
 
-/** 160 random bits. */
+/** Returns a signing secret for a webhook: 160 random bits in hexadecimal. */
 export const generateSecret = (): string => Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 export const emptyNotifier: NotifierDraft = { kind: 'webhook', name: '', url: '', secret: '', smtp: '', from: '', to: '', username: '', password: '', events: [PROBLEMS] };
 
+/** Returns an error message for each invalid field of the draft. */
 export function notifierFaults(d: NotifierDraft): Partial<Record<keyof NotifierDraft, string>> {
   const out: ReturnType<typeof notifierFaults> = {};
   const name = nameWrong(d.name);

@@ -52,25 +52,26 @@ export const notifiersQuery = (project: string) =>
     refetchInterval: pace(10_000),
   });
 
-function useChanged(project: string) {
+function useRefreshNotifiers(project: string) {
   const client = useQueryClient();
   return () => client.invalidateQueries({ queryKey: keys.all(project, 'notifiers') });
 }
 
 export function useAddNotifier(project: string) {
-  const onSuccess = useChanged(project);
+  const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AddNotifier }) => ask(api.POST('/api/v1/notifiers', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
     onSuccess,
   });
 }
 
+/** Fetches the channel's current ETag, to send as `If-Match` with a change. */
 async function tagOf(project: string, id: string) {
   return (await askTagged(api.GET('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project } } }))).tag;
 }
 
 export function usePatchNotifier(project: string, id: string) {
-  const onSuccess = useChanged(project);
+  const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: async (body: PatchNotifier) =>
       ask(api.PATCH('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project }, header: { 'If-Match': await tagOf(project, id) } }, body })),
@@ -79,12 +80,12 @@ export function usePatchNotifier(project: string, id: string) {
 }
 
 export function useTestNotifier(project: string, id: string) {
-  const onSettled = useChanged(project);
+  const onSettled = useRefreshNotifiers(project);
   return useMutation({ mutationFn: () => ask(api.POST('/api/v1/notifiers/{id}/test', { params: { path: { id }, query: { project } } })), onSettled });
 }
 
 export function useRemoveNotifier(project: string, id: string) {
-  const onSuccess = useChanged(project);
+  const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: async () => ask(api.DELETE('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project }, header: { 'If-Match': await tagOf(project, id) } } })),
     onSuccess,

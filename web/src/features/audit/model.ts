@@ -4,7 +4,7 @@ import type { Look } from '~/shared/lib/statuses';
 import { lookOf } from '~/shared/lib/statuses';
 import type { AuditSearch } from './search';
 
-/** How an act ended. A refused one is shown as loud as a failed one: somebody tried. */
+/** Returns the badge of an entry's result. A refusal stands out most, because somebody tried what was not allowed. */
 export function resultLook(result: string): Look {
   if (result === 'done') return { word: 'Done', tone: 'idle', icon: IconCircleCheck };
   if (result === 'refused') return { word: 'Refused', tone: 'bad', icon: IconBan };
@@ -25,7 +25,7 @@ const actions: Record<string, string> = {
   useStorage: 'Add storage to cluster',
 };
 
-/** `setSchedule` reads "Set schedule". */
+/** Turns the name of an API action into a title: `setSchedule` becomes "Set schedule". */
 export function actionTitle(action: string): string {
   if (Object.hasOwn(actions, action)) return actions[action] ?? action;
   const words = action
@@ -43,7 +43,7 @@ export function actionTitle(action: string): string {
 
 export const objectKindTitle = (kind: string): string => (kind === 'notifier' ? 'notification channel' : kind.replaceAll('_', ' '));
 
-/** Days of the reader as the moments that the server wants. */
+/** Turns the filter's dates, in the browser's time zone, into the API's timestamps. The day `until` is included. */
 export function span(s: Pick<AuditSearch, 'from' | 'until'>): { since?: string; until?: string } {
   const start = (day: string) => new Date(`${day}T00:00:00`);
   return {

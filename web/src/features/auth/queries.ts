@@ -7,14 +7,17 @@ import { tellSession } from '~/api/session';
 import { asSentence } from '~/shared/lib/messages';
 import { setDrift } from '~/shared/lib/now';
 
-/** Who asks, and the role in each project. Not a project's: it outlives a change of project. */
+/**
+ * The signed-in user, with the role in each project. Its key has no project, so it stays cached when the project changes. Each fetch
+ * also marks the user as signed in, and measures the difference between the server's clock and the browser's.
+ */
 export const meQuery = queryOptions({
   queryKey: ['me'],
   queryFn: async () => {
     const sent = Date.now();
     const me = await ask(api.GET('/api/v1/me'));
     setConnection({ signedOut: false });
-    // Half of the way there and back is the best guess at what the server's clock says now.
+    // The server is assumed to have read its clock halfway between the request and the response.
     setDrift(Date.parse(me.server_time) - (sent + Date.now()) / 2);
     return me;
   },
@@ -34,7 +37,7 @@ export function useSignIn() {
   });
 }
 
-/** The answer holds the secret: it is not kept when the form closes. */
+/** Starts the setup of a second factor during sign-in. The response has the secret, so it is not cached after the form closes. */
 export function useSetUpAtSignIn() {
   return useMutation({ gcTime: 0, mutationFn: (body: { user: string; password: string }) => ask(api.POST('/api/v1/session/second-factor', { body })) });
 }
@@ -42,7 +45,7 @@ export function useSetUpAtSignIn() {
 export function useSignOut() {
   const client = useQueryClient();
   return useMutation({
-    /** `leave` goes to where nobody has to be signed in: a page that is still there asks for all that it lost. */
+    /** `leave` navigates to a public page. It runs before the cache is cleared, or the current page would fetch its data again. */
     mutationFn: async (leave: () => Promise<void>) => {
       await ask(api.DELETE('/api/v1/session')).catch((error: unknown) => {
         if (!isProblem(error, 401)) throw error;
@@ -57,10 +60,12 @@ export function useSignOut() {
   });
 }
 
+/** Looks up what a one-time link is for, without using it. */
 export function useLinkLook() {
   return useMutation({ mutationFn: (token: string) => ask(api.POST('/api/v1/welcome/look', { body: { token } })) });
 }
 
+/** Uses a one-time link to create a user, join a project or set a password. */
 export function useAcceptLink() {
   const client = useQueryClient();
   return useMutation({

@@ -22,7 +22,7 @@ export const backupKind = (kind: string): string => (Object.hasOwn(kinds, kind) 
 /** A backup that Mainstay made by itself has the kind `scheduled` too, but no schedule. */
 export const kindOf = (b: Backup): string => (b.kind === 'scheduled' && !b.schedule ? 'Automatic' : backupKind(b.kind));
 
-/** Names of the checks that the server makes; one that is not listed reads as it is called. */
+/** The titles of the server's checks. A check that is not listed gets its name with spaces. */
 const checks: Record<string, string> = {
   source_read: 'Read from the cluster',
   read_back: 'Read back from the storage',
@@ -34,6 +34,7 @@ export function checkTitle(name: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
+/** Returns the bytes that the backup added to all its storages, or `undefined` if no copy reports any. */
 export function addedBytes(b: Backup): number | undefined {
   const known = b.copies.map((c) => c.added_bytes).filter((n) => n !== null && n !== undefined);
   return known.length > 0 ? known.reduce((sum, n) => sum + n, 0) : undefined;
@@ -44,36 +45,37 @@ export function tookSeconds(b: Backup): number | undefined {
   return start === undefined || end === undefined ? undefined : (end - start) / 1000;
 }
 
-/** Something can be brought back from it: a completed one, or a partial one with a whole copy. */
+/** Whether the backup can be restored: it is completed or partial, and has a completed copy. */
 export function restorable(b: Backup): boolean {
   return (b.status === 'completed' || b.status === 'partial') && b.copies.some((c) => c.status === 'completed');
 }
 
-/** Why nothing can be done with it, where that is so. */
+/** Returns why the backup cannot be used, or `undefined` if it is restorable. */
 export function unusable(b: Backup): string | undefined {
   if (restorable(b)) return undefined;
   return b.status === 'running' ? 'The backup is still running.' : `The backup’s status is “${lookOf('backup', statusOf(b)).word.toLowerCase()}”.`;
 }
 
-/** The tone counts too: what is suspicious is not good. */
+/** Whether the backup counts as good: it is completed, and its verification (`proof`) is neither suspicious nor unknown. */
 export const sound = (b: Backup): boolean => b.status === 'completed' && ['idle', 'good'].includes(lookOf('proof', b.proof).tone);
 
+/** Whether the backup is scheduled for deletion, which can be cancelled until `deleting_until`. */
 export const isGoing = (b: Backup): boolean => b.status === 'deleting' && Boolean(b.deleting_until);
 
-/** A copy went, or goes, on purpose: that it is not there says nothing against its backup. */
+/** Whether the copy is or was deleted on purpose, so that its absence is no fault of the backup. */
 export const isLetGo = (c: BackupCopy): boolean => c.status === 'deleting' || c.status === 'expired';
 
-/** Single copies are announced, their backup stays: they can be kept too. */
+/** Whether some copies are scheduled for deletion, which can still be cancelled, while the backup itself stays. */
 export const copiesGoing = (b: Backup): boolean => !isGoing(b) && b.copies.some((c) => c.status === 'deleting' && Boolean(c.deleting_until));
 
-/** Where something of it lies, or should. */
+/** Returns the storages of the backup's copies, except those that have expired. */
 export const placesOf = (b: Backup): string[] => b.copies.filter((c) => c.status !== 'expired').map((c) => c.storage);
 
-/** How long one copy stays, where that is not simply as long as its backup. */
+/** The retention of one copy, if it differs from that of its backup. */
 export type Stay =
-  /** It went, or is kept though its time is over: the server says why. */
+  /** The copy was deleted, or is kept past its retention period. `why` is the server's reason. */
   | { is: 'gone' | 'kept'; why: string }
-  /** Announced; until then it can be kept. */
+  /** The copy is scheduled for deletion, which can be cancelled until `until`. */
   | { is: 'going'; until?: string }
   | { is: 'until'; until: string };
 
@@ -84,29 +86,29 @@ export function stayOf(c: BackupCopy): Stay | undefined {
   return c.expires_at ? { is: 'until', until: c.expires_at } : undefined;
 }
 
-/** What stands for a copy where there is no room: "local: completed". */
+/** Returns a short label for a copy, such as "local: completed", with its error if it has one. */
 export function copyName(c: BackupCopy): string {
   const word = lookOf('copy', c.status).word.toLowerCase();
   if (c.status === 'expired') return `${c.storage}: ${word}, retention period ended`;
   return `${c.storage}: ${word}${c.error && !isLetGo(c) ? `, ${plainText(c.error, c.error_actions)}` : ''}`;
 }
 
-/** Why it did not work, in one line: its own error, else that of a copy. */
+/** Returns the backup's error in one line, or else that of its first failed copy. */
 export function trouble(b: Backup): string | undefined {
   if (b.error || b.cancelled) return errorOf(b);
   const bad = b.copies.find((c) => c.error && !isLetGo(c));
   return bad ? plainText(`${bad.storage}: ${bad.error}`, bad.error_actions) : undefined;
 }
 
-/** The rule comes without its time, which has its own column. */
+/** Returns why the backup is kept. It prefers the bare retention rule, because the expiry time is shown separately. */
 export function keptBecause(b: Backup): string {
   return b.keep_rule ? plainText(b.keep_rule) : plainText(b.keep_reason, b.keep_reason_actions);
 }
 
-/** Of when its data is; until that is known, when it was begun. */
+/** Returns the time of the backup's data, or its start while that is not known. */
 export const asOf = (b: Backup): string => b.data_as_of ?? b.created_at;
 
-/** What stands for a backup in a sentence: "03:14 today (drilled)". */
+/** Names a backup in a sentence by its time, followed by its verification or status in parentheses. */
 export function nameOf(b: Backup, now: number, clock: Clock = {}): string {
   const at = parse(asOf(b));
   const proof = b.status === 'completed' ? lookOf('proof', b.proof).word.toLowerCase() : lookOf('backup', statusOf(b)).word.toLowerCase();
@@ -115,7 +117,7 @@ export function nameOf(b: Backup, now: number, clock: Clock = {}): string {
 
 export function filteredBackups(all: readonly Backup[], s: BackupsSearch): Backup[] {
   const q = s.q?.toLowerCase();
-  // Days are the reader's.
+  // The dates are in the browser's time zone, and the day `until` is included.
   const from = s.from ? new Date(`${s.from}T00:00:00`).getTime() : undefined;
   const until = s.until ? new Date(`${s.until}T00:00:00`).getTime() + 86_400_000 : undefined;
   return all.filter((b) => {
@@ -142,6 +144,7 @@ export const lacksBackup = (loaded: readonly Backup[], wanted = 'newest'): boole
 
 export type DayState = 'good' | 'partial' | 'failed' | 'running' | 'none' | 'unknown';
 
+/** One cluster's backups of one day, in the `DayStrip`. */
 export interface Cell {
   /** Midnight in the reader's zone. */
   day: number;
@@ -151,10 +154,11 @@ export interface Cell {
   hasMore?: boolean;
 }
 
+/** One cluster's row in the `DayStrip`. */
 export interface Lane {
   cluster: string;
   cells: Cell[];
-  /** Whether a good one is among the days. */
+  /** Whether any of the days has a good backup. */
   good: boolean;
 }
 
@@ -174,7 +178,10 @@ function stateOf(backups: readonly Backup[], hasMore: boolean): DayState {
   return backups.some((b) => statusOf(b) === 'failed') ? 'failed' : 'none';
 }
 
-/** A row a cluster, a cell a day; who has no good one comes first. `all` lacks nothing after the time `knownAfter`. */
+/**
+ * Returns a lane for each cluster, with a cell for each day. Clusters without a good backup come first. `all` must have every backup
+ * after the time `knownAfter`; earlier days may have more.
+ */
 export function lanes(clusters: readonly string[], all: readonly Backup[], now: number, days = 14, knownAfter = -Infinity): Lane[] {
   const starts = lastDays(now, days);
   // One pass over all of them: there may be ten thousand, and hundreds of clusters.
@@ -184,7 +191,7 @@ export function lanes(clusters: readonly string[], all: readonly Backup[], now: 
     const day = starts.findLastIndex((start) => at >= start);
     if (day >= 0 && b.status !== 'deleting' && b.status !== 'expired') byDay.get(b.cluster)?.[day]?.push(b);
   }
-  const made = clusters.map((cluster): Lane => {
+  const unsorted = clusters.map((cluster): Lane => {
     const cells = starts.map((day, n): Cell => {
       const backups = byDay.get(cluster)?.[n] ?? [];
       const hasMore = day <= knownAfter;
@@ -192,10 +199,10 @@ export function lanes(clusters: readonly string[], all: readonly Backup[], now: 
     });
     return { cluster, cells, good: cells.some((c) => c.state === 'good') };
   });
-  return made.toSorted((a, b) => Number(a.good) - Number(b.good) || a.cluster.localeCompare(b.cluster));
+  return unsorted.toSorted((a, b) => Number(a.good) - Number(b.good) || a.cluster.localeCompare(b.cluster));
 }
 
-/** "2 good, 1 failed", for who does not see the cell. */
+/** Describes a cell for its tooltip and for screen readers, such as "2 good, 1 failed". */
 export function cellSentence(cell: Cell): string {
   if (cell.backups.length === 0) return cell.hasMore ? 'not loaded' : 'no backup';
   const good = cell.backups.filter(sound).length;
@@ -207,7 +214,7 @@ export function cellSentence(cell: Cell): string {
   return [...(good > 0 ? [`${good} good`] : []), ...[...rest].map(([word, n]) => `${n} ${word}`), ...(cell.hasMore ? ['earlier backups not loaded'] : [])].join(', ');
 }
 
-/** What a deletion leaves: "This is the last good backup." */
+/** Says how many good backups of the cluster remain if `b` is deleted. `hasMore` means that `all` is not the complete list. */
 export function whatIsLeft(b: Backup, all: readonly Backup[], hasMore = false): string {
   const others = all.filter((x) => x.id !== b.id && x.cluster === b.cluster && sound(x)).length;
   if (!sound(b)) return 'This backup failed, is incomplete or is suspicious.';

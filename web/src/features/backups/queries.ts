@@ -9,7 +9,7 @@ import { serverNow } from '~/shared/lib/now';
 
 const NOUN = 'backups';
 
-/** All there are of a cluster, the newest first: up to 200 at once, older ones by page. */
+/** All backups of a cluster, newest first, in pages of 200. */
 export const backupsOfQuery = (project: string, cluster: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { cluster }),
@@ -27,7 +27,7 @@ interface Filters {
   cluster?: string;
 }
 
-/** Those of a whole project. */
+/** The backups of a whole project, newest first, in pages of 100. */
 export const allBackupsQuery = (project: string, filters: Filters = {}) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { all: true, ...filters }),
@@ -65,19 +65,19 @@ export interface ByHandCommands {
   error?: string | null;
 }
 
-/** Servers say them for each copy; older ones for the first alone. */
+/** The commands that restore each copy without Mainstay. An older server returns them only for the first copy. */
 export const commandsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'commands'),
     queryFn: async (): Promise<ByHandCommands[]> => {
-      const said = await ask(api.GET('/api/v1/backups/{id}/commands', { params: { path: { id }, query: { project } } }));
-      const { copies } = said;
-      return copies && copies.length > 0 ? copies : [{ commands: said.commands }];
+      const body = await ask(api.GET('/api/v1/backups/{id}/commands', { params: { path: { id }, query: { project } } }));
+      const { copies } = body;
+      return copies && copies.length > 0 ? copies : [{ commands: body.commands }];
     },
     retry: false,
   });
 
-/** How a person restores the backup of an attached cluster. */
+/** The manual steps that restore the backup of an attached cluster. */
 export const stepsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'steps'),
@@ -85,6 +85,7 @@ export const stepsQuery = (project: string, id: string) =>
     retry: false,
   });
 
+/** The operations on a backup. `drill` is a restore test. */
 export type BackupVerb = 'verify' | 'drill' | 'delete' | 'copy';
 
 interface Act {
@@ -94,15 +95,17 @@ interface Act {
   storage?: string;
 }
 
-function send({ project, id, verb, storage = '' }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
-  const query = dry ? { project, dry_run: 'true' } : { project };
+/** Starts the operation, or returns its plan in a dry run. `key` is the idempotency key, and `tag` the backup's ETag. */
+function send({ project, id, verb, storage = '' }: Act, isDryRun: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+  const query = isDryRun ? { project, dry_run: 'true' } : { project };
   const path = { id };
   const header = { ...(tag ? { 'If-Match': tag } : {}), ...(key ? { 'Idempotency-Key': key } : {}) };
-  if (verb === 'delete') return ask(api.DELETE('/api/v1/backups/{id}', { params: { path, query, header }, body: dry ? {} : { confirm: id } }));
+  if (verb === 'delete') return ask(api.DELETE('/api/v1/backups/{id}', { params: { path, query, header }, body: isDryRun ? {} : { confirm: id } }));
   if (verb === 'copy') return ask(api.POST('/api/v1/backups/{id}/copies', { params: { path, query, header }, body: { storage } }));
   return ask(api.POST(`/api/v1/backups/{id}/${verb}`, { params: { path, query, header } }));
 }
 
+/** A dry run of the operation, with the backup's ETag. `useBackupAct` sends the tag back, and fails if the backup has changed since. */
 export const backupPlanQuery = (act: Act) =>
   queryOptions({
     queryKey: keys.plan(act.project, NOUN, act.id, 'plan', { ...act }),
@@ -127,7 +130,7 @@ export function useBackupAct(act: Act) {
   });
 }
 
-/** What is done at once, without an operation. */
+/** Pins or unpins a backup, or cancels its deletion. These take effect at once, without an operation. */
 export function useMark(project: string) {
   const client = useQueryClient();
   return useMutation({
@@ -137,17 +140,17 @@ export function useMark(project: string) {
   });
 }
 
-/** The browser fetches it by itself: a file of many GB does not go through the page. */
+/** The URL of a backup's download. The browser fetches it directly, because the file may be too large for the page's memory. */
 export const downloadAddress = (project: string, id: string): string => `/api/v1/backups/${encodeURIComponent(id)}/download?project=${encodeURIComponent(project)}`;
 
-/** A backup or a point in time, of which single tables are wanted. */
+/** The backup or the point in time whose tables the user browses. */
 export interface Browsed {
   cluster: string;
   engine: string;
   when: { backup: string } | { until: string; from_cluster: string };
 }
 
-/** Runs a backup as a temporary instance for half an hour. What is asked of it names this operation. */
+/** Runs a backup as a temporary instance for half an hour. The `id` in the requests below is that of the returned operation. */
 export function useOpenBackup(project: string, body: Browsed['when']) {
   const client = useQueryClient();
   return useMutation({
@@ -156,7 +159,7 @@ export function useOpenBackup(project: string, body: Browsed['when']) {
   });
 }
 
-/** A large instance may take longer to start than one request waits. */
+/** The tables of an opened backup. It retries, because a large instance may take longer to start than one request waits. */
 export const contentsQuery = (project: string, id: string, database: string | undefined, isOpen: boolean) =>
   queryOptions({
     queryKey: keys.part(project, 'opened-backups', id, 'contents', { database }),
@@ -179,6 +182,7 @@ export const exportAddress = (project: string, id: string, name: string, databas
   return `/api/v1/opened-backups/${encodeURIComponent(id)}/file?${query}`;
 };
 
+/** A dry run of copying a table from a backup into a cluster. It waits until the form `isComplete`. */
 export const extractPlanQuery = (project: string, body: ExtractRequest, isComplete: boolean) =>
   queryOptions({
     queryKey: keys.plan(project, 'restores', 'extract', 'plan', { ...body }),

@@ -14,6 +14,7 @@ export const deletedClustersQuery = (project: string) =>
     meta: { belongs: () => true },
   });
 
+/** The backups that are being deleted, or are scheduled for deletion. */
 export const goingBackupsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'backups', { going: true }),
@@ -22,7 +23,10 @@ export const goingBackupsQuery = (project: string) =>
     meta: { belongs: (b: Backup) => b.status === 'deleting' },
   });
 
-/** Deleted ones are known by id: their name may be another's by now. */
+/**
+ * A dry run of restoring a deleted cluster, under the new name `as` unless that is empty. It takes the cluster's ID, because another
+ * cluster may have its name by now.
+ */
 export const undeletePlanQuery = (project: string, id: string, as: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'undelete', { as }),
@@ -44,6 +48,7 @@ export function useUndelete(project: string, id: string) {
   });
 }
 
+/** A dry run of deleting a cluster permanently, with the ETag that `usePurge` sends back. */
 export const purgePlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'purge'),
@@ -68,6 +73,7 @@ export function usePurge(project: string, cluster: Cluster) {
   });
 }
 
+/** Cancels the deletion of a backup. */
 export function useKeep(project: string) {
   const client = useQueryClient();
   return useMutation({

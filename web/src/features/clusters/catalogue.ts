@@ -4,7 +4,7 @@ import { engineBytes } from '~/shared/lib/bytes';
 import type { CreateSearch } from '~/search';
 import { hasPostgresVersion, modeTitle } from './model';
 
-/** In the order in which they are shown. */
+/** The titles of the engines' categories, in the order in which they are shown. */
 const CATEGORIES: EnumTable<EngineCategory, string> = {
   databases: 'Databases',
   caches: 'Caches',
@@ -18,14 +18,14 @@ const isKnown = (category: string): category is Known<EngineCategory> => Object.
 
 export const categoryTitle = (category: string): string => (isKnown(category) ? CATEGORIES[category] : category);
 
-/** Those that have any engine; what this page does not know yet comes last. */
+/** Returns the categories that have an engine. Those that the dashboard does not know come last. */
 export function categoriesOf(engines: readonly EngineEntry[]): string[] {
-  const there = new Set(engines.flatMap((e): string[] => (e.category ? [e.category] : [])));
-  const known = Object.keys(CATEGORIES).filter((c) => there.has(c));
-  return [...known, ...[...there].filter((c) => !isKnown(c))];
+  const used = new Set(engines.flatMap((e): string[] => (e.category ? [e.category] : [])));
+  const known = Object.keys(CATEGORIES).filter((c) => used.has(c));
+  return [...known, ...[...used].filter((c) => !isKnown(c))];
 }
 
-/** Installed, or Mainstay can install it. */
+/** Whether the engine is installed, or Mainstay can install it. */
 export const canChoose = (engine: EngineEntry): boolean => engine.available || (engine.builds ?? []).length > 0;
 
 /** The versions that are installed or that Mainstay can install, newest first. */
@@ -34,19 +34,19 @@ export function versionsOf(engine: EngineEntry): string[] {
   return [...all].toSorted((a, b) => b.localeCompare(a, 'en', { numeric: true }));
 }
 
-/** The version that an address asks for, or else the newest. For `15`, an installed 15.x comes before a download. */
+/** Returns the version that the URL asks for, or else the newest. For `15`, an installed 15.x is preferred to a download. */
 export function pickVersion(engine: EngineEntry, wanted: string | undefined): string {
   const versions = versionsOf(engine);
   return versions.find((v) => v === wanted) ?? [...engine.versions, ...versions].find((v) => v.startsWith(`${wanted}.`)) ?? versions[0] ?? '';
 }
 
-/** The build that is installed for a version that the machine lacks. */
+/** Returns the build to download for a version that is not installed. Of several, it takes the one with the fewest extensions. */
 export function missingBuild(engine: EngineEntry, version: string): EngineBuild | undefined {
   if (engine.versions.includes(version)) return undefined;
   return engine.builds?.filter((b) => b.version === version).toSorted((a, b) => b.extensions.length - a.extensions.length).at(-1);
 }
 
-/** "18.6 (41 MB download)". */
+/** Labels a version, with the size of its download if it needs one: "18.6 (41 MB download)". */
 export function versionText(engine: EngineEntry, version: string): string {
   const download = missingBuild(engine, version)?.download_bytes;
   const text = hasPostgresVersion(engine.name) ? `PostgreSQL ${version}` : version;
@@ -68,7 +68,7 @@ const placeOf = (e: EngineEntry) => (isCommon(e) ? COMMON.indexOf(e.name) : COMM
 export const ordered = (engines: readonly EngineEntry[]): EngineEntry[] =>
   engines.toSorted((a, b) => Number(Boolean(a.experimental)) - Number(Boolean(b.experimental)) || Number(canChoose(b)) - Number(canChoose(a)) || placeOf(a) - placeOf(b));
 
-/** What the search and the category leave. */
+/** Returns the engines that match the search text and the category, in the order of `ordered`. */
 export function found(engines: readonly EngineEntry[], { q = '', category }: Pick<CreateSearch, 'q' | 'category'>): EngineEntry[] {
   const words = q.toLowerCase().split(/\s+/).filter(Boolean);
   const fits = (e: EngineEntry) => {
@@ -80,7 +80,7 @@ export function found(engines: readonly EngineEntry[], { q = '', category }: Pic
 
 const has = (engine: EngineEntry | undefined, capability: string): boolean => engine?.capabilities.some((c) => c === capability) ?? false;
 
-/** Its clusters run without Mainstay, which only backs them up. */
+/** Whether the engine's clusters run outside of Mainstay, which only backs them up. */
 export const isAttached = (engine: EngineEntry | undefined): boolean => has(engine, 'attached');
 
 export const canShard = (engine: EngineEntry | undefined): boolean => has(engine, 'shards');
@@ -108,7 +108,10 @@ export function advisoriesOf(engine: EngineEntry, version: string): string[] {
   return build?.advisories ?? [];
 }
 
-/** The cluster's own version with newer libraries, as an upgrade names it. */
+/**
+ * If the cluster's build has a replacement of the same version with newer libraries, returns the upgrade target `VERSION+BUILD_ID`.
+ * `build` is the cluster's build, which may be several IDs joined by `+`.
+ */
 export function rebuildOf(engine: EngineEntry | undefined, version: string, build: string | null | undefined): string | undefined {
   const ids = build?.split('+') ?? [];
   const own = engine?.builds?.find((b) => ids.includes(b.id));

@@ -7,11 +7,12 @@ import { defaultStorages } from '~/shared/lib/storageList';
 import type { CreateSearch } from '~/search';
 import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, modeLabel, modesOf, ordered, pickVersion, POSTGIS, postgisBuild } from './catalogue';
 
-/** Why the name cannot be, or nothing. */
+/** Returns why a new cluster cannot have this name, or `undefined` if it can. */
 export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
   return nameWrong(name) ?? (taken.includes(name) ? `${name} already exists in ${project}.` : undefined);
 }
 
+/** The options of the form that creates a cluster, with the defaults filled in. */
 export interface Choice {
   engine: EngineEntry;
   version: string;
@@ -19,35 +20,34 @@ export interface Choice {
   mode: Mode;
   /** 1 unless the mode is `sharded`. */
   shards: number;
-  /** Of each shard. */
+  /** The number of nodes besides the first, in each shard. */
   replicas: number;
-  /** Without one, the nodes share the whole machine. */
+  /** The size plan of each node. Without one, the nodes share the whole machine. */
   plan?: string;
-  /** Of all nodes. Without one, the server chooses. */
+  /** The host for all nodes. Without one, the server chooses. */
   host?: string;
   severalHosts: boolean;
   /** A new machine for each node, in place of `plan` and `host`. */
   rented?: Rented;
 }
 
-/** What the address says, with what there is for the rest. */
+/** Builds the choice from the URL's parameters, with defaults for those that are missing or invalid. Returns `undefined` if no engine can be chosen. */
 export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = [], rented?: Rented): Choice | undefined {
-  const own = ordered(engines).filter((e) => !isAttached(e) && !e.experimental);
-  const entry = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available && isCommon(e)) ?? own.find(canChoose);
+  const candidates = ordered(engines).filter((e) => !isAttached(e) && !e.experimental);
+  const entry = engines.find((e) => e.name === search.engine && canChoose(e)) ?? candidates.find((e) => e.available && isCommon(e)) ?? candidates.find(canChoose);
   if (!entry) return undefined;
   const engine = rented ? withoutPackages(entry) : entry;
   const version = pickVersion(engine, search.version);
-  const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
-  const mode = modesOf(engine).find((m) => m === search.mode) ?? usual;
-  // A plan is taken at its word until it is known which there are.
+  const defaultMode = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
+  const mode = modesOf(engine).find((m) => m === search.mode) ?? defaultMode;
+  // The URL's plan and host are accepted unchecked until the lists of plans and hosts are loaded.
   const plan = plans ? plans.find((p) => p.name === search.plan && !p.shared && !p.unavailable)?.name : search.plan;
-  // So is a host.
   const host = hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
   const postgis = search.postgis === true && postgisBuild(engine, version) !== undefined;
   return { engine, version, postgis, mode, ...shapeOf(mode, search), ...(rented ? { rented } : { plan, host }), severalHosts: hosts.length > 1 };
 }
 
-/** New machines have no packages: they get builds. */
+/** Leaves out the versions that come from the system's packages, because a new machine gets only Mainstay's own builds. */
 const withoutPackages = (e: EngineEntry): EngineEntry => ({ ...e, versions: e.versions.filter((v) => e.builds?.some((b) => b.installed && b.version === v)) });
 
 /** Why the new machines cannot be ordered yet, or nothing. */
@@ -58,12 +58,12 @@ export function rentBlocked({ rented, engine, version }: Choice): string | undef
 
 function shapeOf(mode: Mode, { shards = USUAL_SHARDS, replicas }: CreateSearch): Pick<Choice, 'shards' | 'replicas'> {
   if (mode === 'sharded') return { shards, replicas: Math.min(replicas ?? 1, MAX_SHARD_REPLICAS) };
-  // Of several primaries, more than half must run.
-  const usually = mode === 'multi-primary' ? 2 : 1;
-  return { shards: 1, replicas: mode === 'single' ? 0 : replicas || usually };
+  // A multi-primary cluster needs a majority of its nodes, so it takes three nodes to survive the loss of one.
+  const defaultReplicas = mode === 'multi-primary' ? 2 : 1;
+  return { shards: 1, replicas: mode === 'single' ? 0 : replicas || defaultReplicas };
 }
 
-/** What is wanted, whatever it is called. */
+/** Returns the part of the request that a dry run needs: all but the name and the backup settings. */
 export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, 'name'> {
   return {
     engine: choice.engine.name,
@@ -77,6 +77,7 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
   };
 }
 
+/** Returns the whole request that creates the cluster. */
 export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Kept): CreateCluster => ({
   name,
   ...planOf(choice, failover),
@@ -85,7 +86,7 @@ export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Ke
   ...(kept.pitr ? { point_in_time: { on: true } } : {}),
 });
 
-/** Empty fields are left out: the server would read an empty setting as one to remove. */
+/** Returns the request that attaches an existing cluster. Empty fields are left out: the server reads an empty setting as one to remove. */
 export const attachmentOf = (engine: string, name: string, settings: Readonly<Record<string, string>>, user: string, password: string): AttachCluster => ({
   name,
   engine,
@@ -94,7 +95,7 @@ export const attachmentOf = (engine: string, name: string, settings: Readonly<Re
   ...(password ? { password } : {}),
 });
 
-/** How a new cluster is backed up: when each day, by the reader's clock, and where; and whether any second can be restored. */
+/** The backup settings of a new cluster: the daily hour in the time zone `zone`, the storages, and point-in-time recovery. */
 export interface Kept {
   hour: number;
   zone: string;
@@ -105,7 +106,7 @@ export interface Kept {
 
 export const canPitr = ({ engine, mode }: Choice): boolean => mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
 
-/** `offsite` are the project's off-site storages, oldest first, once they are loaded. */
+/** Builds the backup settings from the URL's parameters. `offsite` are the project's off-site storages, oldest first, once loaded. */
 export const keptOf = (search: CreateSearch, choice: Choice, offsite?: readonly string[]): Kept => ({
   hour: search.hour ?? 3,
   zone: Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC',
@@ -120,7 +121,7 @@ export const scheduleOf = (d: Kept): SetSchedule => ({ name: 'default', times: [
 
 export const dailyText = (d: Kept): string => `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days${d.storages.length > 0 ? ` in ${d.storages.join(', ')}` : ''}.`;
 
-/** What the nodes of the mode `multi-primary` are called: those that vote are no primaries. */
+/** Returns the word for the nodes of a multi-primary cluster. Those of an engine with a quorum are not called primaries. */
 export const peersWord = ({ engine, mode }: Choice): string => (modeLabel(engine, mode) === 'cluster' ? 'nodes' : 'primaries');
 
 export function nodesText(choice: Choice): string {
@@ -142,14 +143,14 @@ export const nodesOf = ({ shards, replicas }: Choice): number => shards * (1 + r
 /** Whether the server puts the nodes on different hosts where it can. */
 export const isSpread = (c: Choice): boolean => c.rented !== undefined || (c.severalHosts && !c.host);
 
-/** What is lost with one host, where that is known before the server has chosen. */
+/** Returns a warning if all nodes will run on one host. */
 export function togetherText(c: Choice): string | undefined {
   if (nodesOf(c) === 1 || isSpread(c)) return undefined;
   const where = c.severalHosts ? `host ${c.host}` : 'this machine';
   return `${nodesOf(c) === 2 ? 'Both nodes' : `All ${nodesOf(c)} nodes`} will run on ${where}. If it fails, the cluster is down.`;
 }
 
-/** The shared plan has the name and the size of the first host, which say nothing of the others. */
+/** Returns a plan's title and size. The shared plan describes the first host, so with several hosts it gets a general text. */
 export const planWords = (p: SizePlan, severalHosts: boolean): { title: string; size: string } =>
   p.shared && severalHosts ? { title: 'Whole host', size: 'CPUs, memory and disk of the node’s host' } : { title: p.title, size: sizeText(p) };
 
@@ -160,13 +161,13 @@ const HOURS_A_MONTH = 730;
 
 const rounded = (n: number, digits: number): string => new Intl.NumberFormat('en', { maximumFractionDigits: digits }).format(n);
 
-/** "4.5/month". Whose money it is was never said. */
+/** Formats a price as "4.5/month". Plans have no currency. */
 export const monthText = (price: number): string => `${rounded(price, price < 100 ? 2 : 0)}/month`;
 
-/** Of all nodes together: "0.0411/h · 30/month (730 h)". */
+/** Formats the price of all nodes together: "0.0411/h · 30/month (730 h)". */
 export function priceText(monthly: number, nodes: number): string {
-  const all = monthly * nodes;
-  return `${rounded(all / HOURS_A_MONTH, 4)}/h · ${monthText(all)} (${HOURS_A_MONTH} h)`;
+  const total = monthly * nodes;
+  return `${rounded(total / HOURS_A_MONTH, 4)}/h · ${monthText(total)} (${HOURS_A_MONTH} h)`;
 }
 
 /** One node of a plan: "Small: 1 CPU, 2 GB memory, 20 GB disk, 5/month". */

@@ -11,7 +11,7 @@ export type EngineTitle = (name: string, version?: string) => string;
 /** These are extensions of PostgreSQL: their clusters have its version, not their own. */
 export const hasPostgresVersion = (engine: string): boolean => engine === 'timescaledb' || engine === 'hydra';
 
-/** An engine that the catalogue does not have, or not yet, is shown by its name. */
+/** Returns a function that gives an engine's title with its version. An engine that is not in `engines` is shown by its name. */
 export function titlesOf(engines: readonly Pick<EngineEntry, 'name' | 'title'>[]): EngineTitle {
   return (name, version) => {
     const title = engines.find((e) => e.name === name)?.title ?? name;
@@ -35,18 +35,19 @@ export const modeTitle = (mode: Mode | string): string => (Object.hasOwn(modes, 
 /** A cluster without shards is converted by the same request that changes their number. */
 export const shardsAction = (c: Cluster): string => (isSharded(c) ? 'Change shards' : 'Convert to shards');
 
-/** When anything of it was last heard of. */
+/** Returns the latest time at which any of the cluster's nodes was observed. */
 export function heardAt(c: Cluster): number | undefined {
   const times = c.nodes.map((n) => Date.parse(n.observed_at)).filter((t) => !Number.isNaN(t));
   return times.length > 0 ? Math.max(...times) : undefined;
 }
 
+/** Returns the sentence, with its tone, that says how far the cluster can be recovered. */
 export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): Said {
   const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached, deleted: c.status === 'deleted', isStagingCopy: Boolean(c.copy_of) };
   return recoverability(c.recoverability, now, context, clock);
 }
 
-/** Point-in-time recovery that is on and has not begun: why, where that is known. Each storage that fails says so itself. */
+/** Returns the status of point-in-time recovery while it is on but not available yet, with the error of each failing storage. */
 export function pitrStart(c: Cluster): Said | undefined {
   const p = c.point_in_time;
   if (!p?.on || p.from) return undefined;
@@ -57,12 +58,12 @@ export function pitrStart(c: Cluster): Said | undefined {
 
 export const toneOf = (c: Cluster): Tone => lookOf('cluster', c.status).tone;
 
-/** Bad, warning or unknown, by its status or by an alert that holds. */
+/** Whether the cluster's status is bad, a warning or unknown, or the cluster has an active alert. */
 export function needsAttention(c: Cluster): boolean {
   return ['bad', 'warn', 'unknown'].includes(toneOf(c)) || (c.alerts ?? []).some((a) => a.state !== 'cleared');
 }
 
-/** Trouble first, then by name. */
+/** Sorts the clusters that need attention first, then by the severity of their status, then by name. */
 export function byTrouble(a: Cluster, b: Cluster): number {
   return Number(needsAttention(b)) - Number(needsAttention(a)) || trouble(toneOf(a)) - trouble(toneOf(b)) || a.name.localeCompare(b.name);
 }
@@ -93,19 +94,19 @@ export function newerVersions(installed: readonly string[], version: string): st
   return installed.filter((v) => order(v, version) > 0).toSorted((a, b) => order(b, a));
 }
 
-/** Why it cannot be stopped or deleted, where it cannot. */
+/** Returns why the cluster cannot be stopped or deleted, or `undefined` if it is not protected. */
 export function protection(c: Cluster): string | undefined {
   return c.protected ? `${c.name} is protected. Turn off termination protection first.` : undefined;
 }
 
-/** Why it cannot be backed up now, where it cannot. Some engines are also backed up while they are stopped. */
+/** Returns why the cluster cannot be backed up now, or `undefined` if it can. Some engines can be backed up while they are stopped. */
 export function backupBlocked(c: Cluster, engine: Pick<EngineEntry, 'capabilities'> | undefined): string | undefined {
   const readsStopped = c.status === 'stopped' && engine?.capabilities.includes('stopped_backups');
   return c.attached || readsStopped || c.status === 'running' || c.status === 'degraded' ? undefined : `${c.name} is not running.`;
 }
 
-/** Whether its data may be lost. Only the hosts know for sure, and the server asks them. */
+/** Whether to offer a start without data, because the cluster's data may be lost. The server asks the hosts whether it really is. */
 export const mayStartEmpty = (c: Cluster): boolean => !c.attached && ['failed', 'unreachable', 'stopped'].includes(c.status);
 
-/** A backup that a deletion of its cluster leaves behind, or takes with it. */
+/** Whether the backup holds data, which the deletion of its cluster either keeps or deletes too. */
 export const isKept = (b: Backup): boolean => b.status === 'completed' || b.status === 'partial';

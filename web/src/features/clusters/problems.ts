@@ -8,6 +8,7 @@ import type { Dialog } from './ui/dialogContext';
 /** A button of a banner. `page` is below the cluster's address, or below the project's if it starts with a slash. */
 export type ProblemButton = { label: string; dialog: Dialog; needs: Role } | { label: string; page: string; search?: Record<string, string> };
 
+/** A banner on a cluster's page, for an alert or for the reason of the cluster's status. */
 export interface Problem extends ServerText {
   key: string;
   tone: Tone;
@@ -15,10 +16,10 @@ export interface Problem extends ServerText {
   manualPath?: string | null;
 }
 
-const act = (label: string, dialog: Dialog, needs: Role = 'admin'): ProblemButton => ({ label, dialog, needs });
+const dialogButton = (label: string, dialog: Dialog, needs: Role = 'admin'): ProblemButton => ({ label, dialog, needs });
 
-const BACK_UP = act('Back up now', { what: 'backup' }, 'operator');
-const RELEASE = act('Release reserve…', { what: 'release' }, 'operator');
+const BACK_UP = dialogButton('Back up now', { what: 'backup' }, 'operator');
+const RELEASE = dialogButton('Release reserve…', { what: 'release' }, 'operator');
 const BACKUPS = { label: 'View backups', page: 'backups' };
 const TEST = { label: 'Choose a backup to test', page: 'backups' };
 const NODES = { label: 'View nodes', page: 'nodes' };
@@ -29,6 +30,7 @@ const HOSTS = { label: 'View hosts', page: '/hosts' };
 const STORAGES = { label: 'View storage', page: '/storages' };
 const STUCK = { label: 'View operation', page: '/operations', search: { show: 'decision' } };
 
+/** The buttons for each kind of alert. `buttonsOf` adds those that depend on the alert's node. */
 const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   backup_overdue: [BACK_UP, BACKUPS],
   backup_failed: [BACK_UP, BACKUPS],
@@ -42,7 +44,7 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   storage_unwell: [STORAGES],
   offsite_behind: [STORAGES, BACKUPS],
   backups_on_first_host: [STORAGES],
-  data_damaged: [act('Restore…', { what: 'restore', backup: 'newest' }, 'operator'), NODES],
+  data_damaged: [dialogButton('Restore…', { what: 'restore', backup: 'newest' }, 'operator'), NODES],
   settings_refused: [SETTINGS],
   slot_behind: [{ label: 'View replication slots', page: 'databases' }],
   slot_lost: [{ label: 'View replication slots', page: 'databases' }],
@@ -67,13 +69,13 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   prepared_transaction: [ACTIVITY],
   long_transaction: [ACTIVITY],
   long_lock_wait: [ACTIVITY],
-  single_copy: [act('Add replica…', { what: 'add' }), NODES],
-  collation_changed: [act('Rebuild indexes…', { what: 'reindex' }), NODES],
+  single_copy: [dialogButton('Add replica…', { what: 'add' }), NODES],
+  collation_changed: [dialogButton('Rebuild indexes…', { what: 'reindex' }), NODES],
   known_password: [{ label: 'View network access', page: 'access' }],
 };
 
-/** What an attached cluster has of them. */
-const OF_BACKUPS = new Set<ProblemButton>([BACK_UP, BACKUPS, STORAGES, STUCK]);
+/** The only buttons that an attached cluster gets, since Mainstay only backs it up. They are compared by identity. */
+const ATTACHED_BUTTONS = new Set<ProblemButton>([BACK_UP, BACKUPS, STORAGES, STUCK]);
 
 function buttonsOf(a: Alert, c: Cluster): ProblemButton[] {
   const node = c.nodes.find((n) => n.id === a.object);
@@ -82,22 +84,23 @@ function buttonsOf(a: Alert, c: Cluster): ProblemButton[] {
   return a.kind === 'node_down' ? logs : (entryOf(BY_KIND, a.kind) ?? []);
 }
 
-/** The status has the cause of some alerts at once. Their banners take its place when they are raised. */
+/** Whether raised alerts already explain the cluster's status. The status changes first; once the alerts follow, their banners replace its banner. */
 function isStatusInAlerts({ status_alert_kinds: kinds = [] }: Cluster, alerts: readonly Alert[]): boolean {
   return kinds.length > 0 && kinds.every((kind) => alerts.some((a) => a.kind === kind));
 }
 
-/** What is wrong with a cluster, the worst first. While `isWorkedOn`, the operation explains a busy status. */
+/** Returns the cluster's banners: outages, then the status, then other alerts. While `isWorkedOn`, an operation explains a busy status. */
 export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const { tone } = lookOf('cluster', c.status);
   const problem = (key: string, shade: Tone, message: ServerText, all: ProblemButton[]): Problem => {
-    const buttons = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || OF_BACKUPS.has(r));
+    const buttons = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || ATTACHED_BUTTONS.has(r));
     return { key, tone: shade, ...message, buttons };
   };
   const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, { text: a.sentence, actions: a.actions }, buttonsOf(a, c)), manualPath: a.manual_path });
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
-  const why = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn) ? undefined : c.status_reason;
+  const needsNoReason = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn);
+  const why = needsNoReason ? undefined : c.status_reason;
   const reason = why && !isStatusInAlerts(c, alerts) ? { text: why, actions: c.status_reason_actions } : undefined;
   const reasonTone = c.status === 'running' ? 'warn' : tone;
   return [
@@ -107,7 +110,7 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   ];
 }
 
-/** Manual work on the whole cluster has the status as its reason, which a banner shows already. */
+/** Drops the reason of a manual remedy for the whole cluster. That reason is the cluster's status, which a banner already shows. */
 export const withoutStatus = (r: Remedy): Remedy => (r.action === 'manual' && !r.target ? { ...r, reason: '' } : r);
 
 /** Whether to ask the server for remedies. A busy cluster has some only if its operation is stuck, or if an alert says that a node is unhealthy. */

@@ -9,6 +9,7 @@ import { serverNow } from '~/shared/lib/now';
 import { offsiteNames } from '~/shared/lib/storageList';
 
 const NOUN = 'clusters';
+/** The refetch interval: none while events arrive, and 3 s otherwise. */
 const pace = () => (connection().link === 'live' ? (false as const) : 3000);
 
 export const clustersQuery = (project: string) =>
@@ -34,14 +35,14 @@ export const enginesQuery = (project: string) =>
     staleTime: 60_000,
   });
 
-/** The engines as long as somebody may be installing one. */
+/** Like `enginesQuery`, but it polls while any engine is not installed, because somebody may be installing it. */
 export const catalogueQuery = (project: string) =>
   queryOptions({
     ...enginesQuery(project),
     refetchInterval: (query) => (query.state.data?.items.every((e) => e.available) ? false : 30_000),
   });
 
-/** The first one is the whole machine. */
+/** The size plans for nodes. The first one is the whole machine. */
 export const plansQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'plans'),
@@ -64,7 +65,7 @@ export function useCreateCluster(project: string) {
   });
 }
 
-/** The first sentence of the plan names the backup that a copy would get. */
+/** A dry run of copying a cluster. The plan's first sentence names the backup that the copy would be made from. */
 export const copyPlanQuery = (project: string, source: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, source, 'copy', { name }),
@@ -104,19 +105,23 @@ export function useAttachCluster(project: string) {
 export function usePatchCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
-    // One after the other, in the order they were asked for.
+    // Mutations with the same scope run one at a time, in order.
     scope: { id: `patch ${project} ${name}` },
     mutationFn: (body: PatchCluster) => ask(api.PATCH('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } }, body })),
     onSuccess: (cluster) => client.setQueryData(clusterQuery(project, name).queryKey, cluster),
   });
 }
 
-/** What the server would do, with the tag of what it rests on: both go into the dialog, and the tag back with the act. */
+/**
+ * The result of a dry run, with the cluster's ETag from just before it. The real request sends `tag` as `If-Match`, so that it fails
+ * if the cluster has changed since. In the mutations of this file, `key` is the idempotency key.
+ */
 export interface Planned {
   plan: Plan;
   tag?: string;
 }
 
+/** The operations on a cluster that need no request body. Each is the last part of its URL. */
 export type Verb = 'start' | 'stop' | 'restart' | 'rotate' | 'refresh' | 'reindex';
 
 async function tagOf(project: string, name: string): Promise<string | undefined> {
@@ -274,11 +279,12 @@ export function useUndoUpgrade(project: string, name: string) {
   });
 }
 
-/** Never kept: a secret lives only where it is shown. */
+/** Fetches the cluster's credentials. It is not a query, so that the password never gets into the cache. */
 export function loadCredentials(project: string, name: string) {
   return ask(api.GET('/api/v1/clusters/{id}/credentials', { params: { path: { id: name }, query: { project } } }));
 }
 
+/** A dry run of a backup that stops all nodes. */
 export const stopPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'backup', { stop_nodes: true }),
@@ -359,17 +365,17 @@ export const storageNamesQuery = (project: string) =>
     select: (page) => page.items.map((s) => s.name),
   });
 
-/** Those that keep snapshots of the disk: what lies in them alone is no copy that stays. */
+/** The names of the storages that keep disk snapshots. A backup that is only in these has no lasting copy. */
 export const snapshotStoragesQuery = (project: string) => queryOptions({ ...storageNamesQuery(project), select: (page) => page.items.filter((s) => s.kind === 'snapshot').map((s) => s.name) });
 
 /** The off-site storages that take backups, oldest first. */
 export const offsiteStoragesQuery = (project: string) => queryOptions({ ...storageNamesQuery(project), select: (page) => offsiteNames(page.items) });
 
-/** Those that failed their last check. */
+/** The names of the storages that failed their last check. */
 export const unhealthyStoragesQuery = (project: string) =>
   queryOptions({ ...storageNamesQuery(project), select: (page) => page.items.filter((s) => s.last_check?.ok === false).map((s) => s.name) });
 
-/** What runs next by itself. */
+/** The cluster's backup schedules. */
 export const schedulesQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'schedules', { cluster }),
@@ -386,14 +392,14 @@ export const clusterBackupsQuery = (project: string, cluster: string) =>
     meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
 
-/** No cluster has it: what is asked about a plan is never refused for its name, however late the question arrives. */
-const NOBODY = `plan-${crypto.randomUUID().slice(0, 8)}`;
+/** A random name for dry runs. With the real name, a dry run that arrives after the creation would be refused as a duplicate. */
+const PLACEHOLDER_NAME = `plan-${crypto.randomUUID().slice(0, 8)}`;
 
-/** What making it would come to: when it is backed up, and what to mind. Its name does not matter for that. */
+/** A dry run of creating a cluster, which gives its backup times and warnings. They do not depend on the name. */
 export const createPlanQuery = (project: string, wanted: Omit<CreateCluster, 'name'>) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, 'new', 'plan', { ...wanted }),
-    queryFn: async () => (await ask(api.POST('/api/v1/clusters', { params: { query: { project, dry_run: 'true' } }, body: { ...wanted, name: NOBODY } }))) as Plan,
+    queryFn: async () => (await ask(api.POST('/api/v1/clusters', { params: { query: { project, dry_run: 'true' } }, body: { ...wanted, name: PLACEHOLDER_NAME } }))) as Plan,
     retry: false,
     staleTime: 60_000,
   });

@@ -22,7 +22,7 @@ import { ExtraEndpointCard } from './ExtraEndpointCard';
 import { TlsCard } from './TlsCard';
 import classes from './AccessPage.module.css';
 
-/** Who may connect? Changes collect here, and are applied together. */
+/** A cluster's network access: its allow-list, TLS, extra endpoint and log of connections. */
 export function AccessPage() {
   const { project, cluster } = useParams({ from: '/shell/p/$project/clusters/$cluster/access' });
   useTitle(cluster, 'Network access');
@@ -51,6 +51,10 @@ interface EditorProps {
   reload: () => void;
 }
 
+/**
+ * Edits a local copy of the allow-list, whose changes are applied together. `tag` is the ETag of the `saved` list. It is also this
+ * component's key, so the copy starts afresh when the saved list changes.
+ */
 function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
   const [list, setList] = useState<readonly AllowEntry[]>(saved);
   const [reviewing, setReviewing] = useState(false);
@@ -58,14 +62,14 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
   const { data: c } = useQuery(clusterQuery(project, cluster));
   const admin = useMay('admin');
   const changed = changes(saved, list);
-  const many = howMany(changed);
-  const guard = useLeaveGuard(reviewing ? 0 : many);
+  const changeCount = howMany(changed);
+  const guard = useLeaveGuard(reviewing ? 0 : changeCount);
   const address = me?.address;
   const remove = (cidr: string) => setList(list.filter((e) => e.cidr !== cidr));
   return (
     <Stack gap="md">
       {list.length === 0 ? (
-        <Open endpoint={c?.endpoints.read_write} />
+        <EmptyListNotice endpoint={c?.endpoints.read_write} />
       ) : null}
       {address ? (
         <Group gap="sm">
@@ -119,13 +123,13 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
       </div>
       {admin ? <AddEntry list={list} add={(entries) => setList([...list, ...entries])} /> : null}
       <Group gap="sm" justify="flex-end">
-        {many > 0 ? (
+        {changeCount > 0 ? (
           <Button variant="default" onClick={() => setList(saved)}>
             Discard
           </Button>
         ) : null}
-        <ActButton needs="admin" blocked={many === 0 && 'No changes to apply.'} onClick={() => setReviewing(true)}>
-          {many === 0 ? 'Review and apply' : `Review and apply (${count(many, 'change')})`}
+        <ActButton needs="admin" blocked={changeCount === 0 && 'No changes to apply.'} onClick={() => setReviewing(true)}>
+          {changeCount === 0 ? 'Review and apply' : `Review and apply (${count(changeCount, 'change')})`}
         </ActButton>
       </Group>
       <Text size="sm" c="dimmed">
@@ -150,8 +154,8 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
   );
 }
 
-/** Without a list, who can connect is decided by the address that is listened on. */
-function Open({ endpoint }: { endpoint?: Cluster['endpoints']['read_write'] }) {
+/** Says who can connect while the allow-list is empty. That depends on whether the endpoint listens on a local address. */
+function EmptyListNotice({ endpoint }: { endpoint?: Cluster['endpoints']['read_write'] }) {
   if (!endpoint) return null;
   const at = `${endpoint.host}:${endpoint.port}`;
   return isLocal(endpoint.host) ? (

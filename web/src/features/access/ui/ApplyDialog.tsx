@@ -14,16 +14,20 @@ interface Props {
   cluster: string;
   list: readonly AllowEntry[];
   changed: Changes;
+  /** The ETag of the saved list. */
   tag?: string;
+  /** The user's own IP address. */
   address?: string;
-  /** Its endpoint can be reached from the same machine alone. */
+  /** Whether the cluster's endpoint can be reached only from its own machine. */
   local: boolean;
+  /** Adds the user's own address to the list. */
   onAdd: () => void;
   onClose: () => void;
+  /** Called if the saved list has changed since it was loaded. */
   onStale: () => void;
 }
 
-/** What is added, removed, and whom it would lock out; then all of it at once. */
+/** Shows the changes to the allow-list and applies them together. A user who would be locked out has to confirm that. */
 export function ApplyDialog({ project, cluster, list, changed, tag, address, local, onAdd, onClose, onStale }: Props) {
   const [sure, setSure] = useState(false);
   const { data: plan, error } = useQuery(allowPlanQuery(project, cluster, list));

@@ -37,7 +37,7 @@ const columns: Column<ConnectionEntry>[] = [
   { id: 'outcome', head: 'Result', cell: (e) => wordOf(outcomes, e.outcome) },
 ];
 
-/** Who has connected, and who was refused? */
+/** The table of a cluster's accepted and refused connections, which can be filtered by the client's address. */
 export function ConnectionLog({ project, cluster }: { project: string; cluster: string }) {
   const [typed, setTyped] = useState('');
   const [address, setAddress] = useState('');

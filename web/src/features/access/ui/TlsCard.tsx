@@ -14,12 +14,13 @@ import { Time } from '~/shared/ui/Time';
 import { tlsPlanQuery, tlsQuery, useSetTls } from '../queries';
 import classes from './AccessPage.module.css';
 
-/** Of the clients without TLS. The log of connections has all. */
+/** How many clients without TLS are listed. The log of connections has all of them. */
 const SHOWN = 10;
 
-/** Whether clients must use TLS, and who does not. */
+/** Shows and changes whether clients must use TLS, and lists the clients that connect without it. */
 export function TlsCard({ project, cluster }: { project: string; cluster: string }) {
   const query = useQuery(tlsQuery(project, cluster));
+  // The value of `require_tls` that the open dialog would set, or undefined while no dialog is open.
   const [wanted, setWanted] = useState<boolean>();
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="TLS">

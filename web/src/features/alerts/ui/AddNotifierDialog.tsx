@@ -9,9 +9,9 @@ import { channels, emptyNotifier, generateSecret, HEARTBEAT, notifierBody, notif
 import { useAddNotifier } from '../queries';
 import { EventsField } from './EventsField';
 
-const show = { 'aria-label': 'Show value', tabIndex: 0 };
+const visibilityToggle = { 'aria-label': 'Show value', tabIndex: 0 };
 
-/** An e-mail address, a chat channel or a webhook, and what it is told. */
+/** Adds a notification channel. If it generates a webhook's secret, it shows that secret afterwards instead of closing. */
 export function AddNotifierDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [draft, setDraft] = useState<NotifierDraft>(emptyNotifier);
   const [tried, setTried] = useState(false);
@@ -20,20 +20,21 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   // The server never returns a secret, so the one for a webhook without its own is generated here, and shown this once.
   const [generated] = useState(generateSecret);
   const usesGenerated = draft.kind === 'webhook' && !draft.secret;
-  const drawn = add.isSuccess && usesGenerated ? generated : undefined;
+  const secretToShow = add.isSuccess && usesGenerated ? generated : undefined;
   const problem = isProblem(add.error) ? add.error : undefined;
-  const wrong = tried ? notifierFaults(draft) : {};
-  // The type and the events have no place for an error, so the footer shows theirs.
-  const named = problem?.field && problem.field in draft && !['kind', 'events'].includes(problem.field) ? (problem.field as keyof NotifierDraft) : undefined;
-  const faultOf = (name: keyof NotifierDraft) => wrong[name] ?? (named === name ? problem?.detail : undefined);
+  const faults = tried ? notifierFaults(draft) : {};
+  // The field at which the server's error is shown. The type and the events have no place for one, so the footer shows theirs.
+  const refusedField = problem?.field && problem.field in draft && !['kind', 'events'].includes(problem.field) ? (problem.field as keyof NotifierDraft) : undefined;
+  const faultOf = (name: keyof NotifierDraft) => faults[name] ?? (refusedField === name ? problem?.detail : undefined);
+  // A changed draft is another request, so it needs a new idempotency key.
   const change = (part: Partial<NotifierDraft>) => {
     setDraft((before) => ({ ...before, ...part }));
     setKey(newKey());
   };
-  // A secret and a heartbeat belong to one kind.
+  // A secret means something else for each kind, and only webhooks have a heartbeat, so a change of the kind resets both.
   const changeKind = (kind: NotifierDraft['kind']) => change({ kind, secret: '', events: draft.events.includes(HEARTBEAT) ? [PROBLEMS] : draft.events });
   const send = () => {
-    if (drawn) return onClose();
+    if (secretToShow) return onClose();
     setTried(true);
     if (Object.keys(notifierFaults(draft)).length > 0) return undefined;
     return add.mutate({ key, body: notifierBody(usesGenerated ? { ...draft, secret: generated } : draft) }, { onSuccess: () => usesGenerated || onClose() });
@@ -42,19 +43,19 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
     <TextInput label={label} placeholder={placeholder} description={description} value={draft[name]} onChange={(e) => change({ [name]: e.currentTarget.value })} error={faultOf(name)} autoComplete="off" spellCheck={false} />
   );
   const secret = (label: string, description: string) => (
-    <PasswordInput label={label} description={description} value={draft.secret} onChange={(e) => change({ secret: e.currentTarget.value })} error={faultOf('secret')} autoComplete="off" visibilityToggleButtonProps={show} />
+    <PasswordInput label={label} description={description} value={draft.secret} onChange={(e) => change({ secret: e.currentTarget.value })} error={faultOf('secret')} autoComplete="off" visibilityToggleButtonProps={visibilityToggle} />
   );
   const { example, hint } = channels[draft.kind];
-  if (drawn) {
+  if (secretToShow) {
     return (
       <ConfirmDialog opened onClose={onClose} title={`Secret of ${draft.name}`} action="I have copied it" onConfirm={onClose} result>
         <Sentence tone="warn">Copy the secret now; it is not shown again. Your webhook needs it to check the signature of messages.</Sentence>
-        <CopyField value={drawn} what="the secret" />
+        <CopyField value={secretToShow} what="the secret" />
       </ConfirmDialog>
     );
   }
   return (
-    <ConfirmDialog opened onClose={onClose} title="Add a notification channel" action="Add channel" size={600} busy={add.isPending} error={named ? undefined : add.error} focus="action" onConfirm={send}>
+    <ConfirmDialog opened onClose={onClose} title="Add a notification channel" action="Add channel" size={600} busy={add.isPending} error={refusedField ? undefined : add.error} focus="action" onConfirm={send}>
       <Stack gap="md">
         <NativeSelect label="Channel type" value={draft.kind} onChange={(e) => changeKind(e.currentTarget.value as NotifierDraft['kind'])} data={Object.entries(channels).map(([value, { label }]) => ({ value, label }))} />
         {input('name', 'Name', 'ops')}
@@ -70,7 +71,7 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
             {input('from', 'Sender', 'mainstay@example.org')}
             {input('to', 'Recipients', 'ops@example.org, ann@example.org')}
             {input('username', 'User name', 'mainstay')}
-            <PasswordInput label="Password" description="Stored encrypted" value={draft.password} onChange={(e) => change({ password: e.currentTarget.value })} error={faultOf('password')} autoComplete="off" visibilityToggleButtonProps={show} />
+            <PasswordInput label="Password" description="Stored encrypted" value={draft.password} onChange={(e) => change({ password: e.currentTarget.value })} error={faultOf('password')} autoComplete="off" visibilityToggleButtonProps={visibilityToggle} />
           </>
         )}
         <EventsField value={draft.events} webhook={draft.kind === 'webhook'} onChange={(events) => change({ events })} />

@@ -32,21 +32,21 @@ const fields: Field<Alert>[] = [
   { id: 'message', head: 'Message', text: (a) => asSentence(a.sentence, a.actions) },
 ];
 
-/** What is wrong now, and who is told? */
+/** The project's active alerts, its resolved ones on request, and its notification channels. */
 export function AlertsPage() {
   const { project } = useParams({ from: '/shell/p/$project/alerts' });
   useTitle('Alerts', project);
   const query = useQuery(alertsQuery(project));
-  const [past, setPast] = useState(false);
-  const [setting, setSetting] = useState(false);
+  const [showsResolved, setShowsResolved] = useState(false);
+  const [editsThresholds, setEditsThresholds] = useState(false);
   return (
     <>
       <PageHead title="Alerts">
-        <ActButton needs="admin" variant="default" onClick={() => setSetting(true)}>
+        <ActButton needs="admin" variant="default" onClick={() => setEditsThresholds(true)}>
           Thresholds…
         </ActButton>
       </PageHead>
-      {setting ? <ThresholdsDialog project={project} onClose={() => setSetting(false)} /> : null}
+      {editsThresholds ? <ThresholdsDialog project={project} onClose={() => setEditsThresholds(false)} /> : null}
       <Stack gap="md">
         <Loaded query={query} things="the alerts">
           {({ items }) => {
@@ -60,10 +60,10 @@ export function AlertsPage() {
             );
           }}
         </Loaded>
-        {past ? (
+        {showsResolved ? (
           <Cleared project={project} />
         ) : (
-          <Button variant="default" onClick={() => setPast(true)} style={{ alignSelf: 'flex-start' }}>
+          <Button variant="default" onClick={() => setShowsResolved(true)} style={{ alignSelf: 'flex-start' }}>
             Show resolved
           </Button>
         )}
@@ -107,6 +107,7 @@ function List({ project, alerts, partial, label }: { project: string; alerts: re
   );
 }
 
+/** Names the object that an alert is about, with a link to its page if there is one. */
 function About({ project, alert: a }: { project: string; alert: Alert }) {
   if (a.cluster) {
     return (
@@ -139,7 +140,7 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
   return <>{a.object_name}</>;
 }
 
-/** Loaded on request, as the server probes the cluster for them. */
+/** Shows how to repair the cluster. It is rendered only on request, because the server probes the cluster to answer. */
 function NextSteps({ project, cluster }: { project: string; cluster: string }) {
   const query = useQuery(clusterRemediesQuery(project, cluster));
   return (
@@ -152,9 +153,9 @@ function NextSteps({ project, cluster }: { project: string; cluster: string }) {
 }
 
 function Row({ project, alert: a }: { project: string; alert: Alert }) {
-  const seen = useAcknowledge(project);
+  const acknowledge = useAcknowledge(project);
   const [expanded, setExpanded] = useState(false);
-  const repairable = a.state !== 'cleared' && REPAIRABLE.includes(a.kind) ? a.cluster : undefined;
+  const clusterToRepair = a.state !== 'cleared' && REPAIRABLE.includes(a.kind) ? a.cluster : undefined;
   return (
     <li className={classes.row}>
       <span className={classes.badge}>
@@ -177,19 +178,19 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
             </>
           ) : null}
         </span>
-        <ActError error={seen.error} />
+        <ActError error={acknowledge.error} />
       </div>
-      {repairable ? (
+      {clusterToRepair ? (
         <Button variant="default" size="compact-sm" aria-expanded={expanded} onClick={() => setExpanded(!expanded)}>
           Next steps
         </Button>
       ) : null}
       {a.state === 'cleared' || a.acknowledged_at ? null : (
-        <ActButton needs="operator" variant="default" size="compact-sm" loading={seen.isPending} onClick={() => seen.mutate(a.id)} aria-label={`Mark as seen: ${asSentence(a.sentence, a.actions)}`}>
+        <ActButton needs="operator" variant="default" size="compact-sm" loading={acknowledge.isPending} onClick={() => acknowledge.mutate(a.id)} aria-label={`Mark as seen: ${asSentence(a.sentence, a.actions)}`}>
           Mark as seen
         </ActButton>
       )}
-      {repairable && expanded ? <NextSteps project={project} cluster={repairable} /> : null}
+      {clusterToRepair && expanded ? <NextSteps project={project} cluster={clusterToRepair} /> : null}
     </li>
   );
 }

@@ -22,7 +22,7 @@ import { AddressDialog } from './AddressDialog';
 import { EventsDialog } from './EventsDialog';
 import classes from './Alerts.module.css';
 
-/** Who is told. */
+/** Lists the project's notification channels with their delivery status, and lets an owner add and change them. */
 export function Notifiers({ project }: { project: string }) {
   const query = useQuery(notifiersQuery(project));
   const [adding, setAdding] = useOpened();
@@ -55,14 +55,14 @@ export function Notifiers({ project }: { project: string }) {
 }
 
 function Row({ project, notifier: n }: { project: string; notifier: Notifier }) {
-  const [asked, setAsked] = useState<'events' | 'address' | 'remove'>();
+  const [dialog, setDialog] = useState<'events' | 'address' | 'remove'>();
   const owner = useMay('owner');
   const patch = usePatchNotifier(project, n.id);
   const test = useTestNotifier(project, n.id);
   const items: MenuItem[] = [
-    { label: 'Choose events…', onClick: () => setAsked('events') },
-    ...(n.kind === 'email' ? [] : [{ label: 'Change address…', onClick: () => setAsked('address') }]),
-    { label: 'Remove…', danger: true, divided: true, onClick: () => setAsked('remove') },
+    { label: 'Choose events…', onClick: () => setDialog('events') },
+    ...(n.kind === 'email' ? [] : [{ label: 'Change address…', onClick: () => setDialog('address') }]),
+    { label: 'Remove…', danger: true, divided: true, onClick: () => setDialog('remove') },
   ];
   return (
     <li className={classes.row}>
@@ -105,9 +105,9 @@ function Row({ project, notifier: n }: { project: string; notifier: Notifier }) 
           <RowMenu name={n.name} items={() => items} />
         </>
       ) : null}
-      {asked === 'events' ? <EventsDialog project={project} notifier={n} onClose={() => setAsked(undefined)} /> : null}
-      {asked === 'address' ? <AddressDialog project={project} notifier={n} onClose={() => setAsked(undefined)} /> : null}
-      {asked === 'remove' ? <RemoveDialog project={project} notifier={n} onClose={() => setAsked(undefined)} /> : null}
+      {dialog === 'events' ? <EventsDialog project={project} notifier={n} onClose={() => setDialog(undefined)} /> : null}
+      {dialog === 'address' ? <AddressDialog project={project} notifier={n} onClose={() => setDialog(undefined)} /> : null}
+      {dialog === 'remove' ? <RemoveDialog project={project} notifier={n} onClose={() => setDialog(undefined)} /> : null}
     </li>
   );
 }

@@ -22,33 +22,34 @@ import classes from './Audit.module.css';
 interface Props {
   project: string;
   search: AuditSearch;
+  /** Changes the search parameters of the URL. With `replace` false, this adds an entry to the browser's history. */
   change: (part: Partial<AuditSearch>, replace?: boolean) => void;
-  /** Of one cluster alone. */
+  /** Limits the list to this cluster, and hides the filter for objects. */
   object?: string;
-  /** Of the whole installation. */
+  /** Whether to list the entries of the whole installation instead of the project's. */
   isWhole?: boolean;
 }
 
 const results = ['done', 'refused', 'failed'];
 
-/** Who did what? */
+/** The table of audit entries with its filters, and a drawer for the entry that the URL names. */
 export function AuditList({ project, search, change, object, isWhole = false }: Props) {
   const { actor, action, result } = search;
   const query = useInfiniteQuery(auditQuery(project, clean({ actor, action, result, object: object ?? search.object, ...span(search) }), isWhole));
-  const all = useMemo(() => query.data?.pages.flatMap((p) => p.items) ?? [], [query.data]);
+  const entries = useMemo(() => query.data?.pages.flatMap((p) => p.items) ?? [], [query.data]);
   const show = (e: AuditEntry) => change({ entry: e.id }, false);
   return (
     <Stack gap="sm">
-      <Filters all={all} search={search} change={change} object={object} />
+      <Filters entries={entries} search={search} change={change} object={object} />
       <Loaded query={query} things="the audit log">
         {() =>
-          all.length === 0 ? (
+          entries.length === 0 ? (
             <EmptyState>No audit entries in this period.</EmptyState>
           ) : (
             <DataTable
               caption="Audit entries"
               table="audit"
-              rows={all}
+              rows={entries}
               ownFilters
               partial={query.hasNextPage}
               columns={columns}
@@ -75,7 +76,7 @@ export function AuditList({ project, search, change, object, isWhole = false }: 
           Load more
         </Button>
       ) : null}
-      <EntryDrawer project={project} entry={all.find((e) => e.id === search.entry)} wanted={search.entry} onClose={() => change({ entry: undefined })} />
+      <EntryDrawer project={project} entry={entries.find((e) => e.id === search.entry)} wanted={search.entry} onClose={() => change({ entry: undefined })} />
     </Stack>
   );
 }
@@ -110,8 +111,9 @@ const columns: Column<AuditEntry>[] = [
   },
 ];
 
-function Filters({ all, search, change, object }: Omit<Props, 'project'> & { all: readonly AuditEntry[] }) {
-  const unique = (of: (e: AuditEntry) => string) => [...new Set(all.map(of))].toSorted();
+/** The filter bar. Its menus offer the users and actions that occur in the loaded entries. */
+function Filters({ entries, search, change, object }: Omit<Props, 'project'> & { entries: readonly AuditEntry[] }) {
+  const unique = (of: (e: AuditEntry) => string) => [...new Set(entries.map(of))].toSorted();
   return (
     <Group gap="sm">
       <FilterMenu label="User" value={search.actor} options={unique((e) => e.actor).map((value) => ({ value, label: actorName(value) }))} onChange={(actor) => change({ actor })} />

@@ -13,7 +13,7 @@ import { exportAddress, useVerifyAudit } from '../queries';
 import type { AuditSearch } from '../search';
 import { AuditList } from './AuditList';
 
-/** What was done in the whole project. */
+/** The project's audit log, with its export. An administrator can also verify the log, and see that of the whole installation. */
 export function AuditPage() {
   const { project } = useParams({ from: '/shell/p/$project/audit' });
   const search = useSearch({ from: '/shell/p/$project/audit' });

@@ -13,9 +13,10 @@ import { Time, Unknown } from '~/shared/ui/Time';
 import { actionTitle, objectKindTitle, pieces, resultLook } from '../model';
 import classes from './Audit.module.css';
 
+/** The headings for the parts of an entry's detail. */
 const names: Record<string, string> = { asked: 'Request', made: 'Created', before: 'Before', after: 'After', operation: 'Operation' };
 
-/** One entry whole. */
+/** Shows all details of the audit entry with the ID `wanted`. `entry` is undefined if that entry is not among the loaded ones. */
 export function EntryDrawer({ project, entry, wanted, onClose }: { project: string; entry?: AuditEntry; wanted?: string; onClose: () => void }) {
   return (
     <Drawer opened={wanted !== undefined} onClose={onClose} title={entry ? actionTitle(entry.action) : 'Audit entry'} wide>

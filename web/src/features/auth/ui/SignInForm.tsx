@@ -7,7 +7,10 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { useSetUpAtSignIn, useSignIn } from '../queries';
 import { CodeInput, SetupDetails } from './SecondFactorFields';
 
-/** Which of both was wrong is never said. */
+/**
+ * Returns the error to show for a failed sign-in. It never says whether the name or the password was wrong. After too many attempts
+ * it shows the remaining `wait` in seconds, and nothing once that is over.
+ */
 export function words(error: unknown, wait: number): unknown {
   if (isProblem(error, 401)) return new Error('User name or password is wrong.');
   if (isProblem(error, 429) && wait > 0) return new Error(`Too many attempts. Try again in ${wait} s.`);
@@ -15,16 +18,20 @@ export function words(error: unknown, wait: number): unknown {
   return error;
 }
 
-/** Seconds until another try counts. */
+/** Returns the seconds until the server accepts another attempt after a 429, or else 0. It renders again each second meanwhile. */
 export function useWait(error: unknown): number {
   const waits = isProblem(error, 429);
   const now = useNow(waits ? 1000 : 3_600_000);
   return waits ? Math.max(0, Math.ceil((error.at + (error.retryAfter ?? 60) * 1000 - now) / 1000)) : 0;
 }
 
-/** Refusals that are about the second factor, and leave the password as it is. */
+/** The error codes that are about the second factor. The password was right, so it need not be entered again. */
 const ABOUT_THE_CODE = new Set(['wrong_code', 'code_used', 'too_many_codes']);
 
+/**
+ * Asks for the user name and password. If the server then demands a second factor, it asks for the code, and first shows the setup
+ * to a user who has none yet.
+ */
 export function SignInForm({ onDone }: { onDone: () => void }) {
   const [user, setUser] = useState('');
   const [password, setPassword] = useState('');
@@ -34,10 +41,10 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
   const setUp = useSetUpAtSignIn();
   const error = signIn.error ?? setUp.error;
   const aboutTheCode = isProblem(error) && ABOUT_THE_CODE.has(error.code);
-  // A recovery code works while other codes have to wait.
+  // Too many wrong codes do not block the form, because a recovery code still works then.
   const wait = useWait(aboutTheCode ? undefined : error);
   const busy = signIn.isPending || setUp.isPending;
-  const second = asksCode || setUp.data !== undefined;
+  const showsCodeStep = asksCode || setUp.data !== undefined;
   const startAgain = () => {
     setPassword('');
     setAsksCode(false);
@@ -52,7 +59,7 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
     } else if (why === 'second_factor_required') {
       signIn.reset();
       setUp.mutate({ user, password });
-    } else if (!second || why === 'wrong_password' || why === 'setup_expired') {
+    } else if (!showsCodeStep || why === 'wrong_password' || why === 'setup_expired') {
       startAgain();
     }
   };
@@ -64,7 +71,7 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
     <form
       onSubmit={(event) => {
         event.preventDefault();
-        if (!busy && wait === 0) signIn.mutate({ user, password, ...(second ? { code } : {}) }, { onSuccess: onDone, onError: refused });
+        if (!busy && wait === 0) signIn.mutate({ user, password, ...(showsCodeStep ? { code } : {}) }, { onSuccess: onDone, onError: refused });
       }}
     >
       <Stack gap="md">
@@ -74,7 +81,7 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
             <SetupDetails setup={setUp.data} />
           </>
         ) : null}
-        {second ? (
+        {showsCodeStep ? (
           <CodeInput value={code} onChange={setCode} first={!asksCode} autoFocus={asksCode} />
         ) : (
           <>
@@ -95,7 +102,7 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
         <Button type="submit" loading={busy} fullWidth>
           Sign in
         </Button>
-        {second ? (
+        {showsCodeStep ? (
           <Button variant="subtle" onClick={back} fullWidth>
             Back
           </Button>

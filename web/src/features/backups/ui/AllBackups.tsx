@@ -20,7 +20,7 @@ import { useOlderBackups } from './useOlderBackups';
 
 const DAYS = 14;
 
-/** Is anything missing? */
+/** The backups of all clusters of a project: a strip that shows which days lack one, and the table. */
 export function AllBackups() {
   const { project } = useParams({ from: '/shell/p/$project/backups' });
   const search = useSearch({ from: '/shell/p/$project/backups' });
@@ -32,17 +32,18 @@ export function AllBackups() {
   // The API lists cancelled backups among the failed ones, and the table tells them apart.
   const status = search.status === 'cancelled' ? 'failed' : search.status;
   const query = useInfiniteQuery(allBackupsQuery(project, clean({ status, kind, cluster })));
-  // The strip is of all of them, whatever the table shows.
+  // The strip has its own query, so that the table's filters do not affect it.
   const strip = useQuery(recentBackupsQuery(project, DAYS));
   const { data: clusters } = useQuery(clustersQuery(project));
   const names = useMemo(() => clusters?.items.map((c) => c.name).toSorted() ?? [], [clusters]);
   const change = (part: Partial<BackupsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
-  const filtersHere = Boolean(search.q || search.storage || search.from || search.until || status === 'failed');
-  const all = useOlderBackups(query, (loaded) => filtersHere && olderMayMatch(loaded, search));
+  // The API does not apply these filters, so older pages are loaded while they may have matches.
+  const filtersInBrowser = Boolean(search.q || search.storage || search.from || search.until || status === 'failed');
+  const all = useOlderBackups(query, (loaded) => filtersInBrowser && olderMayMatch(loaded, search));
   // A long list takes several requests. Meanwhile the strip holds its place with unknown days.
   const hasStrip = names.length > 0 && (!strip.isPending || query.hasNextPage);
-  const drawn = useMemo(() => lanes(names, strip.data?.items ?? [], minute, small ? 7 : DAYS, strip.data?.loadedAfter ?? Infinity), [names, strip.data, minute, small]);
-  const day = (name: string, at: number) => {
+  const stripLanes = useMemo(() => lanes(names, strip.data?.items ?? [], minute, small ? 7 : DAYS, strip.data?.loadedAfter ?? Infinity), [names, strip.data, minute, small]);
+  const filterByDay = (name: string, at: number) => {
     const d = new Date(at);
     const text = `${d.getFullYear()}-${String(d.getMonth() + 1).padStart(2, '0')}-${String(d.getDate()).padStart(2, '0')}`;
     change({ cluster: name, from: text, until: text });
@@ -53,7 +54,7 @@ export function AllBackups() {
       <Loaded query={query} things="the backups">
         {() => (
           <Stack gap="md">
-            {hasStrip ? <DayStrip project={project} lanes={drawn} onDay={day} /> : null}
+            {hasStrip ? <DayStrip project={project} lanes={stripLanes} onDay={filterByDay} /> : null}
             <BackupTable
               project={project}
               backups={all}

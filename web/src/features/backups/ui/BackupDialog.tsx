@@ -19,6 +19,7 @@ import { backupPlanQuery, backupsOfQuery, downloadAddress, useBackupAct, type Ba
 import { BrowseBackup } from './BrowseBackup';
 import { RestoreSteps, StepsDialog } from './StepsDialog';
 
+/** An action that the user has chosen for a backup. `drill` is a restore test, and `steps` shows the steps of a manual restore. */
 export interface BackupAsk {
   verb: BackupVerb | 'download' | 'browse' | 'steps';
   backup: Backup;
@@ -30,6 +31,7 @@ interface Props {
   onClose: () => void;
 }
 
+/** Shows the dialog that belongs to the chosen action. */
 export function BackupDialog({ asked, ...rest }: Props) {
   if (asked.verb === 'steps') {
     return (
@@ -53,6 +55,7 @@ const words: Record<BackupVerb, { title: string; action: string; says: (b: Backu
   delete: { title: 'Delete the backup of', action: 'Delete backup', says: (b) => `The backup will be deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.` },
 };
 
+/** Shows the plan of an operation on a backup, and starts it. If the backup has changed since the plan (412), it loads the plan again. */
 function VerbDialog({ project, backup, verb, onClose }: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {
   const [storage, setStorage] = useState('');
   const act = { project, id: backup.id, verb, storage };
@@ -60,16 +63,21 @@ function VerbDialog({ project, backup, verb, onClose }: Omit<Props, 'asked'> & {
   const { data: storages } = useQuery(storageNamesQuery(project));
   // The table behind the dialog may be filtered, or hold few backups of this cluster.
   const others = useInfiniteQuery({ ...backupsOfQuery(project, backup.cluster_id ?? backup.cluster), enabled: verb === 'delete' });
-  const left = others.isPending ? '' : whatIsLeft(backup, others.data?.pages.flatMap((p) => p.items) ?? [], !others.data || others.hasNextPage);
+  const remainingText = others.isPending ? '' : whatIsLeft(backup, others.data?.pages.flatMap((p) => p.items) ?? [], !others.data || others.hasNextPage);
   const run = useBackupAct(act);
   const [key] = useState(newKey);
   const clock = useClock();
   const at = parse(backup.created_at);
   const { title, action, says } = words[verb];
-  const places = (storages ?? []).filter((s) => !backup.copies.some((c) => c.storage === s && (c.status === 'completed' || c.status === 'deleting')));
-  const choose = verb === 'copy' && !storage;
-  const nowhere = verb === 'copy' && storages && places.length === 0;
-  const blocked = nowhere ? 'Every storage already has a copy.' : choose ? 'Choose a storage.' : error ? error.message : data && !others.isLoading ? undefined : 'Checking what will change…';
+  const storagesWithoutCopy = (storages ?? []).filter((s) => !backup.copies.some((c) => c.storage === s && (c.status === 'completed' || c.status === 'deleting')));
+  const needsStorage = verb === 'copy' && !storage;
+  const hasNoTarget = verb === 'copy' && storages && storagesWithoutCopy.length === 0;
+  const whyBlocked = () => {
+    if (hasNoTarget) return 'Every storage already has a copy.';
+    if (needsStorage) return 'Choose a storage.';
+    if (error) return error.message;
+    return data && !others.isLoading ? undefined : 'Checking what will change…';
+  };
   return (
     <ConfirmDialog
       opened
@@ -80,24 +88,24 @@ function VerbDialog({ project, backup, verb, onClose }: Omit<Props, 'asked'> & {
       danger={verb === 'delete'}
       busy={run.isPending}
       error={run.error}
-      blocked={blocked}
+      blocked={whyBlocked()}
       focus={verb === 'delete' ? 'cancel' : 'action'}
       onConfirm={() => run.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       <p style={{ margin: 0 }}>
-        {says(backup)} {verb === 'delete' ? left : ''}
+        {says(backup)} {verb === 'delete' ? remainingText : ''}
       </p>
-      {nowhere ? (
+      {hasNoTarget ? (
         <Sentence tone="idle">Every storage already has a copy of this backup. {copiesGoing(backup) ? 'To keep a copy that is being removed, choose “Keep copies” in the backup’s menu.' : 'To make another copy, add a storage.'}</Sentence>
       ) : verb === 'copy' ? (
-        <Select label="Storage" placeholder="Choose a storage" data={places} value={storage || null} onChange={(next) => setStorage(next ?? '')} allowDeselect={false} />
+        <Select label="Storage" placeholder="Choose a storage" data={storagesWithoutCopy} value={storage || null} onChange={(next) => setStorage(next ?? '')} allowDeselect={false} />
       ) : null}
-      {choose ? null : isFetching && !data ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      {needsStorage ? null : isFetching && !data ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
 }
 
-/** What leaves here is readable by whoever has it; said before, and in the audit log after. */
+/** Warns that the file is not encrypted, and then starts the download. */
 function DownloadDialog({ project, backup: b, onClose }: Omit<Props, 'asked'> & { backup: Backup }) {
   const what = useEngine(project, b)?.download ?? 'one file';
   const download = () => {

@@ -32,7 +32,7 @@ interface Props {
   onAct: (ask: BackupAsk) => void;
 }
 
-/** All of one backup: where it is, how it was proved, why it is kept, and how to open it without Mainstay. */
+/** The details of the backup `id`: its copies, checks and retention, and the commands that restore it without Mainstay. */
 export function BackupDrawer({ id, onClose, ...rest }: Props) {
   return (
     <Drawer opened={id !== undefined} onClose={onClose} title="Backup" wide>
@@ -121,7 +121,7 @@ function About({ backup: b }: { backup: Backup }) {
   );
 }
 
-/** Of a copy that does not simply stay as long as its backup: until when, or why it is not there. */
+/** Says how long a copy is kept or why it was deleted, if its retention differs from that of its backup. */
 function CopyStay({ copy, pinned }: { copy: BackupCopy; pinned: boolean }) {
   const stay = stayOf(copy);
   if (!stay) return null;
@@ -181,7 +181,6 @@ function CopiesPart({ backup: b, onAct }: { backup: Backup; onAct: (ask: BackupA
 function CheckRow({ check }: { check: Check }) {
   const Icon = check.ok ? IconCircleCheck : check.optional ? IconAlertTriangle : IconCircleX;
   const ink = check.ok ? 'good' : check.optional ? 'warn' : 'bad-text';
-  // A failed check may compare sizes that differ by a few bytes.
   return (
     <li className={classes.item}>
       <Icon size={16} stroke={1.75} role="img" aria-label={check.ok ? 'Passed' : 'Failed'} color={`var(--ms-${ink}-ink)`} style={{ flex: 'none', marginTop: 2 }} />

@@ -21,15 +21,17 @@ interface Props {
   project: string;
   backups: readonly Backup[];
   search: BackupsSearch;
+  /** Changes the search parameters of the URL. With `replace` false, this adds an entry to the browser's history. */
   change: (part: Partial<BackupsSearch>, replace?: boolean) => void;
   onRestore: (b: Backup) => void;
-  /** Of several clusters: the column and the filter of it. */
+  /** The names of the project's clusters. If they are given, the table has a column and a filter for the cluster. */
   clusters?: readonly string[];
+  /** Whether there are older backups, whether they are being loaded, and how to load them. */
   more?: { has: boolean; busy: boolean; load: () => void };
   empty: ReactNode;
 }
 
-/** By the text: thousands of dates need not be read for it. */
+/** Sorts newest first. It compares the timestamps as text, which saves parsing thousands of dates. */
 const newest = (a: Backup, b: Backup) => (a.created_at === b.created_at ? 0 : a.created_at < b.created_at ? 1 : -1);
 
 const link = (b: Backup) => (
@@ -43,15 +45,16 @@ function noMatch(backups: readonly Backup[], search: BackupsSearch, more: Props[
   return more.busy ? 'Searching older backups…' : 'No match among the loaded backups. Load more to search older backups.';
 }
 
+/** The loaded backups with their filters and menus, and the drawer of the backup that the URL names. */
 export function BackupTable({ project, backups, search, change, onRestore, clusters, more, empty }: Props) {
   const rows = useMemo(() => filteredBackups(backups, search), [backups, search]);
   const show = (b: Backup) => change({ backup: b.id }, false);
   const { menu, dialogs, ask } = useBackupMenu({ project, show, restore: onRestore });
-  const ofMany = clusters !== undefined;
+  const hasClusterColumn = clusters !== undefined;
   const columns = useMemo(() => {
     const cluster = (b: Backup) => <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster" params={{ project, cluster: b.cluster }} {...props} />}>{b.cluster}</Anchor>;
-    return backupColumns(link, ofMany ? cluster : undefined);
-  }, [project, ofMany]);
+    return backupColumns(link, hasClusterColumn ? cluster : undefined);
+  }, [project, hasClusterColumn]);
   const clear = () => change({ q: undefined, status: undefined, kind: undefined, storage: undefined, cluster: undefined, from: undefined, until: undefined });
   const table = clusters ? 'all-backups' : 'backups';
   return (

@@ -20,12 +20,13 @@ import { BackupTable } from './BackupTable';
 import { useOlderBackups } from './useOlderBackups';
 import classes from './Backups.module.css';
 
-/** What do I have, from when, and how do I know it is good? */
+/** One cluster's backups: how far it can be recovered, its schedules, the table of backups and its safeguards. */
 export function BackupsPage() {
   const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster/backups' });
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/backups' });
   const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/backups' });
   const clock = useClock();
+  // Renders again each minute, so that the times in the sentence stay current.
   useNow(60_000);
   const { data: cluster } = useQuery(clusterQuery(project, name));
   useTitle(cluster?.name ?? name, 'Backups');
@@ -34,18 +35,18 @@ export function BackupsPage() {
   const all = useOlderBackups(query, (loaded) => hasFilters(search) && olderMayMatch(loaded, search));
   if (!cluster) return null;
   const change = (part: Partial<BackupsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
-  const said = recoverabilityOf(cluster, serverNow(), clock);
+  const recoverability = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
-  const able = query.hasNextPage || all.some(restorable);
+  const mayHaveRestorable = query.hasNextPage || all.some(restorable);
   const backUp = () => open({ what: 'backup' });
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm">
-        <Sentence tone={said.tone} large>
-          {said.text}
+        <Sentence tone={recoverability.tone} large>
+          {recoverability.text}
         </Sentence>
         {deleted ? null : (
-          <ActButton needs="operator" variant="default" blocked={query.data && !able && `No backup of ${name} is complete.`} onClick={() => open({ what: 'restore', backup: 'newest' })}>
+          <ActButton needs="operator" variant="default" blocked={query.data && !mayHaveRestorable && `No backup of ${name} is complete.`} onClick={() => open({ what: 'restore', backup: 'newest' })}>
             Restore…
           </ActButton>
         )}
@@ -69,7 +70,7 @@ export function BackupsPage() {
               change={change}
               onRestore={(b) => open({ what: 'restore', backup: b.id })}
               more={{ has: query.hasNextPage, busy: query.isFetchingNextPage, load: () => void query.fetchNextPage() }}
-              empty={deleted ? <EmptyState>This cluster has no remaining backups.</EmptyState> : <None project={project} cluster={name} backUp={backUp} addSchedule={() => change({ schedule: '+' }, false)} />}
+              empty={deleted ? <EmptyState>This cluster has no remaining backups.</EmptyState> : <NoBackups project={project} cluster={name} backUp={backUp} addSchedule={() => change({ schedule: '+' }, false)} />}
             />
           )}
         </Loaded>
@@ -79,7 +80,8 @@ export function BackupsPage() {
   );
 }
 
-function None({ project, cluster, backUp, addSchedule }: { project: string; cluster: string; backUp: () => void; addSchedule: () => void }) {
+/** Stands in for the empty table: it says when the first backup runs, or offers to add a schedule. */
+function NoBackups({ project, cluster, backUp, addSchedule }: { project: string; cluster: string; backUp: () => void; addSchedule: () => void }) {
   const schedules = useQuery(schedulesQuery(project, cluster));
   const next = schedules.data?.items.flatMap((s) => s.next_runs).toSorted()[0];
   const now = (

@@ -24,7 +24,7 @@ interface Props {
   onClose: () => void;
 }
 
-/** A look into a backup before anything of it is restored. */
+/** A drawer that starts a backup as a temporary instance, so that its tables can be read. Closing it cancels that operation. */
 export function BrowseBackup({ project, backup, onClose }: Props) {
   const open = useOpenBackup(project, backup.when);
   const choose = useChoose(project);
@@ -55,16 +55,17 @@ export function BrowseBackup({ project, backup, onClose }: Props) {
   );
 }
 
+/** Shows the progress of the operation `id` until the instance runs, and then the backup's tables and a form for queries. */
 function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }) {
   const { data: operation } = useQuery(operationQuery(project, id));
   const [database, setDatabase] = useState<string>();
   const isOpen = operation?.status === 'running' && operation.step === 'open';
   const contents = useQuery(contentsQuery(project, id, database, isOpen));
-  const [copied, setCopied] = useState<BackupItem>();
-  const [copying, setCopying] = useState<string>();
-  const begun = (copy: string) => {
-    setCopying(copy);
-    setCopied(undefined);
+  const [itemToCopy, setItemToCopy] = useState<BackupItem>();
+  const [copyOperation, setCopyOperation] = useState<string>();
+  const onCopyBegun = (copy: string) => {
+    setCopyOperation(copy);
+    setItemToCopy(undefined);
   };
   const ask = useQueryBackup(project, id, database);
   const [query, setQuery] = useState('');
@@ -81,7 +82,7 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
     <Loaded query={contents} things="the tables of this backup">
       {({ databases, items }) => (
         <Stack gap="lg">
-          {copying ? <CopyResult project={project} id={copying} /> : null}
+          {copyOperation ? <CopyResult project={project} id={copyOperation} /> : null}
           {databases.length > 1 ? (
             <NativeSelect label="Database" data={['', ...databases]} value={database ?? ''} onChange={(event) => setDatabase(event.currentTarget.value || undefined)} />
           ) : null}
@@ -100,23 +101,23 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
                     CSV
                   </Button>
                 ) : null}
-                <ActButton size="xs" needs="admin" onClick={() => setCopied(item)} aria-label={`Copy ${item.name} to a cluster`}>
+                <ActButton size="xs" needs="admin" onClick={() => setItemToCopy(item)} aria-label={`Copy ${item.name} to a cluster`}>
                   Copy to…
                 </ActButton>
               </>
             )}
           />
-          <Ask query={query} setQuery={setQuery} run={run} busy={ask.isPending} />
+          <QueryForm query={query} setQuery={setQuery} run={run} busy={ask.isPending} />
           <ActError error={ask.error} />
           {ask.data ? <RowsTable rows={rowsOf(ask.data.text)} /> : null}
-          {copied ? <CopyTable project={project} backup={backup} item={copied} database={database} onBegun={begun} onClose={() => setCopied(undefined)} /> : null}
+          {itemToCopy ? <CopyTable project={project} backup={backup} item={itemToCopy} database={database} onBegun={onCopyBegun} onClose={() => setItemToCopy(undefined)} /> : null}
         </Stack>
       )}
     </Loaded>
   );
 }
 
-function Ask({ query, setQuery, run, busy }: { query: string; setQuery: (text: string) => void; run: (text: string) => void; busy: boolean }) {
+function QueryForm({ query, setQuery, run, busy }: { query: string; setQuery: (text: string) => void; run: (text: string) => void; busy: boolean }) {
   const submit = (event: FormEvent) => {
     event.preventDefault();
     if (query.trim()) run(query);

@@ -27,9 +27,10 @@ interface Props {
 /** Puts one table of a backup into a running cluster. Nothing else there changes. */
 export function CopyTable({ project, backup, item, database, onBegun, onClose }: Props) {
   const { data: clusters } = useQuery(clustersQuery(project));
-  const alike = (clusters?.items ?? []).filter((c) => c.engine === backup.engine);
-  const sharded = alike.filter(isSharded).map((c) => c.name);
-  const [chosen, setTo] = useState(backup.cluster);
+  const sameEngine = (clusters?.items ?? []).filter((c) => c.engine === backup.engine);
+  const sharded = sameEngine.filter(isSharded).map((c) => c.name);
+  const [chosen, setChosen] = useState(backup.cluster);
+  // A sharded cluster cannot be the target. If the backup's own cluster is sharded, the user has to choose another one.
   const to = sharded.includes(chosen) ? '' : chosen;
   const [rename, setRename] = useState('');
   const [replace, setReplace] = useState(false);
@@ -37,7 +38,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   const act = useExtract(project);
   const body: ExtractRequest = { ...backup.when, name: item.name, to, replace, ...(rename ? { rename } : {}), ...(database ? { database } : {}) };
   const { data: plan, error } = useQuery(extractPlanQuery(project, body, to !== ''));
-  const names = alike.filter((c) => !isSharded(c)).map((c) => c.name);
+  const names = sameEngine.filter((c) => !isSharded(c)).map((c) => c.name);
   return (
     <ConfirmDialog
       opened
@@ -52,7 +53,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
       focus={replace ? 'cancel' : 'action'}
       onConfirm={() => act.mutate({ key, body: replace ? { ...body, confirm: to } : body }, { onSuccess: (begun) => onBegun((begun as Operation).id) })}
     >
-      <Select label="Cluster" description={sharded.length > 0 ? 'Keys can be copied only to a cluster without shards.' : undefined} placeholder="Choose a cluster" data={names} value={to || null} onChange={(next) => setTo(next ?? '')} allowDeselect={false} />
+      <Select label="Cluster" description={sharded.length > 0 ? 'Keys can be copied only to a cluster without shards.' : undefined} placeholder="Choose a cluster" data={names} value={to || null} onChange={(next) => setChosen(next ?? '')} allowDeselect={false} />
       <TextInput label="Name of the copy" placeholder="Same as in the backup" value={rename} onChange={(event) => setRename(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
       <Checkbox label="Replace an existing table; its data is lost" checked={replace} onChange={(event) => setReplace(event.currentTarget.checked)} />
       {plan?.numbers?.rows ? <p style={{ margin: 0 }}>The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.</p> : null}
@@ -62,7 +63,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   );
 }
 
-/** That the table exists is usual, and calls for a choice. */
+/** Shows why the dry run failed. An existing table is shown as a hint, not as an error: the user can rename the copy or replace it. */
 function PlanError({ error }: { error: unknown }) {
   if (!isProblem(error) || error.code !== 'table_exists') return <ActError error={error} />;
   return (

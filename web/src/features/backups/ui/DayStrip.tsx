@@ -17,26 +17,26 @@ interface Props {
   onDay: (cluster: string, day: number) => void;
 }
 
-/** So many clusters at first: those without a good backup are among them. */
-const FIRST = 12;
+/** How many clusters are shown until the user asks for all. Those without a good backup are sorted first. */
+const INITIAL_LANES = 12;
 
-/** Is anything missing? A row a cluster, a cell a day; who has no good one comes first. */
+/** A grid with a row for each cluster and a cell for each day, which shows where good backups are missing. */
 export function DayStrip({ project, lanes, onDay }: Props) {
-  const [whole, setWhole] = useState(false);
-  const place = useRef<HTMLDivElement>(null);
-  // Where not all days fit, the newest are those that count.
+  const [showsAll, setShowsAll] = useState(false);
+  const scroller = useRef<HTMLDivElement>(null);
+  // If not all days fit, the table starts scrolled to the newest ones.
   useEffect(() => {
-    place.current?.scrollTo({ left: place.current.scrollWidth });
+    scroller.current?.scrollTo({ left: scroller.current.scrollWidth });
   }, []);
-  const shown = whole ? lanes : lanes.slice(0, FIRST);
+  const shown = showsAll ? lanes : lanes.slice(0, INITIAL_LANES);
   const days = lanes[0]?.cells.map((c) => c.day) ?? [];
   const hasUnknown = shown.some((lane) => lane.cells.some((c) => c.state === 'unknown'));
   const legend = (Object.keys(icons) as DayState[]).filter((state) => state !== 'unknown' || hasUnknown);
   const label = `Backups of the last ${days.length} days`;
   return (
     <div className={classes.strip}>
-      {/* The days alone are moved: what explains them stays. */}
-      <div ref={place} className={classes.days} role="region" aria-label={label} tabIndex={0}>
+      {/* Only the table scrolls sideways. The button and the legend stay in place. */}
+      <div ref={scroller} className={classes.days} role="region" aria-label={label} tabIndex={0}>
         <table>
           <caption className="ms-visually-hidden">{label}, by cluster and day</caption>
           <thead>
@@ -56,9 +56,9 @@ export function DayStrip({ project, lanes, onDay }: Props) {
           </tbody>
         </table>
       </div>
-      {lanes.length > FIRST ? (
-        <Button variant="default" size="compact-sm" mt={8} onClick={() => setWhole(!whole)} aria-expanded={whole}>
-          {whole ? 'Show fewer' : `Show all ${lanes.length} clusters`}
+      {lanes.length > INITIAL_LANES ? (
+        <Button variant="default" size="compact-sm" mt={8} onClick={() => setShowsAll(!showsAll)} aria-expanded={showsAll}>
+          {showsAll ? 'Show fewer' : `Show all ${lanes.length} clusters`}
         </Button>
       ) : null}
       <p className={classes.legend} aria-hidden>
@@ -79,8 +79,8 @@ interface RowProps extends Pick<Props, 'project' | 'onDay'> {
   lane: Lane;
 }
 
-/** What a lane shows: one that shows the same is not drawn again. */
-const shows = ({ cluster, cells }: Lane) => [cluster, ...cells.map((c) => `${c.day} ${c.state} ${cellSentence(c)}`)].join('\n');
+/** Returns all that a lane displays as one text. A row is rendered again only if this text changes. */
+const fingerprint = ({ cluster, cells }: Lane) => [cluster, ...cells.map((c) => `${c.day} ${c.state} ${cellSentence(c)}`)].join('\n');
 
 const LaneRow = memo(
   function LaneRow({ project, lane, onDay }: RowProps) {
@@ -99,7 +99,7 @@ const LaneRow = memo(
       </tr>
     );
   },
-  (before, now) => before.project === now.project && shows(before.lane) === shows(now.lane),
+  (before, now) => before.project === now.project && fingerprint(before.lane) === fingerprint(now.lane),
 );
 
 function Day({ cell, onOpen }: { cell: Cell; onOpen: () => void }) {

@@ -15,7 +15,7 @@ import classes from './Backups.module.css';
 
 const running = 'The backup is still running';
 
-/** Each copy by its storage, with its own state. */
+/** Lists the backup's copies, each with its storage and status. */
 export function Copies({ backup }: { backup: Backup }) {
   if (backup.copies.length === 0 || statusOf(backup) === 'cancelled') return <Unknown why="No copy was made" />;
   return (
@@ -30,7 +30,7 @@ export function Copies({ backup }: { backup: Backup }) {
   );
 }
 
-/** Until when, and which rule says so. `labelled` is for where no heading says what the date is. */
+/** Shows until when the backup is kept, and why. `labelled` puts "Expires" before the date, for places without a column heading. */
 export function Kept({ backup: b, labelled }: { backup: Backup; labelled?: boolean }) {
   if (isGoing(b)) {
     return (
@@ -49,6 +49,7 @@ export function Kept({ backup: b, labelled }: { backup: Backup; labelled?: boole
   );
 }
 
+/** Returns the table's columns. `link` renders a backup's time as a link. With `cluster`, there is a column for the cluster too. */
 export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Backup) => ReactNode): Column<Backup>[] {
   const taken: Column<Backup> = {
     id: 'taken',
@@ -70,9 +71,9 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
       </>
     ),
   };
-  const its: Column<Backup>[] = cluster ? [{ id: 'cluster', head: 'Cluster', name: true, sort: (b) => b.cluster, cell: cluster }] : [];
+  const clusterColumn: Column<Backup>[] = cluster ? [{ id: 'cluster', head: 'Cluster', name: true, sort: (b) => b.cluster, cell: cluster }] : [];
   return [
-    ...(cluster ? its : []),
+    ...clusterColumn,
     taken,
     {
       id: 'status',
@@ -97,6 +98,7 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
     { id: 'added', head: 'New data', number: true, sort: addedBytes, cell: (b) => <Bytes value={addedBytes(b)} none={b.status === 'running' ? running : 'Nothing was stored'} /> },
     { id: 'took', head: 'Duration', number: true, sort: tookSeconds, cell: (b) => <Duration seconds={tookSeconds(b)} none={running} /> },
     { id: 'copies', head: 'Copies', cell: (b) => <Copies backup={b} /> },
+    // '9' sorts after every timestamp, so backups that never expire come last.
     { id: 'kept', head: 'Expires', width: 150, sort: (b) => b.expires_at ?? '9', cell: (b) => <Kept backup={b} /> },
   ];
 }

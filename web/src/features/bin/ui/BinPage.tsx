@@ -24,21 +24,22 @@ import { deletedClustersQuery, goingBackupsQuery, useKeep } from '../queries';
 import { UndeleteDialog } from './UndeleteDialog';
 import { PurgeDialog } from './PurgeDialog';
 
-type Asked = { what: 'back' | 'purge'; cluster: Cluster };
+/** The dialog that is open for a deleted cluster: `back` restores it, and `purge` deletes it permanently. */
+type OpenDialog = { what: 'back' | 'purge'; cluster: Cluster };
 
-/** What was deleted and can be restored. */
+/** The recycle bin: deleted clusters that can still be restored, and backups whose deletion can still be cancelled. */
 export function BinPage() {
   const engineTitle = useEngineTitle();
   const { project } = useParams({ from: '/shell/p/$project/bin' });
   useTitle('Recycle bin', project);
   useNow(60_000);
   const query = useQuery(deletedClustersQuery(project));
-  const going = useQuery(goingBackupsQuery(project));
+  const deletingBackups = useQuery(goingBackupsQuery(project));
   const { data: backups } = useQuery({ ...recentBackupsQuery(project), enabled: inBin(query.data?.items ?? []).length > 0 });
-  const known = backups?.items ?? [];
-  const isWhole = backups?.next === null;
-  const [asked, setAsked] = useState<Asked>();
-  const waiting = (going.data?.items ?? []).filter((b) => b.deleting_until);
+  const loadedBackups = backups?.items ?? [];
+  const hasAllBackups = backups?.next === null;
+  const [dialog, setDialog] = useState<OpenDialog>();
+  const keepable = (deletingBackups.data?.items ?? []).filter((b) => b.deleting_until);
   const acts = (c: Cluster) => (
     <Group gap="sm" wrap="nowrap" justify="flex-end">
       {c.attached ? (
@@ -46,11 +47,11 @@ export function BinPage() {
           View backups
         </LinkButton>
       ) : (
-        <ActButton needs="owner" variant="default" size="compact-sm" onClick={() => setAsked({ what: 'back', cluster: c })} aria-label={`Restore cluster…, ${c.name}`}>
+        <ActButton needs="owner" variant="default" size="compact-sm" onClick={() => setDialog({ what: 'back', cluster: c })} aria-label={`Restore cluster…, ${c.name}`}>
           Restore cluster…
         </ActButton>
       )}
-      <ActButton needs="owner" variant="subtle" color="danger" size="compact-sm" onClick={() => setAsked({ what: 'purge', cluster: c })} aria-label={`Delete permanently…, ${c.name}`}>
+      <ActButton needs="owner" variant="subtle" color="danger" size="compact-sm" onClick={() => setDialog({ what: 'purge', cluster: c })} aria-label={`Delete permanently…, ${c.name}`}>
         Delete permanently…
       </ActButton>
     </Group>
@@ -61,8 +62,8 @@ export function BinPage() {
       <Loaded query={query} things="the recycle bin">
         {({ items }) => {
           const deleted = inBin(items);
-          return deleted.length === 0 && waiting.length === 0 ? (
-            <Loaded query={going} things="the deleted backups">
+          return deleted.length === 0 && keepable.length === 0 ? (
+            <Loaded query={deletingBackups} things="the deleted backups">
               {() => <EmptyState>The recycle bin is empty. Deleted clusters stay here for 15 days.</EmptyState>}
             </Loaded>
           ) : (
@@ -72,7 +73,7 @@ export function BinPage() {
                   caption="Deleted clusters"
                   table="bin"
                   rows={deleted}
-                  columns={[...clusterColumns(known, isWhole, engineTitle), { id: 'acts', head: 'Actions', cell: acts }]}
+                  columns={[...clusterColumns(loadedBackups, hasAllBackups, engineTitle), { id: 'acts', head: 'Actions', cell: acts }]}
                   id={(c) => c.id}
                   name={(c) => c.name}
                   card={(c) => (
@@ -80,36 +81,37 @@ export function BinPage() {
                       <Text fw={500}>{c.name}</Text>
                       <Text size="sm" c="dimmed" component="div">
                         {engineTitle(c.engine, c.version)} · {c.deleted_until ? 'deleted permanently ' : null}
-                        <Gone until={c.deleted_until} />
+                        <TimeLeft until={c.deleted_until} />
                       </Text>
                       {acts(c)}
                     </Stack>
                   )}
                 />
               ) : null}
-              <Loaded query={going} things="the deleted backups">
-                {() => (waiting.length > 0 ? <Backups project={project} backups={waiting} /> : null)}
+              <Loaded query={deletingBackups} things="the deleted backups">
+                {() => (keepable.length > 0 ? <Backups project={project} backups={keepable} /> : null)}
               </Loaded>
             </Stack>
           );
         }}
       </Loaded>
-      {asked?.what === 'back' ? <UndeleteDialog project={project} cluster={asked.cluster} backups={isWhole ? backupsOf(asked.cluster, known) : []} onClose={() => setAsked(undefined)} /> : null}
-      {asked?.what === 'purge' ? <PurgeDialog project={project} cluster={asked.cluster} onClose={() => setAsked(undefined)} /> : null}
+      {dialog?.what === 'back' ? <UndeleteDialog project={project} cluster={dialog.cluster} backups={hasAllBackups ? backupsOf(dialog.cluster, loadedBackups) : []} onClose={() => setDialog(undefined)} /> : null}
+      {dialog?.what === 'purge' ? <PurgeDialog project={project} cluster={dialog.cluster} onClose={() => setDialog(undefined)} /> : null}
     </>
   );
 }
 
-function Gone({ until }: { until: string | null | undefined }) {
+/** Shows when an object will be deleted permanently. */
+function TimeLeft({ until }: { until: string | null | undefined }) {
   const { text, tone } = goneIn(until, serverNow());
   return tone === 'idle' ? <>{text}</> : <Sentence tone={tone}>{text}</Sentence>;
 }
 
-function clusterColumns(known: readonly Backup[], isWhole: boolean, engineTitle: EngineTitle): Column<Cluster>[] {
+function clusterColumns(loadedBackups: readonly Backup[], hasAllBackups: boolean, engineTitle: EngineTitle): Column<Cluster>[] {
   const kept = (c: Cluster) => {
-    const { length } = backupsOf(c, known);
-    if (length === 0) return <Unknown why={isWhole ? 'No backups found' : 'Not loaded. Open the cluster to see its backups.'} />;
-    return isWhole ? length : `${length}+`;
+    const { length } = backupsOf(c, loadedBackups);
+    if (length === 0) return <Unknown why={hasAllBackups ? 'No backups found' : 'Not loaded. Open the cluster to see its backups.'} />;
+    return hasAllBackups ? length : `${length}+`;
   };
   return [
     {
@@ -126,9 +128,9 @@ function clusterColumns(known: readonly Backup[], isWhole: boolean, engineTitle:
     { id: 'engine', head: 'Engine', cell: (c) => engineTitle(c.engine, c.version) },
     { id: 'deleted', head: 'Deleted', sort: (c) => parse(c.deleted_at), cell: (c) => <Time at={c.deleted_at} /> },
     { id: 'to', head: 'Newest backup', sort: (c) => parse(c.recoverability.to), cell: (c) => <Time at={c.recoverability.to} none="No good backup is left" /> },
-    { id: 'data', head: 'Data', number: true, sort: (c) => backupsOf(c, known)[0]?.data_bytes, cell: (c) => <Bytes value={backupsOf(c, known)[0]?.data_bytes} /> },
-    { id: 'kept', head: 'Backups kept', number: true, sort: (c) => backupsOf(c, known).length, cell: kept },
-    { id: 'gone', head: 'Deleted permanently', sort: (c) => parse(c.deleted_until), cell: (c) => <Gone until={c.deleted_until} /> },
+    { id: 'data', head: 'Data', number: true, sort: (c) => backupsOf(c, loadedBackups)[0]?.data_bytes, cell: (c) => <Bytes value={backupsOf(c, loadedBackups)[0]?.data_bytes} /> },
+    { id: 'kept', head: 'Backups kept', number: true, sort: (c) => backupsOf(c, loadedBackups).length, cell: kept },
+    { id: 'gone', head: 'Deleted permanently', sort: (c) => parse(c.deleted_until), cell: (c) => <TimeLeft until={c.deleted_until} /> },
   ];
 }
 
@@ -155,7 +157,7 @@ function Backups({ project, backups }: { project: string; backups: readonly Back
           { id: 'taken', head: 'Taken', sort: (b) => parse(b.created_at), cell: (b) => <Time at={b.created_at} /> },
           { id: 'kind', head: 'Kind', cell: (b) => kindOf(b) },
           { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} /> },
-          { id: 'gone', head: 'Deleted permanently', sort: (b) => parse(b.deleting_until), cell: (b) => <Gone until={b.deleting_until} /> },
+          { id: 'gone', head: 'Deleted permanently', sort: (b) => parse(b.deleting_until), cell: (b) => <TimeLeft until={b.deleting_until} /> },
           { id: 'keep', head: 'Actions', cell: act },
         ]}
         id={(b) => b.id}
