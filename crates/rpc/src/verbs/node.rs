@@ -87,7 +87,7 @@ verbs! {
     ListUnloggedTables as "UnloggedTables" { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
     /// Measures the node's resource usage, the size of its data directory, and its disk's space.
     GetNodeUsage as "NodeUsage" { node: NodeId } -> NodeUsageReply where on node;
-    /// Measures the resource usage of these nodes concurrently. Nodes that are stopped or cannot be
+    /// Measures the resource usage of these nodes. Nodes that are stopped or cannot be
     /// measured are left out. `with_traffic` adds the gateway's traffic counters.
     MeasureNodes as "Measure" { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> HostMeasurement;
     /// Returns the last `lines` lines of the node's server log.
