@@ -1,7 +1,7 @@
 import type { EngineEntry } from '~/api/schema';
 import type { Credentials } from '~/api/schema';
 
-/** How clients connect, in words they can paste. */
+/** The kinds of connection snippets: texts that a user pastes into a client or a program to connect to a cluster. */
 export type Kind = 'url' | 'shell' | 'python' | 'node' | 'go' | 'java' | 'env' | 'discovery';
 
 export interface Snippet {
@@ -12,14 +12,19 @@ export interface Snippet {
 
 type Login = Omit<Credentials, 'url'>;
 
-/** With `tls`, clients verify the server by the CA certificate in the file `ca.pem`. */
+/**
+ * Builds the snippets for the engines that share a client protocol. With `tls`, clients verify the server by the CA certificate in the file
+ * `ca.pem`.
+ */
 type Family = (login: Login, tls: boolean, engine: string) => Snippet[];
 
-/** What stands where the password would be while it is not shown. */
+/** The placeholder for a password that is not shown. */
 export const HIDDEN = '••••••••';
 
+/** Encodes a part of a URL. The password placeholder stays readable. */
 const enc = (text: string) => (text === HIDDEN ? HIDDEN : encodeURIComponent(text));
 const when = (condition: boolean, text: string) => (condition ? text : '');
+/** Puts an IPv6 address in brackets, as URLs need it. */
 const bracketed = (host: string) => (host.includes(':') ? `[${host}]` : host);
 const isAddress = (host: string) => host.includes(':') || /^[\d.]+$/.test(host);
 const authority = ({ user, password, host, port }: Login) => `${enc(user)}:${enc(password)}@${bracketed(host)}:${port}`;
@@ -30,7 +35,7 @@ const GO_ROOTS = 'pem, err := os.ReadFile("ca.pem")\nroots := x509.NewCertPool()
 const KEYTOOL = '// keytool -importcert -noprompt -file ca.pem -keystore ca.p12 -storepass changeit\n';
 const JAVA_TRUST = `${KEYTOOL}// java -Djavax.net.ssl.trustStore=ca.p12 -Djavax.net.ssl.trustStorePassword=changeit\n`;
 
-const sql: Family = (login, tls) => {
+const postgres: Family = (login, tls) => {
   const { user, password, host, port } = login;
   const db = login.database ?? user;
   const options = when(tls, '?sslmode=verify-full&sslrootcert=ca.pem');
@@ -64,7 +69,7 @@ const redis: Family = (login, tls) => {
   ];
 };
 
-/** A client without cluster support gets errors for the keys of other shards. */
+/** Sharded Redis needs cluster clients: any other client gets errors for the keys of other shards. */
 const redisCluster: Family = (login, tls) => {
   const { user, password, host, port } = login;
   const url = redisUrl(login, tls);
@@ -79,24 +84,24 @@ const redisCluster: Family = (login, tls) => {
   ];
 };
 
-/** MariaDB and MySQL: each has a client and a scheme of its name. */
+/** MariaDB and MySQL. The engine's name is also the name of its shell client and of its JDBC scheme. */
 const mysql: Family = (login, tls, engine) => {
   const { user, password, host, port } = login;
   const db = login.database ?? user;
   const address = `${bracketed(host)}:${port}`;
   const plain = `mysql://${authority(login)}/${enc(db)}`;
-  // It contains the CA certificate, and comes with the password.
+  // The TLS URL contains the CA certificate. The server sends it with the password; until then a placeholder is shown.
   const url = tls ? (login.tls_url ?? `${plain}?ssl=${HIDDEN}`) : plain;
   const isMariaDb = engine === 'mariadb';
-  const shell = isMariaDb ? '--ssl-verify-server-cert' : '--ssl-mode=VERIFY_IDENTITY';
+  const shellTlsOption = isMariaDb ? '--ssl-verify-server-cert' : '--ssl-mode=VERIFY_IDENTITY';
   const jdbc = isMariaDb ? '?sslMode=verify-full&serverSslCert=ca.pem' : '?sslMode=VERIFY_IDENTITY&trustCertificateKeyStoreUrl=file:ca.p12&trustCertificateKeyStorePassword=changeit';
   // mysql2 cannot compare an IP address with the certificate: it would look for the name localhost.
-  const node = tls ? `{\n  uri: '${plain}',\n  ssl: { ${NODE_CA}${when(!isAddress(host), ', verifyIdentity: true')} },\n}` : `'${plain}'`;
+  const nodeOptions = tls ? `{\n  uri: '${plain}',\n  ssl: { ${NODE_CA}${when(!isAddress(host), ', verifyIdentity: true')} },\n}` : `'${plain}'`;
   return [
     { kind: 'url', label: 'URL', text: url },
-    { kind: 'shell', label: engine, text: `${engine} --host=${host} --port=${port} --user=${user} --password='${password}' ${when(tls, `--ssl-ca=ca.pem ${shell} `)}${db}` },
+    { kind: 'shell', label: engine, text: `${engine} --host=${host} --port=${port} --user=${user} --password='${password}' ${when(tls, `--ssl-ca=ca.pem ${shellTlsOption} `)}${db}` },
     { kind: 'python', label: 'Python', text: `import pymysql\n\nconnection = pymysql.connect(host="${host}", port=${port}, user="${user}", password="${password}", database="${db}"${when(tls, ',\n    ssl_ca="ca.pem", ssl_verify_cert=True, ssl_verify_identity=True')})` },
-    { kind: 'node', label: 'Node', text: `${when(tls, NODE_IMPORT)}import mysql from 'mysql2/promise';\n\nconst connection = await mysql.createConnection(${node});` },
+    { kind: 'node', label: 'Node', text: `${when(tls, NODE_IMPORT)}import mysql from 'mysql2/promise';\n\nconst connection = await mysql.createConnection(${nodeOptions});` },
     { kind: 'go', label: 'Go', text: `${when(tls, `${GO_ROOTS}mysql.RegisterTLSConfig("mainstay", &tls.Config{RootCAs: roots})\n`)}db, err := sql.Open("mysql", "${user}:${password}@tcp(${address})/${db}${when(tls, '?tls=mainstay')}")` },
     { kind: 'java', label: 'Java', text: `${when(tls && !isMariaDb, KEYTOOL)}DriverManager.getConnection(\n    "jdbc:${engine}://${address}/${db}${when(tls, jdbc)}", "${user}", "${password}");` },
     { kind: 'env', label: '.env', text: `DATABASE_URL=${tls ? `"${url}"` : url}` },
@@ -120,7 +125,7 @@ const amqp: Family = (login, tls) => {
 
 const http = (tls: boolean) => (tls ? 'https' : 'http');
 
-/** Its clients take the login apart from the address. */
+/** etcd clients take the user and the password as options, not in the URL. */
 const etcd: Family = ({ user, password, host, port }, tls) => {
   const url = `${http(tls)}://${bracketed(host)}:${port}`;
   return [
@@ -142,7 +147,7 @@ const opensearch: Family = (login, tls) => {
   ];
 };
 
-/** Its HTTP interface. */
+/** The snippets use ClickHouse's HTTP interface. */
 const clickhouse: Family = (login, tls) => {
   const { user, password, host, port } = login;
   const url = `${http(tls)}://${authority(login)}`;
@@ -157,14 +162,14 @@ const clickhouse: Family = (login, tls) => {
 const kafka: Family = ({ user, password, host, port }, tls) => {
   const address = `${bracketed(host)}:${port}`;
   const sasl = Object.entries({ 'security.protocol': tls ? 'SASL_SSL' : 'SASL_PLAINTEXT', 'sasl.mechanism': 'SCRAM-SHA-512' });
-  const all = [...sasl, ['sasl.username', user], ['sasl.password', password], ...(tls ? [['ssl.ca.location', 'ca.pem']] : [])];
+  const librdkafkaOptions = [...sasl, ['sasl.username', user], ['sasl.password', password], ...(tls ? [['ssl.ca.location', 'ca.pem']] : [])];
   const jaas = `sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="${user}" password="${password}";`;
   const trust = tls ? ['ssl.truststore.type=PEM', 'ssl.truststore.location=ca.pem'] : [];
   return [
     { kind: 'url', label: 'Address', text: address },
     { kind: 'java', label: 'client.properties', text: [`bootstrap.servers=${address}`, ...sasl.map(([k, v]) => `${k}=${v}`), jaas, ...trust].join('\n') },
-    { kind: 'shell', label: 'kcat', text: `# Needs librdkafka 2.6.1 or later.\nkcat -L -b '${address}' ${all.map(([k, v]) => `-X '${k}=${v}'`).join(' ')}` },
-    { kind: 'python', label: 'Python', text: `from confluent_kafka import Producer\n\nproducer = Producer({\n    "bootstrap.servers": "${address}",\n${all.map(([k, v]) => `    "${k}": "${v}",\n`).join('')}})` },
+    { kind: 'shell', label: 'kcat', text: `# Needs librdkafka 2.6.1 or later.\nkcat -L -b '${address}' ${librdkafkaOptions.map(([k, v]) => `-X '${k}=${v}'`).join(' ')}` },
+    { kind: 'python', label: 'Python', text: `from confluent_kafka import Producer\n\nproducer = Producer({\n    "bootstrap.servers": "${address}",\n${librdkafkaOptions.map(([k, v]) => `    "${k}": "${v}",\n`).join('')}})` },
   ];
 };
 
@@ -177,15 +182,16 @@ const keycloak: Family = ({ user, password, host, port }, tls) => {
   ];
 };
 
-/** By the API's `client_family`. */
-const families = new Map<string, Family>(Object.entries({ postgres: sql, rabbitmq: amqp, redis, mysql, opensearch, etcd, clickhouse, kafka, keycloak }));
+/** The snippet builders by the API's `client_family`. */
+const families = new Map<string, Family>(Object.entries({ postgres, rabbitmq: amqp, redis, mysql, opensearch, etcd, clickhouse, kafka, keycloak }));
 
+/** Returns the connection snippets of an engine. An unknown client family gets only the address. */
 export function snippets(engine: Pick<EngineEntry, 'name' | 'client_family'>, login: Login, { sharded = false, tls = false } = {}): Snippet[] {
   const family = sharded && engine.client_family === 'redis' ? redisCluster : families.get(engine.client_family ?? '');
   return family?.(login, tls, engine.name) ?? [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
 }
 
-/** The user and database before anybody has loaded the credentials. */
+/** Returns the login to show until the credentials are loaded: the default user and database names, and a hidden password. */
 export function guessed(engine: Pick<EngineEntry, 'fixed_user'>, cluster: string, host: string, port: number): Login {
   const user = engine.fixed_user ?? cluster.replaceAll('-', '_');
   return { user, password: HIDDEN, host, port, database: user };

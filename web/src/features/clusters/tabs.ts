@@ -58,10 +58,14 @@ const TABS: readonly Tab[] = [
   { label: 'Settings', pages: [{ label: 'Settings', path: 'settings', keywords: 'parameters extensions pooling maintenance' }] },
 ];
 
+/** A deleted or an attached cluster has only these pages. An attached cluster runs without Mainstay, which only backs it up. */
 const PATHS_OF_DELETED = new Set(['', 'backups', 'restores', 'audit']);
 const PATHS_OF_ATTACHED = new Set(['', 'backups', 'audit']);
 
-/** The tabs of a cluster, with the pages that it has. A tab with one page is named after that page. */
+/**
+ * Returns the tabs of a cluster with the pages that it has. While `capabilities` are not loaded, the engine counts as having all. A tab
+ * with one page is named after that page.
+ */
 export function tabsOf(c: Pick<Cluster, 'attached' | 'status' | 'mode'>, capabilities: readonly Capability[] | undefined): Tab[] {
   const exists = ({ path, needs }: TabPage) => {
     if (c.attached) return PATHS_OF_ATTACHED.has(path);
@@ -82,6 +86,7 @@ export const pagePath = (pathname: string): string => pathname.split('/')[5] ?? 
 
 export const tabWith = (tabs: readonly Tab[], path: string): Tab | undefined => tabs.find((tab) => tab.pages.some((page) => page.path === path));
 
+/** Returns the URL path of a page. A deleted cluster is addressed by its ID, because its name may be in use again. */
 export function pageAddress(project: string, c: Cluster, page: TabPage | undefined): string {
   const base = `/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(c.status === 'deleted' ? c.id : c.name)}`;
   return page?.path ? `${base}/${page.path}` : base;

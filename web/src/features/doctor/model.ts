@@ -12,7 +12,10 @@ const STATES: EnumTable<Finding['state'], { tone: Tone; prefix: string }> = {
 /** The tone of a finding, and what stands before its title. */
 export const stateLook = (state: Finding['state']) => entryOf(STATES, state) ?? { tone: 'unknown' as const, prefix: `${valueName(state)}: ` };
 
-/** Where a finding is mended. `opens` is set if the page has a dialog for it. */
+/**
+ * The link to the page where a finding is fixed. `{cluster}` and `{project}` in `to` stand for their URL paths. `opens` is set if the link
+ * can open the page's dialog.
+ */
 export interface Place {
   label: string;
   to: string;
@@ -59,7 +62,7 @@ const PLACES: EnumTable<Finding['code'], Place> = {
   manual_steps_after_upgrade: HOSTS,
 };
 
-/** With the address for this object. A code that this build does not know has no place. */
+/** Returns the link for a finding about the object `name`, or `undefined` for a code that this build does not know. */
 export function placeOf(code: Finding['code'], project: string, name: string): Place | undefined {
   const place = entryOf(PLACES, code);
   if (!place) return undefined;
@@ -67,7 +70,7 @@ export function placeOf(code: Finding['code'], project: string, name: string): P
   return { ...place, to: place.to.replace('{cluster}', cluster).replace('{project}', `/p/${project}`) };
 }
 
-/** What the server takes as `name`: a project and the installation have none. */
+/** Returns the `name` for a request that accepts or reopens a finding. A project and the installation have none. */
 export const nameOf = (f: Finding, o: FindingObject): string | undefined => (f.object_kind === 'cluster' || f.object_kind === 'host' ? o.name : undefined);
 
 export function labelOf(f: Finding, o: FindingObject): string {
@@ -76,7 +79,7 @@ export function labelOf(f: Finding, o: FindingObject): string {
   return `${valueName(f.object_kind)} ${o.name}`;
 }
 
-/** A check that could not be made is never good. */
+/** Counts the findings in one text. Open findings give a warning; a check that could not be made keeps the tone from being good. */
 export function summaryOf(findings: readonly Pick<Finding, 'state'>[]): { tone: Tone; text: string } {
   const inState = (state: Finding['state']) => findings.filter((f) => f.state === state).length;
   const open = inState('open');
@@ -85,6 +88,6 @@ export function summaryOf(findings: readonly Pick<Finding, 'state'>[]): { tone: 
   const parts = [open > 0 ? `${count(open, 'open finding')}.` : 'No open findings.'];
   if (unknown > 0) parts.push(`${count(unknown, 'check')} could not be made.`);
   if (accepted > 0) parts.push(`${count(accepted, 'finding')} accepted.`);
-  const rest = unknown > 0 ? 'unknown' : 'good';
-  return { tone: open > 0 ? 'warn' : rest, text: parts.join(' ') };
+  const toneWithoutOpen = unknown > 0 ? 'unknown' : 'good';
+  return { tone: open > 0 ? 'warn' : toneWithoutOpen, text: parts.join(' ') };
 }

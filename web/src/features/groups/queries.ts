@@ -23,13 +23,13 @@ const groupBackupsQuery = (project: string, group: string) =>
     refetchInterval: pace(),
   });
 
-/** Backups of a group. The stream tells of the group alone: whatever it tells, they are asked for again. */
+/** Loads the backups of a group. Events report only the group itself, so its backups are loaded again whenever it changes. */
 export function useGroupBackups(project: string, group: Group) {
   const client = useQueryClient();
-  const told = useRef(group);
+  const lastSeen = useRef(group);
   useEffect(() => {
-    if (told.current === group) return;
-    told.current = group;
+    if (lastSeen.current === group) return;
+    lastSeen.current = group;
     void client.invalidateQueries({ queryKey: groupBackupsQuery(project, group.id).queryKey });
   }, [client, project, group]);
   return useQuery(groupBackupsQuery(project, group.id));
@@ -43,7 +43,7 @@ export function useCreateGroup(project: string) {
   });
 }
 
-/** Members as they are to be, against the group as it is. */
+/** Replaces the members of a group. It first reads the group for its ETag, which the API wants in `If-Match`. */
 export function useSetMembers(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({

@@ -8,7 +8,7 @@ export function placeText(hosts: readonly Host[], name: string): string {
   return region ? `${name} · ${region}` : name;
 }
 
-/** A host that answers can still have something wrong: its reason is never shown as good. */
+/** Returns the tone for a host's status reason. A reason always reports a problem, so it is at least a warning. */
 export function reasonTone(h: Host): Tone {
   const { tone } = lookOf('host', h.status);
   return tone === 'bad' || tone === 'unknown' ? tone : 'warn';
@@ -20,7 +20,7 @@ export interface Use {
   text: string;
 }
 
-/** Counted as plans count it. */
+/** Returns the share of `total` that is used, or `undefined` without a measurement. Sizes have the same units as in size plans. */
 function used(part: number | null | undefined, total: number): Use | undefined {
   if (part === null || part === undefined || total <= 0) return undefined;
   return { percent: Math.min(100, (part / total) * 100), text: `${engineBytes(part)} of ${engineBytes(total)} used` };
@@ -30,7 +30,7 @@ export const memoryUse = (c: HostCapacity): Use | undefined => used(c.memory_use
 
 export const diskUse = (c: HostCapacity): Use | undefined => used(Math.max(0, c.disk_total_bytes - c.disk_free_bytes), c.disk_total_bytes);
 
-/** Hosts to choose from for a node, which may be on `current` now. The server has the last word. */
+/** Returns the hosts to choose from for a node. Its `current` host and hosts that take no nodes are disabled. The server checks again. */
 export function hostOptions(hosts: readonly Host[], current?: string): { value: string; label: string; disabled: boolean }[] {
   return hosts.map((h) => {
     const why = h.name === current ? 'current host' : h.status === 'unreachable' ? 'unreachable' : h.drained ? 'drained' : undefined;
@@ -38,12 +38,13 @@ export function hostOptions(hosts: readonly Host[], current?: string): { value: 
   });
 }
 
+/** Returns why the host cannot be drained, or `undefined`. */
 export function drainBlocked(h: Host, hosts: readonly Host[]): string | undefined {
   if (hosts.length < 2) return 'This is the only host.';
   return h.drained && h.node_count === 0 ? 'The host is already drained.' : undefined;
 }
 
-/** Whether removing it means giving up the data of its nodes. */
+/** Whether the host is unreachable and still has nodes, so that removing it gives up their data. */
 export const mayBeGone = (h: Host): boolean => h.status === 'unreachable' && h.node_count > 0;
 
 export function removeBlocked(h: Host): string | undefined {
@@ -62,6 +63,7 @@ export interface Draft {
 
 export const draftOf = (h: Host): Draft => ({ name: h.name, region: h.region ?? '', labels: labelLines(h.labels).join('\n') });
 
+/** Reads one `key=value` from each line. Keys become lower case. An invalid line gives a `fault` and no labels. */
 export function parseLabels(text: string): { labels: Host['labels']; fault?: string } {
   const found = new Map<string, string>();
   for (const line of text.split('\n').filter((l) => l.trim() !== '')) {
@@ -74,7 +76,7 @@ export function parseLabels(text: string): { labels: Host['labels']; fault?: str
   return { labels: Object.fromEntries(found) };
 }
 
-/** Only what was edited, so that another administrator's change of the rest stays. */
+/** Returns only the edited fields, so that another administrator's change of the other fields is not overwritten. */
 export function changeOf(before: Draft, now: Draft): ChangeHost {
   return {
     ...(now.name === before.name ? {} : { name: now.name.trim() }),

@@ -7,7 +7,7 @@ import { began } from '~/features/operations';
 
 const NOUN = 'hosts';
 
-/** Hosts are not in the event stream. */
+/** Hosts are not in the event stream, so they are polled. */
 export const hostsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
@@ -16,7 +16,7 @@ export const hostsQuery = (project: string) =>
     staleTime: 3000,
   });
 
-/** For pages that only name hosts or offer them. Empty until they are known. */
+/** Returns the hosts for pages that only name or offer them, and polls less often. The list is empty until it is loaded. */
 export const useHosts = (project: string): readonly Host[] => useQuery({ ...hostsQuery(project), refetchInterval: 15_000 }).data?.items ?? [];
 
 function useReload(project: string) {
@@ -24,6 +24,7 @@ function useReload(project: string) {
   return () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
 }
 
+/** Creates the token with which a machine joins. The answer is a secret, so it is not cached. */
 export function useCreateHostToken(project: string) {
   return useMutation({
     mutationFn: ({ key, region }: { key: string; region: string }) =>
@@ -61,7 +62,7 @@ export function useReplaceGateway(project: string, id: string) {
 export const removePlanQuery = (project: string, id: string, how: RemoveHost) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'remove', { ...how }),
-    // The contract names only the answer of the act itself.
+    // A dry run returns a plan, but the API schema has only the type of the real answer.
     queryFn: async () => (await ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: how }))) as unknown as Plan,
     gcTime: 0,
     staleTime: 0,
@@ -80,6 +81,7 @@ export function useRemoveHost(project: string, { id, name }: Host) {
   });
 }
 
+/** The state of the etcd cluster that failover between hosts needs. */
 export const coordinationQuery = (project: string) =>
   queryOptions({
     queryKey: keys.one(project, 'coordination', 'etcd'),
@@ -110,6 +112,7 @@ export function useSetLease(project: string) {
   });
 }
 
+/** The plan for replacing the host `id` by the host `heir`. */
 export const replacePlanQuery = (project: string, id: string, heir: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'replace', { heir }),

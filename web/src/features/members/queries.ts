@@ -28,7 +28,7 @@ function useChanged(project: string) {
   return () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
 }
 
-/** The answer holds the link: it is not kept when the dialog closes. */
+/** Invites a person. The answer contains the secret link, so it leaves the cache when the dialog closes. */
 export function useInvite(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
@@ -39,6 +39,7 @@ export function useInvite(project: string) {
   });
 }
 
+/** Withdraws an invitation. */
 export function useWithdraw(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
@@ -72,7 +73,7 @@ export function usePasswordLink() {
   });
 }
 
-/** The users of the installation. Their key begins with something that no project can be named. */
+/** The users of the installation. The query key begins with a slash, so that it cannot be mistaken for a project's name. */
 export const peopleQuery = queryOptions({
   queryKey: ['/users', 'all'],
   queryFn: () => allPages((paging) => ask(api.GET('/api/v1/users', { params: { query: paging } }))),

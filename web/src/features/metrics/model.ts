@@ -5,18 +5,20 @@ export interface Series {
   /** Seconds since 1970. */
   t: readonly number[];
   series: Readonly<Record<string, readonly (number | null)[]>>;
-  /** The highest value of each step, where the series are averages of long ones. */
+  /** The highest value within each step. Present if the steps are so long that `series` holds averages. */
   peaks?: Series['series'];
 }
 
+/** How one metric is drawn. */
 export interface Metric {
   name: string;
   title: string;
   format: (n: number) => string;
+  /** A fixed top of the y axis, such as 100 for percentages. */
   max?: number;
-  /** The least top: what is tiny is not drawn as if it were much. */
+  /** The lowest top of the y axis, so that tiny values do not fill the chart. */
   least?: number;
-  /** The primary follows nobody. */
+  /** The metric exists only for replicas, such as the replication lag. */
   replicas?: true;
   /** Not every engine or host measures it. */
   optional?: true;
@@ -30,28 +32,31 @@ export function seriesOf(curves: Curves, metric: string, nodes: readonly NodeCur
   return { t: curves.times, series: byNode((n) => n.series[metric]), ...peaks };
 }
 
-/** How long a value counts as that of now: half a minute, or the step before where steps are longer. */
-const fresh = (curves: Curves): number => Math.max(30, curves.step_seconds);
+/** How many seconds a value counts as current: 30, or one step if steps are longer. */
+const maxAgeSeconds = (curves: Curves): number => Math.max(30, curves.step_seconds);
 
-/** The newest value, where one is fresh; a step that has just begun has none yet. */
+/** Returns the newest value that is still current, or `null`. It looks back because a step that has just begun has no value yet. */
 export function latest(curves: Curves, node: NodeCurves | undefined, metric: string): number | null {
   const values = node?.series[metric] ?? [];
   const end = curves.times.at(-1) ?? 0;
-  for (let i = values.length - 1; i >= 0 && end - (curves.times[i] ?? 0) <= fresh(curves); i -= 1) {
+  for (let i = values.length - 1; i >= 0 && end - (curves.times[i] ?? 0) <= maxAgeSeconds(curves); i -= 1) {
     const value = values[i];
     if (value !== null && value !== undefined) return value;
   }
   return null;
 }
 
-/** Since when nothing is known of a node; nothing where something is. */
+/**
+ * Returns `undefined` if the node has a current value. Otherwise `since` is the time of its last value in Unix seconds, and is absent if
+ * the node has no value in the whole period.
+ */
 export function silentSince(curves: Curves, node: NodeCurves): { since?: number } | undefined {
   const known = (i: number) => Object.values(node.series).some((values) => values[i] !== null && values[i] !== undefined);
   let last = curves.times.length - 1;
   while (last >= 0 && !known(last)) last -= 1;
   if (last < 0) return {};
   const since = curves.times[last] ?? 0;
-  return (curves.times.at(-1) ?? 0) - since > fresh(curves) ? { since } : undefined;
+  return (curves.times.at(-1) ?? 0) - since > maxAgeSeconds(curves) ? { since } : undefined;
 }
 
 export interface Summary {
@@ -60,6 +65,7 @@ export interface Summary {
   at?: number;
 }
 
+/** Returns the current and the highest value of a node's metric, and the time `at` which it was highest. */
 export function summary(curves: Curves, node: NodeCurves, metric: string): Summary {
   let highest: number | null = null;
   let at: number | undefined;
@@ -69,7 +75,7 @@ export function summary(curves: Curves, node: NodeCurves, metric: string): Summa
   return { now: latest(curves, node, metric), highest, at };
 }
 
-/** "61 days until full"; nothing where a disk is not filling. */
+/** Says when the first disk will be full, such as "61 days until full". Returns `undefined` if no disk is filling up. */
 export function toFull(nodes: readonly NodeCurves[]): string | undefined {
   const days = nodes.map((n) => n.days_to_full).filter((d): d is number => d !== null && d !== undefined);
   if (days.length === 0) return undefined;
@@ -77,12 +83,12 @@ export function toFull(nodes: readonly NodeCurves[]): string | undefined {
   return least < 1 ? 'less than a day until full' : `${Math.floor(least)} ${Math.floor(least) === 1 ? 'day' : 'days'} until full`;
 }
 
-/** What a chart shows, for who does not see it. */
+/** Describes a chart for screen readers. */
 export function sentence(m: Metric, curves: Curves, nodes: readonly NodeCurves[]): string {
-  const said = nodes.map((node) => {
+  const perNode = nodes.map((node) => {
     const s = summary(curves, node, m.name);
     const of = (n: number | null) => (n === null ? 'unknown' : m.format(n));
     return `${node.name} now ${of(s.now)}, highest ${of(s.highest)}`;
   });
-  return `${m.title} of ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}: ${said.join('; ')}.`;
+  return `${m.title} of ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}: ${perNode.join('; ')}.`;
 }

@@ -3,7 +3,7 @@ import type { DumpPart, MigrationCheck, MigrationNouns, MigrationPlan, Migration
 import { bytes } from '~/shared/lib/bytes';
 import { trouble, type Tone } from '~/shared/lib/statuses';
 
-/** A source as it is typed. */
+/** The form for the source database of a migration, as the user typed it. */
 export interface Draft {
   host: string;
   port: string;
@@ -12,8 +12,9 @@ export interface Draft {
   password: string;
   tls: 'verify' | 'require' | 'off';
   ca: string;
-  /** As in the query of a URL. */
+  /** Connection options in the form of a URL query: `name=value&name=value`. */
   options: string;
+  /** The user trusts the source, so dump and restore tools with known vulnerabilities may be used. */
   trusted: boolean;
 }
 
@@ -25,7 +26,10 @@ export const encryptions = [
   { value: 'off', label: 'None' },
 ] as const;
 
-/** A connection URL in the field of the host fills all fields that it has. */
+/**
+ * Reads a connection URL that was pasted into the host field, and returns the fields that it sets. Returns `undefined` if the text is not a
+ * URL.
+ */
 export function pasted(text: string, profile?: Pick<MigrationProfile, 'schemes' | 'takes_options'>): Partial<Draft> | undefined {
   const [, name, rest] = /^([^/]+):\/\/(.*)$/.exec(text.trim()) ?? [];
   // With a scheme that it knows, the parser would drop the ports 80 and 443.
@@ -45,7 +49,7 @@ export function pasted(text: string, profile?: Pick<MigrationProfile, 'schemes' 
   return Object.fromEntries(Object.entries(parts).filter(([, value]) => value !== ''));
 }
 
-/** A plus sign stays one, as in the command line. */
+/** Parses the options into pairs. A plus sign is not read as a space, just as in the command line. */
 const optionsOf = (d: Draft): [string, string][] => [...new URLSearchParams(d.options.trim().replaceAll('+', '%2B'))];
 
 /** What the form says about an engine's source, beyond its profile. */
@@ -63,7 +67,10 @@ export const sourceHints: Partial<Record<string, SourceHints>> = {
   kafka: { options: { text: 'Set sasl_mechanism to choose how the user logs in.', example: 'sasl_mechanism=PLAIN' } },
 };
 
-/** An engine without named databases is migrated as a whole, and has a default user unless its hints ask for one. */
+/**
+ * Validates the form and returns an error for each invalid field. `named` says whether the engine has named databases. An engine without
+ * them is migrated as a whole, and needs a user only if its hints ask for one.
+ */
 export function faults(d: Draft, named = true, hints: SourceHints = {}): Partial<Record<keyof Draft, string>> {
   const wrong: Partial<Record<keyof Draft, string>> = {};
   if (!d.host.trim()) wrong.host = 'Enter the host name or IP address.';
@@ -91,12 +98,15 @@ export function requestOf(cluster: string, d: Draft): MigrationRequest {
   return { cluster, source, trust_source: d.trusted };
 }
 
-/** A file in the parts that the server takes, so that it is never held as a whole. An empty file has one part: it replaces an earlier upload. */
+/**
+ * Yields a dump file in Base64 parts for the upload, so that it is never in memory as a whole. An empty file yields one empty part, which
+ * replaces an earlier upload.
+ */
 export async function* partsOf(file: Blob, size = 512 * 1024): AsyncGenerator<DumpPart> {
   for (let offset = 0; offset === 0 || offset < file.size; offset += size) {
     const part = new Uint8Array(await file.slice(offset, offset + size).arrayBuffer());
     let text = '';
-    // A call takes only so many arguments.
+    // `String.fromCharCode` is called in batches, because the number of arguments of a call is limited.
     for (let at = 0; at < part.length; at += 8192) text += String.fromCharCode(...part.subarray(at, at + 8192));
     yield { offset, data: btoa(text) };
   }
@@ -106,12 +116,12 @@ const tones: EnumTable<MigrationCheck['result'], Tone> = { ok: 'good', warning: 
 
 export const checkTone = (check: Pick<MigrationCheck, 'result'>): Tone => entryOf(tones, check.result) ?? 'unknown';
 
-/** What is in the way comes first. */
+/** Sorts checks so that those that stop the migration come first. */
 export function sorted(checks: readonly MigrationCheck[]): MigrationCheck[] {
   return checks.toSorted((a, b) => trouble(checkTone(a)) - trouble(checkTone(b)));
 }
 
-/** What a person should know before it starts. */
+/** Says what the migration does to the source and its applications. */
 export function impact(plan: Pick<MigrationPlan, 'method' | 'cluster' | 'source_effect'>): string {
   if (plan.method === 'live') return `Applications can keep writing to the source during the copy. You choose when they switch to ${plan.cluster}.`;
   if (plan.source_effect === 'unchanged') return 'The source is not changed, and still accepts writes. Stop the applications that write to it first; otherwise the migration fails.';
@@ -122,11 +132,13 @@ export function impact(plan: Pick<MigrationPlan, 'method' | 'cluster' | 'source_
 
 const counted = (noun: string, n: number): string => `${noun.charAt(0).toUpperCase()}${noun.slice(1)}: ${n}.`;
 
-/** What is known of the source's size. */
+/** Says how many tables and bytes the source has, as far as that is known. */
 export const extent = (plan: Pick<MigrationPlan, 'tables' | 'bytes' | 'nouns'>): string =>
   [plan.tables ? counted(plan.nouns?.tables ?? 'tables', plan.tables) : '', plan.bytes ? `Size: ${bytes(plan.bytes)}.` : ''].join(' ').trim();
 
-/** The cluster has all data, and follows until somebody decides. The server names the command only then: also after a cutover that failed. */
+/**
+ * Whether a live migration has copied all data and replicates changes until the user cuts over. This is also true after a failed cutover.
+ */
 export const awaitsCutover = (o: Pick<Operation, 'cutover'>): boolean => o.cutover?.is_offered === true;
 
 export const cutoverFailed = (o: Pick<Operation, 'cutover'>): boolean => Boolean(o.cutover?.failed_at);
@@ -135,8 +147,9 @@ export const isUnderWay = (o: Pick<Operation, 'kind' | 'status'>): boolean => o.
 
 export interface Result {
   notes: string[];
-  /** What allows writes to the old database again. */
+  /** The statement that allows writes to the old database again. */
   allow?: string;
+  /** For how many seconds writes were paused. */
   paused?: number;
   /** How many tables and rows arrived, in the engine's words. */
   arrived?: string;
@@ -144,6 +157,7 @@ export interface Result {
   source?: string;
 }
 
+/** The output of a migration's operation. The API schema does not give its type. */
 interface Output {
   notes?: string[];
   to_allow_writes?: string | null;
@@ -156,10 +170,12 @@ interface Output {
 
 const sourceStates = { read_only: undefined, unchanged: 'The source still accepts writes, which are not copied.', emptied: 'The messages that have arrived in the cluster are no longer at the source.' };
 
+/** Turns the output of a migration into the texts that the dialog shows. */
 export function resultOf(operation: Pick<Operation, 'output'>): Result {
   const output = (operation.output ?? {}) as Output;
   const nouns = output.nouns ?? { tables: 'tables', rows: output.tables ? 'rows' : 'rows or keys' };
   const rows = typeof output.rows === 'number' ? counted(nouns.rows, output.rows) : '';
+  // If the engine has one noun for tables and rows, only one count is shown.
   const isRepeated = nouns.tables === nouns.rows && rows !== '';
   const tables = output.tables && !isRepeated ? counted(nouns.tables, output.tables) : '';
   return {

@@ -6,23 +6,26 @@ import { began } from '~/features/operations';
 
 export type NodeVerb = 'add' | 'move' | 'promote' | 'reboot' | 'remove';
 
+/** A plan with the ETag of the object that it was made for. The real request sends the tag as `If-Match`. */
 export interface Planned {
   plan: Plan;
   tag?: string;
 }
 
+/** An action on a node, with its options. */
 interface Act {
   project: string;
   cluster: string;
+  /** The name of the node. Absent for `add`. */
   node?: string;
   verb: NodeVerb;
   /** Where a node is added or moved to; without one the server chooses. */
   host?: string;
-  /** Of a new replica; without one the server takes the shard with the fewest nodes. */
+  /** The shard of a new replica. Without it, the server takes the shard with the fewest nodes. */
   shard?: number;
-  /** Of a new node; without one it is like the others. */
+  /** The size of a new node. Without it, the node is like the others. */
   size?: NodeSize;
-  /** To rent for a new node, in place of `host` and `size`. */
+  /** The machine to rent for a new node, in place of `host` and `size`. */
   machine?: MachineOrder;
   /** Promote or remove even if recent writes may be lost. */
   force?: boolean;
@@ -30,13 +33,14 @@ interface Act {
   destroy?: boolean;
 }
 
-/** The tag of what the plan rests on: the node, or the cluster where there is no node yet. */
-async function tagOf({ project, cluster, node }: Act): Promise<string | undefined> {
+/** Loads the ETag of the node, or of the cluster if no node is named. */
+async function tagOf({ project, cluster, node }: Pick<Act, 'project' | 'cluster' | 'node'>): Promise<string | undefined> {
   const query = { project };
   if (!node) return (await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id: cluster }, query } }))).tag;
   return (await askTagged(api.GET('/api/v1/clusters/{id}/nodes/{node}', { params: { path: { id: cluster, node }, query } }))).tag;
 }
 
+/** Sends the request of an action. With `dry`, the server only returns its plan. `key` is the idempotency key, and `tag` the ETag. */
 function send({ project, cluster, node = '', verb, host, shard, size, machine, force, destroy }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
   const query = dry ? { project, dry_run: 'true' } : { project };
   const header = { 'If-Match': tag, ...(key ? { 'Idempotency-Key': key } : {}) };
@@ -73,7 +77,7 @@ export const resyncPlanQuery = (project: string, cluster: string, nodes: readonl
   queryOptions({
     queryKey: keys.plan(project, 'clusters', cluster, 'resync', { nodes, rewind }),
     queryFn: async (): Promise<Planned> => {
-      const tag = await tagOf({ project, cluster, verb: 'add' });
+      const tag = await tagOf({ project, cluster });
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
       return { plan: (await ask(api.POST('/api/v1/clusters/{id}/resync', { params, body: { nodes: [...nodes], rewind } }))) as Plan, tag };
     },

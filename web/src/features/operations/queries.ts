@@ -8,13 +8,13 @@ import { active } from '~/shared/ui/OperationBar';
 
 const NOUN = 'operations';
 
-/** What runs is looked at more often where the server sends no events. */
+/** Returns the polling interval in ms: none while the event stream is live, and a shorter one while an operation is active. */
 function pace(items: readonly Operation[] | undefined): number | false {
   if (connection().link === 'live') return false;
   return items?.some(active) ? 1000 : 4000;
 }
 
-/** The newest of a project: what runs, and what ended lately. */
+/** The newest operations of a project. `meta` says which operations from the event stream join a list, and how many it keeps. */
 export const recentOperationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { recent: true }),
@@ -23,7 +23,7 @@ export const recentOperationsQuery = (project: string) =>
     meta: { belongs: () => true, most: 100 },
   });
 
-/** All of a project, the newest first, by pages. */
+/** All operations of a project, newest first, in pages. */
 export const allOperationsQuery = (project: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { all: true }),
@@ -34,7 +34,7 @@ export const allOperationsQuery = (project: string) =>
     meta: { belongs: () => true },
   });
 
-/** What has not ended, however long ago it began. */
+/** All operations that have not ended, however old they are. */
 export const activeOperationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { active: true }),
@@ -43,7 +43,7 @@ export const activeOperationsQuery = (project: string) =>
     meta: { belongs: active },
   });
 
-/** A deleted cluster is found by its id alone; its operations go by its name all the same. */
+/** The newest operations of a cluster. A deleted cluster needs its `id` for the request, while events still carry its name. */
 export const clusterOperationsQuery = (project: string, cluster: string, id = cluster) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { cluster, id }),
@@ -61,6 +61,7 @@ export const operationQuery = (project: string, id: string) =>
 
 export type Choice = 'cancel' | 'force-cancel' | 'retry' | 'skip' | 'abandon';
 
+/** Sends a user's decision about an operation, such as cancelling it or retrying its step. */
 export function useChoose(project: string) {
   const client = useQueryClient();
   return useMutation({
@@ -82,7 +83,7 @@ export const clusterRemediesQuery = (project: string, cluster: string) =>
     gcTime: 0,
   });
 
-/** Of the cluster of an operation that is stuck or has just failed. */
+/** The remedies for the cluster of an operation that is stuck or has just failed. */
 export const operationRemediesQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, REMEDIES, id, 'operation'),
@@ -101,29 +102,36 @@ export function usePerformRemedy(project: string, cluster: string) {
   });
 }
 
-/** Work that was begun in this browser: its end is told, wherever its reader is by then. */
+/** The IDs of the operations that were started in this browser tab. The user is told when they end, on whichever page. */
 const mine = new Set<string>();
 
 export const isMine = (id: string) => mine.has(id);
 
-/** Clusters whose bar is on the screen, with how often. */
-const barred = new Map<string, number>();
+/** How many operation bars are mounted, by cluster name. */
+const mountedBars = new Map<string, number>();
 
-/** While a cluster's bar is there it tells how things ended, and nothing else has to. */
+/**
+ * Records that a cluster's bar is on the screen, until the returned function is called. The bar shows results, so no notification is needed
+ * for them.
+ */
 export function withBar(cluster: string): () => void {
-  barred.set(cluster, (barred.get(cluster) ?? 0) + 1);
-  return () => void barred.set(cluster, (barred.get(cluster) ?? 1) - 1);
+  mountedBars.set(cluster, (mountedBars.get(cluster) ?? 0) + 1);
+  return () => void mountedBars.set(cluster, (mountedBars.get(cluster) ?? 1) - 1);
 }
 
-export const hasBar = (o: Operation): boolean => Boolean(o.cluster && barred.get(o.cluster));
+export const hasBar = (o: Operation): boolean => Boolean(o.cluster && mountedBars.get(o.cluster));
 
 type Client = ReturnType<typeof useQueryClient>;
 
-/** A 202: the operation goes into the cache; the objects change by events alone. */
+/**
+ * Records an operation that a request has just started: marks it as the user's own, and puts it into its own cache entry and at the top of
+ * the cached lists. The objects that it changes are updated by events.
+ */
 export function began(client: Client, project: string, operation: Operation) {
   mine.add(operation.id);
   client.setQueryData(keys.one(project, NOUN, operation.id), operation);
   for (const [key, data] of client.getQueriesData<{ items: Operation[]; next?: string | null }>({ queryKey: keys.lists(project, NOUN) })) {
+    // The key of a list is `[project, noun, 'list', filters]`.
     const filters = key[3] as { cluster?: string } | undefined;
     if (!data?.items || (filters?.cluster && filters.cluster !== operation.cluster)) continue;
     client.setQueryData(key, { ...data, items: [operation, ...data.items.filter((o) => o.id !== operation.id)] });

@@ -12,6 +12,7 @@ export const sessionsQuery = queryOptions({
   retry: false,
 });
 
+/** Changes the user's own profile. Here and below, `gcTime: 0` keeps requests that may hold a password out of the cache. */
 export function usePatchMe() {
   const client = useQueryClient();
   return useMutation({
@@ -38,6 +39,7 @@ export function useEndSession() {
   });
 }
 
+/** Ends all sessions of the user except this one. */
 export function useEndOthers() {
   const client = useQueryClient();
   return useMutation({
@@ -73,6 +75,7 @@ export function useDisableSecondFactor() {
   return useMutation({ gcTime: 0, mutationFn: (body: ChangeSecondFactor) => ask(api.DELETE('/api/v1/me/second-factor', { params: { query: {} }, body })), onSuccess });
 }
 
+/** Looks up the pending `mainstay login` that shows this code. */
 export function useFindCliLogin() {
   return useMutation({ mutationFn: (code: string) => ask(api.POST('/api/v1/cli-logins/look', { params: { query: {} }, body: { code } })) });
 }

@@ -19,14 +19,16 @@ export const priceText = (p?: Price | null, machines = 1): string =>
 
 export const sizeText = (p: MachinePlan): string => `${p.name}: ${count(p.cpus, 'CPU')}, ${engineBytes(p.memory_bytes)} memory, ${engineBytes(p.storage_bytes)} disk`;
 
-/** What is chosen so far, by name. */
+/** The provider, region and plan that the user has chosen so far for a rented machine, by their names. */
 export interface MachineDraft {
   provider?: string;
   region?: string;
   plan?: string;
 }
 
-/** `offer` and `order` are there once a plan is chosen that can be rented. */
+/**
+ * A draft that is looked up in the provider's plans. `offer` (the plan) and `order` (the request) are set once an available plan is chosen.
+ */
 export interface Rented extends MachineDraft {
   offer?: MachinePlan;
   order?: MachineOrder;
@@ -58,10 +60,11 @@ export function destroyBlocked(m: Machine): string | undefined {
 
 export const NO_CREDENTIALS = { token: '', access_key: '', secret_key: '' };
 
-/** Those of this kind of provider that were entered. */
+/** Returns the credentials that this kind of provider needs. An empty field is `undefined`. */
 export function credentialsOf(kind: string, d: typeof NO_CREDENTIALS): ChangeProvider {
   const given = (text: string) => text.trim() || undefined;
   return kind === 'ec2' ? { access_key: given(d.access_key), secret_key: given(d.secret_key) } : { token: given(d.token) };
 }
 
+/** Splits a text into SSH public keys, without empty lines and comments. */
 export const keyLines = (text: string): string[] => text.split('\n').map((line) => line.trim()).filter((line) => line && !line.startsWith('#'));

@@ -9,9 +9,10 @@ import { began } from '~/features/operations';
 import { useStanding } from '~/shared/lib/role';
 import { rentedOf, type MachineDraft, type Rented } from './model';
 
-/** In place of a project in keys, so that what reloads a project does not ask the providers' rate-limited APIs. */
+/** Takes the project's place in query keys, so that reloading a project does not call the providers' rate-limited APIs. */
 const SHARED = '*';
-const SPARING = { staleTime: 300_000, retry: false, refetchOnWindowFocus: false } as const;
+/** Options for queries that make the server call a provider's API. */
+const RATE_LIMITED = { staleTime: 300_000, retry: false, refetchOnWindowFocus: false } as const;
 
 export const providersQuery = (project: string) =>
   queryOptions({
@@ -20,7 +21,7 @@ export const providersQuery = (project: string) =>
     staleTime: 5000,
   });
 
-/** Empty for all but administrators, and undefined until they are known. */
+/** Returns the providers, or `undefined` while they load. A user who is not an administrator gets an empty list. */
 export function useProviders(project: string): readonly Provider[] | undefined {
   const { administrator } = useStanding();
   const { data } = useQuery({ ...providersQuery(project), enabled: administrator });
@@ -32,7 +33,7 @@ export const regionsQuery = (project: string, id = '') =>
     queryKey: keys.list(SHARED, 'regions', { id }),
     queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers/{id}/regions', { params: { path: { id }, query: { project, ...paging } } }))),
     enabled: id !== '',
-    ...SPARING,
+    ...RATE_LIMITED,
   });
 
 export const machinePlansQuery = (project: string, id = '', region = '') =>
@@ -40,10 +41,10 @@ export const machinePlansQuery = (project: string, id = '', region = '') =>
     queryKey: keys.list(SHARED, 'plans', { id, region }),
     queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers/{id}/plans', { params: { path: { id }, query: { project, region, ...paging } } }))),
     enabled: id !== '' && region !== '',
-    ...SPARING,
+    ...RATE_LIMITED,
   });
 
-/** What a draft orders. The only provider needs no choice. Without a draft, nothing is rented. */
+/** Looks up the plan of a draft. If there is only one provider, it is chosen. Returns `undefined` without a draft or without providers. */
 export function useRented(project: string, draft?: MachineDraft): Rented | undefined {
   const providers = useProviders(project);
   const provider = draft && (providers?.find((p) => p.name === draft.provider) ?? (providers?.length === 1 ? providers[0] : undefined))?.name;
@@ -59,6 +60,7 @@ export function useFreshPrices(error: unknown) {
   }, [client, error]);
 }
 
+/** All rented machines, with the first warning that the server sent with a page. */
 export const machinesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(SHARED, 'machines'),
@@ -71,7 +73,7 @@ export const machinesQuery = (project: string) =>
       });
       return { items, warning };
     },
-    ...SPARING,
+    ...RATE_LIMITED,
     staleTime: 60_000,
     refetchInterval: 60_000,
   });
@@ -112,7 +114,7 @@ export const destroyPlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(SHARED, 'machines', id, 'destroy'),
     queryFn: async () => (await ask(api.DELETE('/api/v1/machines/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan,
-    ...SPARING,
+    ...RATE_LIMITED,
     gcTime: 0,
   });
 

@@ -13,6 +13,7 @@ export const recoveryKeysQuery = (project: string) =>
     retry: false,
   });
 
+/** Returns a function that reloads the projects after a change of keys, and tracks the operation with the given ID, if any. */
 function useChanged(project: string) {
   const client = useQueryClient();
   return async (operation?: string) => {
@@ -21,7 +22,7 @@ function useChanged(project: string) {
   };
 }
 
-/** None of these answers is kept: a key lives only where it is shown. */
+/** Exports the project's recovery key. Here and below, `gcTime: 0` removes a key from the cache as soon as it is no longer shown. */
 export function useExportKey(project: string) {
   const changed = useChanged(project);
   return useMutation({
@@ -70,6 +71,7 @@ export function useRemoveKey(project: string) {
   });
 }
 
+/** Tests whether a recovery key opens the backups in a storage. Here `key` is the recovery key, not an idempotency key. */
 export function useTryKey(project: string) {
   return useMutation({
     gcTime: 0,
@@ -77,7 +79,7 @@ export function useTryKey(project: string) {
   });
 }
 
-/** Mainstay's own backups, which only who runs the installation sees. */
+/** The backups of Mainstay's own data (the control plane). Only administrators may read them. */
 export const ownBackupsQuery = queryOptions({
   queryKey: ['system', 'backups'],
   queryFn: () => ask(api.GET('/api/v1/system/backups', { params: { query: {} } })),
@@ -93,7 +95,7 @@ export function useBackUpOwn() {
   });
 }
 
-/** With `rotate`, the key is replaced first. The kit lives only where it is shown. */
+/** Exports the kit that opens Mainstay's own backups. With `rotate`, its key is replaced first; `key` is the idempotency key for that. */
 export function useExportControlPlaneKit() {
   const client = useQueryClient();
   return useMutation({
@@ -109,6 +111,7 @@ export function useExportControlPlaneKit() {
   });
 }
 
+/** Confirms that the kit is saved, by sending the recovery key in it. */
 export function useConfirmControlPlaneKit() {
   const client = useQueryClient();
   return useMutation({
@@ -118,6 +121,7 @@ export function useConfirmControlPlaneKit() {
   });
 }
 
+/** The recovery rehearsals. They are polled more often while one waits or runs. */
 export const rehearsalsQuery = queryOptions({
   queryKey: ['system', 'rehearsals'],
   queryFn: () => ask(api.GET('/api/v1/system/rehearsals', { params: { query: {} } })),
@@ -142,5 +146,6 @@ export function useScheduleRehearsals() {
   });
 }
 
+/** Loads a report for download. It is a mutation so that it runs only on a click. */
 export const useRehearsalReport = (id: string) =>
   useMutation({ mutationFn: () => ask(api.GET('/api/v1/system/rehearsals/{id}/report', { params: { path: { id }, query: {} } })) });

@@ -8,13 +8,18 @@ import { parse } from '~/shared/lib/time';
 import type { RestoreSearch } from '~/search';
 import { written, type Window } from './moment';
 
+/** The target of a restore: a new cluster, the cluster of the backup, or another existing cluster. */
 export type Where = 'new' | 'this' | 'other';
 
+/**
+ * How an existing cluster is restored. `beside` restores next to the current data and then switches over. `delta` overwrites only what
+ * differs, with or without a safety backup first.
+ */
 export type Method = 'beside' | 'delta' | 'delta_without_backup';
 
 const methods: Record<Method, RestoreRequest> = { beside: {}, delta: { delta: true }, delta_without_backup: { delta: true, skip_safety_backup: true } };
 
-/** A backup on the line, between 0 (left) and 1 (now). */
+/** A backup on the time line. `at` is its time in ms, and `place` its position from 0 (left) to 1 (now). */
 export interface Mark {
   backup: Backup;
   at: number;
@@ -25,14 +30,14 @@ export interface Line {
   from: number;
   to: number;
   marks: Mark[];
-  /** Two days and more without anything: told as a gap, from and to. */
+  /** The periods of more than two days without a restorable backup. */
   gaps: { from: number; to: number }[];
 }
 
 const DAY = 86_400_000;
 const HOUR = 3_600_000;
 
-/** Backups on a line that ends now. It is as long as what is kept, and never shorter than an hour. */
+/** Places the kept backups on a time line that ends now and spans at least an hour. */
 export function line(backups: readonly Backup[], now: number): Line {
   const dated = backups
     .map((backup) => ({ backup, at: parse(asOf(backup)) ?? now }))
@@ -50,38 +55,45 @@ export function line(backups: readonly Backup[], now: number): Line {
   return { from, to: now, marks: dated.map((d) => ({ ...d, place: place(d.at) })), gaps };
 }
 
-/** What a backup's mark on a line is drawn as. */
+/** Returns the noun and the status that select the icon of a backup: its verification if it has one, or else its status. */
 export const looks = (b: Backup) =>
   b.status === 'completed' && b.proof !== 'none' ? ({ noun: 'proof', status: b.proof } as const) : ({ noun: 'backup', status: statusOf(b) } as const);
 
-/** Left and right, oldest to newest, over what can be restored. */
+/** Returns the next older (-1) or newer (1) restorable backup, stopping at either end. If `id` is not among them, it returns the newest. */
 export function neighbour(backups: readonly Backup[], id: string | undefined, by: -1 | 1): Backup | undefined {
-  const able = backups.filter(restorable).toSorted((a, b) => Date.parse(a.created_at) - Date.parse(b.created_at));
-  if (able.length === 0) return undefined;
-  const at = able.findIndex((b) => b.id === id);
-  return at < 0 ? able.at(-1) : able[Math.min(able.length - 1, Math.max(0, at + by))];
+  const restorables = backups.filter(restorable).toSorted((a, b) => Date.parse(a.created_at) - Date.parse(b.created_at));
+  if (restorables.length === 0) return undefined;
+  const at = restorables.findIndex((b) => b.id === id);
+  return at < 0 ? restorables.at(-1) : restorables[Math.min(restorables.length - 1, Math.max(0, at + by))];
 }
 
-/** A safety backup has the data that a restore replaced, which was wrong as a rule: it is offered only if no other is good. */
+/**
+ * Returns the backup to preselect: the newest completed one that is not suspicious, or else any restorable one. A safety backup
+ * (`pre_restore`) holds data that a restore replaced, so other good backups are preferred.
+ */
 export const newestGood = (backups: readonly Backup[]): Backup | undefined => {
-  const able = backups.filter(restorable).toSorted((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at));
-  const good = able.filter((b) => b.status === 'completed' && b.proof !== 'suspicious');
-  return good.find((b) => b.kind !== 'pre_restore') ?? good[0] ?? able[0];
+  const restorables = backups.filter(restorable).toSorted((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at));
+  const good = restorables.filter((b) => b.status === 'completed' && b.proof !== 'suspicious');
+  return good.find((b) => b.kind !== 'pre_restore') ?? good[0] ?? restorables[0];
 };
 
-/** A cluster in such a state is restored to get it back, not to look at older data. */
+/** Whether the cluster is down. Its user then wants it back with the newest data, not a look at older data. */
 export const isDown = (c: Pick<Cluster, 'status'>): boolean => c.status === 'failed' || c.status === 'unreachable';
 
-/** For a cluster that is down: the end of its PITR window, into the cluster itself, unless something else was asked for. */
+/**
+ * Returns the preselection for a cluster that is down: a restore into the cluster itself, to the end of its PITR window. `asked` stays
+ * unchanged if the user has chosen something, or if the window does not end after the newest backup.
+ */
 export function withNewestMoment(asked: RestoreSearch, window: Window | undefined, backups: readonly Backup[]): RestoreSearch {
   const newest = newestGood(backups);
   if (asked.restore !== 'newest' || asked.at || asked.to || !window || !newest) return asked;
   return window.to > (parse(asOf(newest)) ?? 0) ? { ...asked, at: written(window.to), to: 'this' } : asked;
 }
 
+/** Whether a warning of the plan points to a newer backup or a later time. */
 export const isAboutNewerData = ({ actions = [] }: ServerText): boolean => actions.some((a) => a.kind === 'option_newer_time' || a.kind === 'restore_newer_backup');
 
-/** `orders-db-restored`, or the first of its like that is free. */
+/** Returns a free name for the new cluster: `orders-db-restored`, or else that name with the first free number. */
 export function freeName(cluster: string, taken: readonly string[]): string {
   const stem = `${cluster}-restored`.slice(0, 36).replace(/-$/, '');
   if (!taken.includes(stem)) return stem;
@@ -92,24 +104,31 @@ export function nameFault(name: string, taken: readonly string[], project: strin
   return nameWrong(name) ?? (taken.includes(name) ? `The name ${name} is taken in ${project}. Choose another.` : undefined);
 }
 
-/** It can be undone while the old data is kept, and that again while the newer data is. */
+/** Whether a restore can be undone, or an undone one redone. Both work while the replaced data is kept. */
 export const undoable = (r: Restore): boolean => (r.status === 'completed' || r.status === 'undone') && (parse(r.previous_data_until) ?? 0) > serverNow();
 
+/** What the user has chosen in the restore dialog. */
 interface Choice {
   backup?: Backup;
   /** A moment in place of a backup. */
   until?: string;
   where: Where;
+  /** The name of the new cluster, if `where` is `new`. */
   name: string;
-  /** Of a new cluster, 0 for none. Without it, as many as the backup has. */
+  /** The shards of the new cluster, 0 for none. Without it, the cluster gets as many as the backup has. */
   shards?: number;
+  /** The name of the target cluster, if `where` is `other`. */
   other: string;
   method?: Method;
   storage?: string;
+  /** The cluster whose backups are restored. */
   cluster: string;
 }
 
-/** What is asked of the server; nothing while something is missing. */
+/**
+ * Builds the restore request, or returns `undefined` while the choice is incomplete. `fault` is the error in the new cluster's name, if
+ * any.
+ */
 export function requestOf(c: Choice, fault?: string): RestoreRequest | undefined {
   if (!c.backup && !c.until) return undefined;
   // The server takes the backup that is nearest before a moment.

@@ -2,7 +2,10 @@ import type { Backup, PointInTime } from '~/api/schema';
 import { restorable } from '~/features/backups';
 import { inputValue, moment, parse, wall, type Clock } from '~/shared/lib/time';
 
-/** The moments that can be brought back, in whole seconds: `from` to `to`, but for the gaps. */
+/**
+ * The period to which point-in-time recovery can restore, except for its gaps. Times are in ms since 1970; `from` and `to` are whole
+ * seconds.
+ */
 export interface Window {
   from: number;
   to: number;
@@ -12,41 +15,44 @@ export interface Window {
 const SECOND = 1000;
 export const MINUTE = 60 * SECOND;
 export const HOUR = 60 * MINUTE;
-const up = (at: number) => Math.ceil(at / SECOND) * SECOND;
-const down = (at: number) => Math.floor(at / SECOND) * SECOND;
+const ceilSecond = (at: number) => Math.ceil(at / SECOND) * SECOND;
+const floorSecond = (at: number) => Math.floor(at / SECOND) * SECOND;
 
-/** Nothing where no moment can be had: a window of less than a second is none. */
+/** Returns the window of a WAL archive, rounded inwards to whole seconds, or `undefined` if no second can be restored. */
 export function windowOf(kept: PointInTime | null | undefined): Window | undefined {
   const [from, to] = [parse(kept?.from), parse(kept?.to)];
-  if (!kept || from === undefined || to === undefined || up(from) > down(to)) return undefined;
+  if (!kept || from === undefined || to === undefined || ceilSecond(from) > floorSecond(to)) return undefined;
   const gaps = kept.gaps.flatMap((g) => {
     const [start, end] = [parse(g.from), parse(g.to)];
     return start === undefined || end === undefined || end <= start ? [] : [{ from: start, to: end }];
   });
-  return { from: up(from), to: down(to), gaps };
+  return { from: ceilSecond(from), to: floorSecond(to), gaps };
 }
 
 const gapAt = (w: Window, at: number) => w.gaps.find((g) => at > g.from && at < g.to);
 
-/** Into the window and out of its gaps, to the side that was walked to. */
+/** Moves a time to a second that can be restored: into the window, and out of a gap to its start (`by` -1) or its end (1). */
 export function settled(w: Window, at: number, by: -1 | 1 = -1): number {
-  const inside = Math.min(w.to, Math.max(w.from, down(at)));
+  const inside = Math.min(w.to, Math.max(w.from, floorSecond(at)));
   const gap = gapAt(w, inside);
-  return gap ? (by < 0 ? down(gap.from) : up(gap.to)) : inside;
+  return gap ? (by < 0 ? floorSecond(gap.from) : ceilSecond(gap.to)) : inside;
 }
 
-/** The backup before or after a moment, within the window. */
+/** Returns the time of the nearest backup before (`by` -1) or after (1) a time, or else that end of the window. */
 export function backupBeside(backups: readonly Backup[], w: Window, at: number, by: -1 | 1): number {
   const points = backups
     .filter(restorable)
-    .map((b) => up(parse(b.finished_at) ?? parse(b.created_at) ?? 0))
+    .map((b) => ceilSecond(parse(b.finished_at) ?? parse(b.created_at) ?? 0))
     .filter((p) => p >= w.from && p <= w.to && (by < 0 ? p < at : p > at))
     .toSorted((a, b) => a - b);
   const found = by < 0 ? points.at(-1) : points[0];
   return found ?? (by < 0 ? w.from : w.to);
 }
 
-/** Arrows a minute, with Shift an hour; pages from backup to backup; Home and End. Nothing for other keys. */
+/**
+ * Returns the time after a key press on the time line, or `undefined` for other keys. Arrows move by a minute, with Shift by an hour. Page
+ * Up and Page Down move from backup to backup.
+ */
 export function byKey(key: string, shift: boolean, at: number, w: Window, backups: readonly Backup[]): number | undefined {
   const step = shift ? HOUR : MINUTE;
   switch (key) {
@@ -69,12 +75,12 @@ export function byKey(key: string, shift: boolean, at: number, w: Window, backup
   }
 }
 
-/** To the second, and with its day where that is not today. */
+/** Formats a time like `moment`, but with seconds. */
 export function inWords(at: number, now: number, clock: Clock = {}): string {
   return moment(at, now, clock).replace(wall(at, clock), wall(at, clock, true));
 }
 
-/** Why a moment cannot be brought back, or nothing. */
+/** Returns why a time cannot be restored, or `undefined` if it can. */
 export function momentFault(w: Window, at: number | undefined, now: number, clock: Clock = {}): string | undefined {
   if (at === undefined) return 'Enter a date and a time, including seconds.';
   const say = (t: number) => inWords(t, now, clock);
@@ -84,7 +90,7 @@ export function momentFault(w: Window, at: number | undefined, now: number, cloc
   return gap ? `The WAL archive has a gap from ${say(gap.from)} to ${say(gap.to)}.` : undefined;
 }
 
-/** For the address: a moment in UTC, to the second. */
+/** Formats a time for URLs and requests: ISO 8601 in UTC, without zero milliseconds. */
 export const written = (at: number): string => new Date(at).toISOString().replace('.000Z', 'Z');
 
 export interface Scale {
@@ -93,7 +99,7 @@ export interface Scale {
   place: (at: number) => number;
 }
 
-/** The line that a window is drawn on, with a little room at both ends. */
+/** Returns the time axis for a window, with 2 % of room at both ends. Its `place` maps a time to a position from 0 to 1. */
 export function scaleOf(w: Window, now: number): Scale {
   const end = Math.max(now, w.to);
   const room = Math.max(end - w.from, MINUTE) * 0.02;
@@ -101,7 +107,9 @@ export function scaleOf(w: Window, now: number): Scale {
   return { from, to, place: (at) => Math.min(1, Math.max(0, (at - from) / (to - from))) };
 }
 
-/** Where clocks went back, an hour reads twice: the other moment of the same reading. */
+/**
+ * When daylight saving time ends, an hour of local time occurs twice. Returns the other moment with the same local time, if there is one.
+ */
 export function twin(at: number): number | undefined {
   const same = (other: number) => inputValue(other) === inputValue(at);
   return [at - HOUR, at + HOUR].find(same);

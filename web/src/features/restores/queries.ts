@@ -23,7 +23,7 @@ export const tableRestoresQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'operations', { cluster, kind: 'extract' }),
     queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/operations', { params: { query: { project, cluster, kind: 'extract', ...paging } } }))),
-    // What is begun in this browser gets into every list of the cluster's operations.
+    // `began` adds every operation that this browser starts to all cached lists of the cluster, whatever its kind.
     select: (page) => page.items.filter((o) => o.kind === 'extract'),
     refetchInterval: pace(),
     meta: { belongs: (o: Operation) => o.cluster === cluster && o.kind === 'extract' },
@@ -35,7 +35,7 @@ export const restoreQuery = (project: string, id: string) =>
     queryFn: () => ask(api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } })),
   });
 
-/** To which moments it can be restored. The window grows while it is looked at. */
+/** The cluster's point-in-time recovery state with its ETag. The window grows all the time, so it is polled each `every` ms. */
 export const momentsQuery = (project: string, cluster: string, every: number | false = 5000) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'point-in-time'),
@@ -47,7 +47,7 @@ export const momentsQuery = (project: string, cluster: string, every: number | f
     staleTime: 0,
   });
 
-/** What would happen; its hash goes back with the order, so that what was read is what runs. */
+/** The plan of a restore. Its hash is sent with the restore, so that the server runs only the plan that the user has read. */
 export const restorePlanQuery = (project: string, body: RestoreRequest | undefined) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, 'new', 'plan', { ...body }),

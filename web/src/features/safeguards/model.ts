@@ -5,24 +5,26 @@ import { nameWrong } from '~/shared/lib/name';
 import type { Tone } from '~/shared/lib/statuses';
 import { storagesUnlessDefault } from '~/shared/lib/storageList';
 
-// ---- points in time ----
+// ---- point-in-time recovery (PITR); "keeping" in these names means WAL archiving ----
 
-/** How the keeping of the log stands: trouble of it or of one storage comes first. */
+/** Returns the tone of the WAL archiving: a warning if it or one of its storages has trouble, and busy until a restore is possible. */
 export function keepingTone(p: PointInTime): Tone {
   if (!p.on) return 'idle';
   if (p.trouble || p.storages.some((s) => s.trouble)) return 'warn';
   return p.from ? 'good' : 'busy';
 }
 
+/** The form of the PITR dialog. */
 export interface Keeping {
   on: boolean;
   days: number | string;
   storages: readonly string[];
 }
 
-/** `usual` are the cluster's storages. */
+/** Returns the initial form. It is always on, because the dialog also enables PITR. `usual` are the cluster's storages. */
 export const keepingDraft = (p: PointInTime, usual: readonly string[]): Keeping => ({ on: true, days: p.keep_days ?? 7, storages: p.on ? p.storages.map((s) => s.storage) : usual });
 
+/** Builds the request. It names the storages only if the user has changed them. */
 export const keepingBody = (draft: Keeping, p: PointInTime, usual: readonly string[]): SetPointInTime =>
   draft.on ? { on: true, keep_days: Number(draft.days), ...storagesUnlessDefault(draft.storages, keepingDraft(p, usual).storages) } : { on: false };
 
@@ -38,9 +40,11 @@ export function keepingFaults(k: Keeping): { days?: string; storages?: string } 
 
 export interface PolicyDraft {
   from: BackupPolicy['from'];
+  /** Whether at most one manual backup an hour is allowed. */
   limit: boolean;
-  /** Empty: they are kept seven days. */
+  /** How many manual backups are kept. If it is empty, they are kept for seven days. */
   keepLast: number | string;
+  /** How many good backups are always kept. */
   minKeep: number | string;
 }
 
@@ -64,6 +68,7 @@ export const policyBody = (d: PolicyDraft): SetBackupPolicy => ({
 
 const SOURCES: EnumTable<ReadFrom, string> = { primary: 'Taken from the primary', replica: 'Taken from a replica if one is in sync' };
 
+/** Describes the backup rules. With `fixedSource`, the node that backups are read from cannot be chosen, and is not mentioned. */
 export function policyText(p: BackupPolicy, fixedSource = false): string {
   const from = entryOf(SOURCES, p.from) ?? `Taken from “${p.from}”`;
   const least = p.min_keep === 1 ? 'The last good backup is' : `The last ${p.min_keep} good backups are`;
@@ -73,6 +78,7 @@ export function policyText(p: BackupPolicy, fixedSource = false): string {
 
 // ---- checks of restore tests ----
 
+/** The comparisons that a check (an assertion) can apply to its query's result. `takes` is the type of the value to compare with. */
 export const forms = [
   { value: 'at least', label: 'is at least', takes: 'number' },
   { value: 'at most', label: 'is at most', takes: 'number' },
@@ -83,7 +89,7 @@ export const forms = [
 
 export type Form = (typeof forms)[number]['value'];
 
-/** An expectation in its two parts: `at least 1000`. */
+/** Splits an expectation such as `at least 1000` into its comparison and its value. A text without a comparison means `equals`. */
 export function expectOf(text: string): { form: Form; value: string } {
   const found = forms.find((f) => text === f.value || text.startsWith(`${f.value} `));
   return found ? { form: found.value, value: text.slice(found.value.length).trim() } : { form: 'equals', value: text };
@@ -93,7 +99,7 @@ export const expectText = (form: Form, value: string): string => (form === 'not 
 
 export type Wrong = Partial<Record<keyof Assertion, string>>;
 
-/** Why one cannot be kept; whether the engine understands the question only the engine says. */
+/** Validates a check and returns an error for each invalid field. `others` are the names in use. Only the engine can validate the query. */
 export function assertionFaults(a: Assertion, others: readonly string[]): Wrong {
   const { form, value } = expectOf(a.expect);
   const takes = forms.find((f) => f.value === form)?.takes;
@@ -107,9 +113,10 @@ export function assertionFaults(a: Assertion, others: readonly string[]): Wrong 
   return wrong;
 }
 
+/** The maximum number of checks of a cluster. */
 export const MOST = 50;
 
-/** In the place of the one of that number, or behind all of them. */
+/** Returns the list with `a` in place of the check at the index `at`, or appended if there is no index. */
 export function placed(all: readonly Assertion[], at: number | undefined, a: Assertion): Assertion[] {
   return at === undefined ? [...all, a] : all.with(at, a);
 }

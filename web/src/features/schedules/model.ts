@@ -5,7 +5,7 @@ import { bytes, count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { storagesUnlessDefault } from '~/shared/lib/storageList';
 
-/** Whose backups are made: those of a cluster, or of a group at one point. */
+/** The owner of a schedule: a cluster or a group. `kind` is its segment in API paths. */
 export interface Of {
   kind: 'clusters' | 'groups';
   id: string;
@@ -19,10 +19,11 @@ const names: EnumTable<Weekday, string> = { mon: 'Monday', tue: 'Tuesday', wed: 
 export const dayShort = (day: Weekday): string => wordOf(names, day).slice(0, 3);
 export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
 
+/** The days and the times of day at which a schedule runs. */
 export interface When {
   days: readonly Weekday[];
   hours: readonly number[];
-  /** Times that are no whole hours, as `03:30`; as they were typed while they are. */
+  /** The times that are not full hours, such as `03:30`. In a form, they are the text as it is being typed. */
   between?: readonly string[];
 }
 
@@ -33,7 +34,7 @@ export function whenOf(s: Pick<Schedule, 'days' | 'hours' | 'times' | 'every_day
   return { days: s.every_day ? weekdays : s.days, hours: s.every_hour ? allHours : s.hours, between };
 }
 
-/** Minutes since midnight; those of times that are still being typed are left out. */
+/** Returns the distinct times of day in minutes since midnight. Times that are not completely typed are left out. */
 function minutesOf({ hours, between = [] }: When): number[] {
   const typed = between.flatMap((time) => {
     const [, hour, minute] = /^(\d{1,2}):(\d\d)$/.exec(time) ?? [];
@@ -48,6 +49,7 @@ export function grid(when: When): number[][] {
   return weekdays.map((day) => (when.days.includes(day) ? inHour : allHours.map(() => 0)));
 }
 
+/** Adds `item` to `list` or removes it, and returns the result in the order of `order`. */
 export function toggled<T>(list: readonly T[], item: T, order: readonly T[]): T[] {
   const has = list.includes(item);
   return order.filter((x) => (x === item ? !has : list.includes(x)));
@@ -56,7 +58,7 @@ export function toggled<T>(list: readonly T[], item: T, order: readonly T[]): T[
 export const toggledDay = (w: When, day: Weekday): When => ({ ...w, days: toggled(w.days, day, weekdays) });
 export const toggledHour = (w: When, hour: number): When => ({ ...w, hours: toggled(w.hours, hour, allHours) });
 
-/** All or, where all are chosen already, none. */
+/** Selects all days, or none if all are selected. `flippedHours` does the same for the hours. */
 export const flippedDays = (w: When): When => ({ ...w, days: w.days.length === 7 ? [] : [...weekdays] });
 export const flippedHours = (w: When): When => ({ ...w, hours: w.hours.length === 24 ? [] : allHours });
 
@@ -68,7 +70,7 @@ export function whenText({ days, hours, between = [] }: When): string {
   return `${on}${at}`;
 }
 
-/** A retention as it is told: what does not count may be left out. */
+/** A retention whose unused rules may be absent. `gfs` keeps generations: so many hourly, daily, weekly, monthly and yearly backups. */
 export interface Keep {
   days?: number | null;
   keep_last?: number | null;
@@ -83,22 +85,26 @@ export function retentionText(r: Keep): string {
   if (r.keep_last) parts.push(`the newest ${count(r.keep_last, 'backup')}`);
   if (r.gfs) {
     const g = r.gfs;
-    const of = ([['hourly', g.hourly], ['daily', g.daily], ['weekly', g.weekly], ['monthly', g.monthly], ['yearly', g.yearly]] as const).filter(([, n]) => n);
-    if (of.length > 0) parts.push(of.map(([name, n]) => `${n} ${name}`).join(', '));
+    const generations = ([['hourly', g.hourly], ['daily', g.daily], ['weekly', g.weekly], ['monthly', g.monthly], ['yearly', g.yearly]] as const).filter(([, n]) => n);
+    if (generations.length > 0) parts.push(generations.map(([name, n]) => `${n} ${name}`).join(', '));
   }
   if (r.max_bytes) parts.push(`the newest ${bytes(r.max_bytes)}`);
   return parts.length > 0 ? `keep ${parts.join(' or ')}` : 'keep until deleted';
 }
 
-/** "Every day at 03:00, kept 7 days (local)": all of a schedule in a line. Its zone is named where it is not the reader's. */
+/**
+ * Describes a schedule in one line, such as "Every day at 03:00, kept 7 days (local)". Its time zone is named if it differs from the
+ * reader's `zone`.
+ */
 export function lineOf(s: Schedule, zone: string): string {
   const when = whenText(whenOf(s)).replace(/^e/, 'E');
+  // Rewords `retentionText`: a plain number of days reads "kept 7 days", and anything else "keeps …".
   const [, days = '', keep = ''] = /^keep (?:(\d+ days?)$|(.*))/.exec(retentionText(s.retention)) ?? [];
   const kept = days ? `kept ${days}` : `keeps ${keep}`;
   return `${when}${s.time_zone === zone ? '' : ` (${s.time_zone})`}, ${kept} (${placesText(s.storages, s.copy_retention)})${s.stop_nodes ? ', stops the nodes' : ''}`;
 }
 
-/** Backups that exist at once with it, roughly: what somebody wants to know of a retention. */
+/** Estimates how many backups exist at a time with this retention. Returns `undefined` if neither rule is set. */
 export function keptAtOnce(when: When, days: number | undefined, keepLast: number | undefined): number | undefined {
   const week = when.days.length * minutesOf(when).length;
   const byDays = days === undefined ? undefined : Math.round((week * days) / 7);
@@ -106,22 +112,23 @@ export function keptAtOnce(when: When, days: number | undefined, keepLast: numbe
   return Math.max(byDays, keepLast ?? 0);
 }
 
-/** Whether copies somewhere are kept for less than before; what was made already keeps its promise here too. */
+/** Whether the draft keeps the copies in some storage for fewer days than the saved schedule. */
 export const copiesTighter = (before: Schedule, d: Draft): boolean => shortened(before.storages.filter((s) => d.storages.includes(s)), before.copy_retention, copyBodyOf({ places: d.storages, days: d.copyDays }));
 
-/** Whether fewer are kept than before: what was made already keeps its promise. */
+/** Whether the new retention lowers or removes the number of days or the number of backups to keep. */
 export function tighter(before: Keep, days: number | undefined, keepLast: number | undefined): boolean {
   const fewer = (was: number | null | undefined, is: number | undefined) => was !== null && was !== undefined && (is === undefined || is < was);
   return fewer(before.days, days) || fewer(before.keep_last, keepLast);
 }
 
+/** The form of the schedule dialog. */
 export interface Draft extends When {
   name: string;
   timeZone: string;
   keepDays: number | string;
   keepLast: number | string;
   storages: string[];
-  /** By storage, where copies are kept for less than their backup. */
+  /** The days by storage, for copies that are kept for a shorter time than their backup. */
   copyDays: DaysOf;
   overlap: Overlap;
   stopNodes?: boolean;
@@ -143,21 +150,22 @@ export function draftOf(s: Schedule | undefined, zone: string, usual: readonly s
   };
 }
 
-const whole = (v: number | string): number | undefined => (typeof v === 'number' && Number.isInteger(v) && v > 0 ? v : undefined);
+/** Returns the value of a field if it is a positive integer. */
+const positiveInteger = (v: number | string): number | undefined => (typeof v === 'number' && Number.isInteger(v) && v > 0 ? v : undefined);
 
-/** What this form does not show of a retention, and what stays of it: generations, a size. */
-const unseen = (before: Schedule | undefined): Partial<Retention> =>
+/** Returns the retention rules that the form has no fields for: generations and a size limit. Saving keeps them unchanged. */
+const rulesOutsideForm = (before: Schedule | undefined): Partial<Retention> =>
   before?.retention.gfs || before?.retention.max_bytes ? { gfs: before.retention.gfs, max_bytes: before.retention.max_bytes } : {};
 
-export const hasOtherRules = (before: Schedule | undefined): boolean => Object.keys(unseen(before)).length > 0;
+export const hasOtherRules = (before: Schedule | undefined): boolean => Object.keys(rulesOutsideForm(before)).length > 0;
 
-/** What is wrong with the days of copies; `snapshots` are the storages that keep such. */
+/** Validates the days of the copies. `snapshots` are the names of the snapshot storages. */
 export function copiesWrong(d: Draft, before?: Schedule, snapshots: readonly string[] = []): ReturnType<typeof copyFaults> {
-  const byDays = whole(d.keepLast) === undefined && !hasOtherRules(before);
-  return copyFaults({ places: d.storages, days: d.copyDays, snapshots, most: byDays ? whole(d.keepDays) : undefined });
+  const byDays = positiveInteger(d.keepLast) === undefined && !hasOtherRules(before);
+  return copyFaults({ places: d.storages, days: d.copyDays, snapshots, most: byDays ? positiveInteger(d.keepDays) : undefined });
 }
 
-/** What is wrong with it, by field; nothing where it can be sent. */
+/** Validates the form and returns an error for each invalid field. `taken` are the names in use, and `before` is the saved schedule. */
 export function faults(
   d: Draft,
   taken: readonly string[],
@@ -172,22 +180,22 @@ export function faults(
   if (d.hours.length === 0 && !d.between?.length) out.hours = 'Choose at least one time of day.';
   if (d.timeZone === '') out.timeZone = 'Choose a time zone.';
   if (typeof d.keepDays === 'string' && d.keepDays !== '') out.retention = 'Enter a number of days, such as 14 or 2w.';
-  else if (whole(d.keepDays) === undefined && whole(d.keepLast) === undefined && !hasOtherRules(before)) out.retention = 'Enter the number of days or the number of backups to keep.';
+  else if (positiveInteger(d.keepDays) === undefined && positiveInteger(d.keepLast) === undefined && !hasOtherRules(before)) out.retention = 'Enter the number of days or the number of backups to keep.';
   if (d.storages.length === 0) out.storages = 'Choose at least one storage.';
   if (hasFaults(copies)) out.copies = 'Enter a valid number of days for each storage, or leave its field empty.';
   return out;
 }
 
-/** What is sent. A retention that this form does not show, generations or a size, stays as it was. */
+/** Builds the request. `before` is the saved schedule, if any. A new schedule names no storages if it has the `usual` ones. */
 export function bodyOf(d: Draft, before?: Schedule, usual: readonly string[] = []): SetSchedule {
-  const days = whole(d.keepDays);
-  const keepLast = whole(d.keepLast);
+  const days = positiveInteger(d.keepDays);
+  const keepLast = positiveInteger(d.keepLast);
   return {
     name: d.name,
     ...(d.days.length === 7 ? { every_day: true } : { days: [...d.days] }),
     ...(d.hours.length === 24 && !d.between?.length ? { every_hour: true } : { times: [...d.hours.map(hourText), ...(d.between ?? [])] }),
     time_zone: d.timeZone,
-    retention: { ...unseen(before), ...(days ? { days } : {}), ...(keepLast ? { keep_last: keepLast } : {}) } as Retention,
+    retention: { ...rulesOutsideForm(before), ...(days ? { days } : {}), ...(keepLast ? { keep_last: keepLast } : {}) } as Retention,
     ...(before ? { storages: d.storages } : storagesUnlessDefault(d.storages, usual)),
     copy_retention: copyBodyOf({ places: d.storages, days: d.copyDays }),
     overlap: d.overlap,

@@ -9,7 +9,7 @@ import type { Of } from './model';
 
 const NOUN = 'schedules';
 
-/** Those of a cluster, or of a group. */
+/** The schedules of a cluster or of a group. */
 export const schedulesOf = (project: string, of: Of) => (of.kind === 'clusters' ? schedulesQuery(project, of.id) : groupSchedulesQuery(project, of));
 
 const groupSchedulesQuery = (project: string, { id, name }: Of) =>
@@ -20,7 +20,7 @@ const groupSchedulesQuery = (project: string, { id, name }: Of) =>
     meta: { belongs: (s: Schedule) => s.group === name },
   });
 
-/** Its next runs as the server would count them; nothing is saved. */
+/** Asks the server for the next five runs of a schedule, without saving it. */
 export const previewQuery = (project: string, of: Of, body: SetSchedule, enabled: boolean) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, of.id, 'preview', { ...body }),
@@ -37,6 +37,7 @@ function useChanged(project: string) {
   return () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
 }
 
+/** Creates a schedule, or changes the one with the same name. */
 export function useSetSchedule(project: string, of: Of) {
   const onSuccess = useChanged(project);
   return useMutation({
@@ -46,6 +47,7 @@ export function useSetSchedule(project: string, of: Of) {
   });
 }
 
+/** Loads the current ETag of a schedule, for `If-Match`. */
 async function tagOf(project: string, id: string): Promise<string | undefined> {
   return (await askTagged(api.GET('/api/v1/schedules/{id}', { params: { path: { id }, query: { project } } }))).tag;
 }

@@ -2,12 +2,13 @@ import type { Parameter } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
 import { duration } from '~/shared/lib/time';
 
+/** Formats bytes as engines write them, in units of 1024, such as `64MB`. */
 const binary = (n: number): string => {
   for (const [unit, size] of [['TB', 1024 ** 4], ['GB', 1024 ** 3], ['MB', 1024 ** 2], ['kB', 1024]] as const) if (n >= size) return `${Math.round((n / size) * 10) / 10}${unit}`;
   return bytes(n);
 };
 
-/** What may be said, in words: the range under an input. */
+/** Describes the allowed values of a parameter, for the hint below its field. */
 export function rangeOf({ kind }: Parameter): string {
   switch (kind.type) {
     case 'integer':
@@ -30,7 +31,9 @@ export function rangeOf({ kind }: Parameter): string {
   }
 }
 
-/** Why a value cannot be, or nothing. Sizes and durations have many spellings: the server reads them, before anything is set. */
+/**
+ * Returns why a value is invalid, or `undefined`. Sizes and durations have many spellings, so their range is checked only by the server.
+ */
 export function fault(parameter: Parameter, value: string): string | undefined {
   const { kind } = parameter;
   if (kind.type === 'one_of') return kind.values.includes(value) ? undefined : `Must be one of ${kind.values.join(', ')}.`;
@@ -40,7 +43,7 @@ export function fault(parameter: Parameter, value: string): string | undefined {
   if (kind.type === 'size' && lacksUnit) return 'Add a unit: B, kB, MB or GB.';
   if (kind.type === 'duration' && lacksUnit) return 'Add a unit: ms, s, min or h.';
   if (kind.type !== 'integer' && kind.type !== 'decimal') return undefined;
-  // With a unit: as sizes and durations are.
+  // An integer that is typed with a unit is left to the server too.
   if (kind.type === 'integer' && kind.unit && /^\d.*[a-z]$/i.test(value.trim())) return undefined;
   const n = value.trim() === '' ? Number.NaN : Number(value);
   const fits = n >= kind.min && n <= kind.max && (kind.type === 'decimal' || Number.isInteger(n));
@@ -51,10 +54,13 @@ export interface Changed {
   parameter: Parameter;
   from: string;
   to: string;
-  /** Back to what the engine does by itself. */
+  /** Whether the parameter goes back to its default. */
   reset: boolean;
 }
 
+/**
+ * Returns the parameters whose value in `draft` differs from the saved `settings`. `null` in the draft resets a parameter to its default.
+ */
 export function changed(parameters: readonly Parameter[], settings: Readonly<Record<string, string>>, draft: Readonly<Record<string, string | null>>): Changed[] {
   return parameters.flatMap((parameter) => {
     const wanted = draft[parameter.name];
@@ -76,6 +82,7 @@ const GROUPS: [title: string, names: RegExp][] = [
   ['Data structures', /^(hash|list|z?set|stream)-|rehashing/],
 ];
 const OTHER = 'Other';
+/** The titles in the order of display. It must list every title of `GROUPS`, or that group's parameters are not shown. */
 const SHOWN = ['Connections and timeouts', 'Memory', 'Queries', 'Data structures', 'Durability and replication', 'Autovacuum', 'Logging and monitoring', OTHER];
 
 export const groupOf = (p: Parameter): string => GROUPS.find(([, names]) => names.test(p.name))?.[0] ?? OTHER;

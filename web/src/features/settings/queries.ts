@@ -4,6 +4,7 @@ import { keys } from '~/api/keys';
 import type { Operation, Plan } from '~/api/schema';
 import { began } from '~/features/operations';
 
+/** The changed settings by name. `null` resets a setting to its default. */
 type Draft = Readonly<Record<string, string | null>>;
 
 export const settingsQuery = (project: string, cluster: string) =>
@@ -50,6 +51,7 @@ export const extensionsQuery = (project: string, cluster: string, database?: str
     queryFn: () => ask(api.GET('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project, database, limit: '500' } } })),
   });
 
+/** Adds an extension to a database if `wanted` is true, and removes it otherwise. Without `database`, it is the cluster's own database. */
 export function useSetExtension(project: string, cluster: string, database?: string) {
   const client = useQueryClient();
   return useMutation({

@@ -4,14 +4,16 @@ import { wholeList } from '~/api/pages';
 import type { FinishSso, LinkSso, MapGroup, SetSso, SsoRedirect, StartSso } from '~/api/schema';
 import { tellSession } from '~/api/session';
 
-/** Single sign-on belongs to no project. Its key is no name that a project can have. */
+/** The start of all query keys here. Single sign-on belongs to no project, and no project's name begins with a slash. */
 const KEY = '/sso';
-/** It is not in the event stream. */
+/** Single sign-on is not in the event stream, so it is polled. */
 const POLL_MS = 15_000;
 const params = { query: {} };
 
+/** What the sign-in page offers of single sign-on. It needs no session. */
 export const offerQuery = queryOptions({ queryKey: [KEY, 'offer'], queryFn: () => ask(api.POST('/api/v1/session/sso/look')), retry: false });
 
+/** Whether the signed-in user is linked to an account at the identity provider. */
 export const linkQuery = queryOptions({ queryKey: [KEY, 'link'], queryFn: () => ask(api.GET('/api/v1/me/sso')), retry: false });
 
 export const ssoQuery = queryOptions({ queryKey: [KEY, 'settings'], queryFn: () => ask(api.GET('/api/v1/sso')), refetchInterval: POLL_MS, retry: false });
@@ -29,11 +31,15 @@ export function useStartSignIn() {
   return useMutation({ gcTime: 0, mutationFn: (body: StartSso) => ask(api.POST('/api/v1/session/sso/start', { body })), onSuccess: follow });
 }
 
+/** Sends the browser to the identity provider, to link the signed-in user to an account there. */
 export function useStartLink() {
   return useMutation({ gcTime: 0, mutationFn: (body: LinkSso) => ask(api.POST('/api/v1/me/sso', { body })), onSuccess: follow });
 }
 
-/** The next page replaces this one, so that the provider's code leaves the history. */
+/**
+ * Completes a sign-in after the provider's redirect. The next page replaces this one, so that the provider's code leaves the browser's
+ * history.
+ */
 export function useFinishSignIn() {
   return useMutation({
     mutationFn: (body: FinishSso) => ask(api.POST('/api/v1/session/sso', { body })),
@@ -44,7 +50,7 @@ export function useFinishSignIn() {
   });
 }
 
-/** The state of a sign-in that `mainstay sso test` has started begins with this. */
+/** Whether `mainstay sso test` started this sign-in, which marks its state with a prefix. */
 export const isTest = (body: FinishSso) => body.state.startsWith('test.');
 
 export function useFinishTest() {
@@ -60,6 +66,7 @@ export const useSetProvider = () => useChange((body: SetSso) => ask(api.PATCH('/
 
 export const useRemoveProvider = () => useChange((confirm: string) => ask(api.DELETE('/api/v1/sso', { params, body: { confirm } })));
 
+/** Sets whether single sign-on is required, in which case passwords are refused. */
 export const useRequire = () => useChange((required: boolean) => ask(api.PUT('/api/v1/sso/required', { params, body: { required } })));
 
 export const useMapGroup = () => useChange((body: MapGroup) => ask(api.PUT('/api/v1/sso/mappings', { params, body })));

@@ -4,6 +4,7 @@ import { nameWrong } from '~/shared/lib/name';
 import { READ_BUDGET_HELP } from './limits';
 import { LOCAL } from '~/shared/lib/storageList';
 
+/** The title and the description (`says`) of each kind of storage. */
 const kinds: Record<string, { title: string; says: string }> = {
   local: { title: 'Local', says: 'A directory on a machine that runs Mainstay.' },
   s3: { title: 'S3', says: 'A bucket of any S3-compatible store.' },
@@ -14,6 +15,7 @@ const kinds: Record<string, { title: string; says: string }> = {
 
 export const kindTitleOf = (kind: string): string => (Object.hasOwn(kinds, kind) ? (kinds[kind]?.title ?? kind) : kind);
 
+/** A field in the form of a storage. `name` is its name in the request. */
 export interface Field {
   name: keyof AddStorage & string;
   label: string;
@@ -21,9 +23,10 @@ export interface Field {
   placeholder?: string;
   required?: boolean;
   secret?: boolean;
+  /** The field has several lines, such as a key or a certificate. */
   long?: boolean;
   number?: boolean;
-  /** An option with `sends` is sent as that, in place of its `value`. */
+  /** The choices of a select. If an option has `sends`, the request gets that in place of its `value`. */
   options?: readonly { value: string; label: string; sends?: boolean | number | null }[];
 }
 
@@ -51,7 +54,7 @@ const readBudget: Field = {
   ],
 };
 
-/** Each kind with its own fields alone, those of `storage add`. */
+/** The kinds of storage that can be added, each with its fields. They match the options of `mainstay storage add`. */
 export const addable: readonly { kind: AddStorage['kind']; title: string; says: string; fields: readonly Field[] }[] = [
   {
     kind: 's3',
@@ -113,8 +116,10 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
   },
 ];
 
+/** The texts of a form by field name. */
 export type Draft = Record<string, string>;
 
+/** Validates the name and the fields, and returns an error for each invalid one. */
 export function faults(fields: readonly Field[], draft: Draft): Draft {
   const out: Draft = {};
   const wrong = nameWrong(draft['name'] ?? '');
@@ -129,11 +134,11 @@ export function faults(fields: readonly Field[], draft: Draft): Draft {
 
 export const bodyOf = (kind: AddStorage['kind'], fields: readonly Field[], draft: Draft): AddStorage => ({ kind, name: draft['name'] ?? '', ...filled(fields, draft) });
 
-/** What was filled in, as it is sent. */
+/** Returns the fields that are not empty, converted to the types of the request. */
 export function filled(fields: readonly Field[], draft: Draft): Partial<AddStorage> {
   const body: Record<string, unknown> = {};
   for (const f of fields) {
-    // A key ends with a line feed, and is none without it.
+    // Multi-line values are not trimmed, because a key is invalid without its final line feed.
     const value = f.long ? (draft[f.name] ?? '').replace(/\r\n/g, '\n') : (draft[f.name]?.trim() ?? '');
     if (value.trim() === '') continue;
     const sends = f.options?.find((option) => option.value === value)?.sends;
@@ -143,14 +148,15 @@ export function filled(fields: readonly Field[], draft: Draft): Partial<AddStora
   return body;
 }
 
-/** Failed ones are trouble; those that are only advice say what the place lacks. */
+/** Splits the checks that did not pass into required ones (`failed`) and optional ones (`lacks`), which are only advice. */
 export function weaknesses(rows: readonly Check[]): { failed: Check[]; lacks: Check[] } {
   return { failed: rows.filter((r) => !r.ok && !r.optional), lacks: rows.filter((r) => !r.ok && r.optional) };
 }
 
+/** Whether the last health check failed. */
 export const unwell = (s: Storage): boolean => s.last_check?.ok === false;
 
-const checks: Record<string, string> = {
+const CHECK_TITLES: Record<string, string> = {
   reach: 'Connection',
   reachable: 'Connection',
   sign_in: 'Sign in',
@@ -161,13 +167,13 @@ const checks: Record<string, string> = {
 };
 
 export function checkName(name: string): string {
-  if (Object.hasOwn(checks, name)) return checks[name] ?? name;
+  if (Object.hasOwn(CHECK_TITLES, name)) return CHECK_TITLES[name] ?? name;
   const words = name.replaceAll('_', ' ');
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** What is to be done where a check fails; the row itself says what was found. */
-const ways: Record<string, string> = {
+/** The advice for each failed check, by the name of the check. */
+const ADVICE: Record<string, string> = {
   reach: 'Check whether the storage server is running, whether its address is correct, and whether this machine may connect to it.',
   sign_in: 'Check whether the key or user was changed on the storage server. If so, enter the new one with “Change credentials…” in the storage’s menu.',
   bucket: 'Create the bucket, or check that the access key has access to it.',
@@ -184,17 +190,17 @@ const ways: Record<string, string> = {
   clock: 'Synchronize the clocks of this machine and the storage server with NTP.',
 };
 
-export const wayOut = (row: Check): string | undefined => (Object.hasOwn(ways, row.name) ? ways[row.name] : undefined);
+export const wayOut = (row: Check): string | undefined => (Object.hasOwn(ADVICE, row.name) ? ADVICE[row.name] : undefined);
 
 /** Whether the storage is lost together with the machine that runs Mainstay. */
 export const isHere = (s: Storage): boolean => !s.offsite;
 
-/** Snapshots are on the disk of the databases, and the storage `local` is in the data directory. */
+/** Whether a storage can be marked as off-site. Snapshots are on the disk of the databases, and `local` is in the data directory. */
 export const mayBeOffsite = (s: Storage): boolean => s.kind !== 'snapshot' && s.name !== LOCAL;
 
 /**
- * Its directory was made when the storage was added: a path with a typing error, or a disk that is not mounted, looks just like
- * that.
+ * Whether Mainstay had to create the directory when the storage was added, which hints at a mistyped path or a disk that is not mounted.
+ * Only the check within five seconds of adding the storage counts.
  */
 export function madeDirectory(s: Storage): boolean {
   const { last_check: last } = s;
@@ -202,11 +208,11 @@ export function madeDirectory(s: Storage): boolean {
   return Boolean(whenAdded && last.rows.some((r) => r.name === 'directory_created'));
 }
 
-/** What of a project's backups lies in a storage. */
+/** How many backups of how many clusters a storage holds. */
 export interface Stored {
   backups: number;
   clusters: number;
-  /** What its copies added, all together; parts that backups share are counted once. */
+  /** The sum of the bytes that its copies added. Data that backups share is counted once. */
   bytes: number;
 }
 
@@ -223,13 +229,13 @@ export function storedIn(storage: string, backups: readonly Backup[]): Stored {
   return { backups: n, clusters: clusters.size, bytes: sum };
 }
 
-/** "160 backups of 12 clusters, 41 GB"; of lists that were not read to their end "more than". */
+/** Returns a text such as "160 backups of 12 clusters, 41 GB written." `whole` is false if not all backups were loaded. */
 export function storedText({ backups, clusters, bytes: sum }: Stored, whole: boolean): string {
   if (backups === 0) return whole ? 'No backups yet.' : 'This storage has none of the latest backups.';
   return `${whole ? '' : 'More than '}${count(backups, 'backup')} of ${count(clusters, 'cluster')}, ${bytes(sum)} written.`;
 }
 
-/** What providers bill, besides the space. */
+/** Describes the bytes and the requests that a provider may charge for. */
 export function trafficText(t: StorageTraffic): string {
   const moved = `${bytes(t.sent_bytes)} sent, ${bytes(t.received_bytes)} received`;
   if (typeof t.write_requests !== 'number') return `${moved}.`;

@@ -23,7 +23,7 @@ export const storagesQuery = (project: string) =>
     meta: { belongs: () => true },
   });
 
-/** Lists and events do not carry the traffic and the reads. */
+/** Loads a single storage, because lists and events lack its traffic and its reads. */
 export const trafficQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, name, 'traffic'),
@@ -33,7 +33,9 @@ export const trafficQuery = (project: string, name: string) =>
 
 const MOST_PAGES = 8;
 
-/** The backups of a project, to count what lies where: up to 4000, for the rest would keep the page waiting. */
+/**
+ * The newest backups of a project, for counting them by storage. It stops at 4000 to keep the page fast; `whole` says whether it got all.
+ */
 export const storedQuery = (project: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, 'all', 'stored'),
@@ -61,7 +63,7 @@ export function useAddStorage(project: string) {
   });
 }
 
-/** Those of all clusters and groups. */
+/** The schedules of all clusters and groups of a project. */
 export const projectSchedulesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'schedules', { all: true }),
@@ -69,7 +71,10 @@ export const projectSchedulesQuery = (project: string) =>
     meta: { belongs: () => true },
   });
 
-/** Schedules go to one storage more, and some backups are copied there. The copies are many: none is told of by itself. */
+/**
+ * Adds the storage to the schedules of `users`, which are clusters and groups, and starts a copy of each of `backups` there. The copies are
+ * not tracked with `began`, so they cause no notifications. `isPartial` is not sent: the caller reads it back for its result text.
+ */
 export function useUseStorage(project: string, storage: string) {
   const client = useQueryClient();
   return useMutation({
@@ -110,9 +115,10 @@ export function useUseForClusters(project: string, storage: string) {
   });
 }
 
-/** The answer tells the space too; it is kept beside the list, which does not. */
+/** The cache key of the last manual check. Only its answer has the free space, which the list of storages lacks. */
 export const checkKey = (project: string, name: string) => keys.part(project, NOUN, name, 'check');
 
+/** Reads the check that `useCheckStorage` has cached, or `null`. It never sends a request. */
 export const lastCheckQuery = (project: string, name: string) =>
   queryOptions({ queryKey: checkKey(project, name), queryFn: (): Promise<StorageCheck | null> => Promise.resolve(null), staleTime: Number.POSITIVE_INFINITY, gcTime: 600_000 });
 
@@ -156,7 +162,7 @@ export function useRetireStorage(project: string, name: string) {
   });
 }
 
-/** Limits and what logs in. What was sent may be a secret: nothing of it is kept. */
+/** Changes a storage, such as its limits or credentials. The request may hold a secret, so it is not cached. */
 export function useSetStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
@@ -170,6 +176,7 @@ export function useSetStorage(project: string, name: string) {
   });
 }
 
+/** The plan for changing a storage's encryption key, with the storage's ETag. */
 export const rekeyPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'rekey'),

@@ -8,6 +8,7 @@ const accessTitles: EnumTable<DbAccess, string> = { 'read-only': 'Read-only', 'r
 
 export const accessTitle = (access: string): string => wordOf(accessTitles, access);
 
+/** Lists the databases or key patterns that a user is limited to, or says that the user has all. */
 export const scopeText = (user: DbUser, { field, things }: Scope): string => user[field].join(field === 'keys' ? ' ' : ', ') || `All ${things}`;
 
 export function limitsText({ connection_limit: connections, statement_timeout_ms: timeout }: DbUser): string {
@@ -15,10 +16,11 @@ export function limitsText({ connection_limit: connections, statement_timeout_ms
   return limits.filter(Boolean).join(', ') || 'None';
 }
 
-/** A user's rights and limits as the form has them. An empty limit is none. */
+/** The form for a database user's rights and limits. An empty limit means no limit. */
 export interface UserForm {
   access: DbAccess;
   databases: string[];
+  /** Key patterns, separated by spaces or commas. */
   patterns: string;
   connections: number | string;
   timeoutSeconds: number | string;

@@ -41,13 +41,17 @@ export const slotsQuery = (project: string, id: string) =>
 export function useRefreshAfterOperations(project: string, cluster: string) {
   const client = useQueryClient();
   const { data } = useQuery(clusterOperationsQuery(project, cluster));
+  // The IDs of the ended operations as one string, which changes, and so runs the effect, whenever another one ends.
   const ended = data?.items.flatMap((o) => (active(o) ? [] : o.id)).join();
   useEffect(() => {
     for (const list of [usersQuery, databasesQuery]) void client.invalidateQueries({ queryKey: list(project, cluster).queryKey });
   }, [client, project, cluster, ended]);
 }
 
-/** Each request is in the audit log, and the password leaves the cache with its dialog. */
+/**
+ * Loads a user's password. Each request is recorded in the audit log, so it is not refetched. The password leaves the cache when its dialog
+ * closes.
+ */
 export const credentialsQuery = (project: string, id: string, user: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'user-credentials', { user }),
@@ -72,9 +76,10 @@ export function useCreateDatabase(project: string, id: string, key: string) {
   });
 }
 
+/** A change of a database user, or the deletion of a database. `end-overlap` ends the old password of a rotation early. */
 export interface Change {
   verb: 'set' | 'rotate' | 'end-overlap' | 'disable' | 'enable' | 'delete' | 'delete-database';
-  /** Of the user or the database. */
+  /** The name of the user or the database. */
   name: string;
   /** For `set`. */
   patch?: PatchDbUser;
@@ -82,7 +87,7 @@ export interface Change {
   overlap?: number;
 }
 
-/** Without a key it is a dry run. */
+/** Sends the request of a change to the cluster `id`. Without an idempotency `key` it is a dry run, which returns the plan. */
 function send(project: string, id: string, { verb, name, patch = {}, overlap }: Change, key?: string): Promise<Plan | Operation> {
   const query = { project, dry_run: key ? undefined : 'true' };
   const body = { confirm: name };

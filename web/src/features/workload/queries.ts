@@ -32,6 +32,7 @@ export const topQueriesQuery = (project: string, cluster: string, period: { sinc
     placeholderData: keepPreviousData,
   });
 
+/** The calls and times of one recorded query over a period. `query` is its ID. */
 export const trendQuery = (project: string, cluster: string, query: string, period: { since?: string; until?: string }) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'query-trend', { query, ...period }),
@@ -41,12 +42,13 @@ export const trendQuery = (project: string, cluster: string, query: string, peri
     placeholderData: keepPreviousData,
   });
 
+/** Asks for the execution plan of the recorded query with the ID `query`. */
 export function useExplain(project: string, cluster: string, query: string) {
   const params = { path: { id: cluster, query }, query: { project } };
   return useMutation({ mutationFn: (body: ExplainQuery) => ask(api.POST('/api/v1/clusters/{id}/top-queries/{query}/plan', { params, body })) });
 }
 
-/** It reads the catalogues of every node, so it is asked for only when the view is opened. */
+/** The index advice. It reads the catalogues of every node, so it is loaded only when its view is opened. */
 export const indexAdviceQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'index-advice'),
@@ -55,7 +57,7 @@ export const indexAdviceQuery = (project: string, cluster: string) =>
     refetchOnWindowFocus: false,
   });
 
-/** It scans keys or catalogues, so it is asked for only when the view is opened. */
+/** The largest tables or keys. Finding them scans keys or catalogues, so they are loaded only when their view is opened. */
 export const largestQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'largest'),

@@ -19,27 +19,32 @@ function labelOf(parameter: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** Where a cluster is that runs without Mainstay. The server checks the connection before it saves anything. */
+/**
+ * Asks for the address of a cluster that runs without Mainstay, so that Mainstay can back it up. The server tests the connection before it
+ * saves anything.
+ */
 export function AttachDialog({ project, engine, onClose }: { project: string; engine: EngineEntry; onClose: () => void }) {
   const [name, setName] = useState('');
   const [settings, setSettings] = useState<Record<string, string>>({});
   const [user, setUser] = useState('');
   const [password, setPassword] = useState('');
-  const [checked, setChecked] = useState(false);
+  const [submitted, setSubmitted] = useState(false);
   const [key] = useState(newKey);
   const act = useAttachCluster(project);
   const navigate = useNavigate();
   const { administrator } = useStanding();
-  const same = useQuery(clustersQuery(project)).data?.items.find((c) => c.name === name);
-  const again = same?.engine === engine.name;
-  const fault = nameFault(name, same && !again ? [name] : [], project);
+  const namesake = useQuery(clustersQuery(project)).data?.items.find((c) => c.name === name);
+  // Attaching a name again with the same engine changes its settings, so the name does not count as taken.
+  const isReattaching = namesake?.engine === engine.name;
+  const fault = nameFault(name, namesake && !isReattaching ? [name] : [], project);
   const parameters = engine.parameters ?? [];
   const hasLogin = engine.name === 'camunda';
   const fields = ['name', ...parameters.map((p) => `settings.${p.name}`), ...(hasLogin ? ['user', 'password'] : [])];
+  // The server's error is shown at the field that it names, and otherwise below the form.
   const refused = (field: string) => (isProblem(act.error) && act.error.field === field ? act.error.detail : undefined);
   const blocked = administrator ? undefined : 'Requires an administrator of the installation.';
   const confirm = () => {
-    setChecked(true);
+    setSubmitted(true);
     if (fault) return document.getElementById('attach-name')?.focus();
     return act.mutate(
       { key, body: attachmentOf(engine.name, name, settings, user, password) },
@@ -53,8 +58,8 @@ export function AttachDialog({ project, engine, onClose }: { project: string; en
   return (
     <ConfirmDialog opened onClose={onClose} title={`Attach ${engine.title}`} action="Attach cluster" busy={act.isPending} error={fields.some(refused) ? undefined : act.error} blocked={blocked} onConfirm={confirm}>
       {blocked ? <Sentence tone="warn">{blocked}</Sentence> : <p style={{ margin: 0 }}>Mainstay only backs up this cluster. The connection is tested before saving.</p>}
-      <TextInput {...plain} id="attach-name" label="Name" description="The name cannot be changed later." value={name} onChange={(e) => setName(e.currentTarget.value)} error={(checked && fault) || refused('name')} data-autofocus />
-      {again && !act.isPending && !act.isSuccess ? <Sentence tone="warn">{name} is already attached. The fields that you fill in replace its current settings.</Sentence> : null}
+      <TextInput {...plain} id="attach-name" label="Name" description="The name cannot be changed later." value={name} onChange={(e) => setName(e.currentTarget.value)} error={(submitted && fault) || refused('name')} data-autofocus />
+      {isReattaching && !act.isPending && !act.isSuccess ? <Sentence tone="warn">{name} is already attached. The fields that you fill in replace its current settings.</Sentence> : null}
       {parameters.map((p) => (
         <TextInput
           {...plain}

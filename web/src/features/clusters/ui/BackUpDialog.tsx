@@ -14,29 +14,31 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { snapshotStoragesQuery, stopPlanQuery, storageNamesQuery, useBackUp } from '../queries';
 import { useEngine } from './useEngine';
 
-/** One Enter suffices: everything has its usual value. */
+/** Starts a manual backup. Every field has a default, so the Enter key alone starts it. */
 export function BackUpDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const [description, setDescription] = useState('');
   const [days, setDays] = useState<number | string>(7);
   const [keep, setKeep] = useState(false);
-  const usual = sharedStorages([cluster]);
+  const defaultStorages = sharedStorages([cluster]);
   const [chosen, setChosen] = useState<string[]>();
-  const storages = chosen ?? usual;
+  const storages = chosen ?? defaultStorages;
   const noStorage = storages.length === 0 ? 'Choose at least one storage.' : undefined;
+  // The copy in a storage can be kept for fewer days than the backup.
   const [copyDays, setCopyDays] = useState<DaysOf>({});
-  const { data } = useQuery(storageNamesQuery(project));
+  const { data: storageNames } = useQuery(storageNamesQuery(project));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
   const engine = useEngine(project, cluster);
   const note = engine?.backup_note;
+  // Some engines back up their messages only while all nodes are stopped.
   const mayStop = cluster.status !== 'stopped' && engine?.capabilities?.includes('stopped_backups');
   const [stopNodes, setStopNodes] = useState(false);
   const stop = useQuery({ ...stopPlanQuery(project, cluster.name), enabled: stopNodes });
   const [key] = useState(newKey);
   const act = useBackUp(project, cluster.name);
-  const wrong = !keep && (typeof days !== 'number' || days < 1);
-  const copies = copyFaults({ places: storages, days: copyDays, snapshots, most: keep || wrong ? undefined : Number(days) });
-  const refused = storages.length > 1 && isProblem(act.error, 422) && act.error.field === 'copy_retention' ? act.error.detail : undefined;
-  const shorter = copyBodyOf({ places: storages, days: copyDays });
+  const hasInvalidDays = !keep && (typeof days !== 'number' || days < 1);
+  const copyErrors = copyFaults({ places: storages, days: copyDays, snapshots, most: keep || hasInvalidDays ? undefined : Number(days) });
+  const retentionRefusal = storages.length > 1 && isProblem(act.error, 422) && act.error.field === 'copy_retention' ? act.error.detail : undefined;
+  const copyRetention = copyBodyOf({ places: storages, days: copyDays });
   const confirm = () =>
     act.mutate(
       {
@@ -44,25 +46,25 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
         body: {
           description: description.trim() || undefined,
           ...(keep ? { keep: true } : { retention_days: Number(days) }),
-          ...storagesUnlessDefault(storages, usual),
-          ...(Object.keys(shorter).length > 0 ? { copy_retention: shorter } : {}),
+          ...storagesUnlessDefault(storages, defaultStorages),
+          ...(Object.keys(copyRetention).length > 0 ? { copy_retention: copyRetention } : {}),
           ...(stopNodes ? { stop_nodes: true } : {}),
         },
       },
       { onSuccess: onClose },
     );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={refused ? undefined : act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : hasFaults(copies) ? 'Enter a valid number of days for each storage, or leave its field empty.' : noStorage} onConfirm={confirm} focus="action">
+    <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={retentionRefusal ? undefined : act.error} blocked={hasInvalidDays ? 'Enter the number of days to keep the backup.' : hasFaults(copyErrors) ? 'Enter a valid number of days for each storage, or leave its field empty.' : noStorage} onConfirm={confirm} focus="action">
       <Stack gap="md">
         {note && !stopNodes ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}><Message text={note} actions={engine?.backup_note_actions} /></Sentence> : null}
         {mayStop ? <Checkbox label="Stop all nodes to back up messages" description={stopNodes ? (stop.error?.message ?? withActions(stop.data?.warnings, stop.data?.warning_messages).map((warning) => asSentence(warning.text, warning.actions)).join(' ')) : undefined} checked={stopNodes} onChange={(e) => setStopNodes(e.currentTarget.checked)} /> : null}
         <TextInput label="Description" placeholder="before the migration" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
-        <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={wrong ? 'Enter at least 1 day.' : undefined} />
+        <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={hasInvalidDays ? 'Enter at least 1 day.' : undefined} />
         <Checkbox label="Keep until deleted" checked={keep} onChange={(e) => setKeep(e.currentTarget.checked)} />
-        {data && data.length > 1 ? (
-          <MultiSelect label="Storages" data={data} value={storages} onChange={setChosen} error={noStorage} comboboxProps={{ withinPortal: true }} />
+        {storageNames && storageNames.length > 1 ? (
+          <MultiSelect label="Storages" data={storageNames} value={storages} onChange={setChosen} error={noStorage} comboboxProps={{ withinPortal: true }} />
         ) : null}
-        <CopyDays places={storages} days={copyDays} onChange={setCopyDays} faults={copies} refused={refused} />
+        <CopyDays places={storages} days={copyDays} onChange={setCopyDays} faults={copyErrors} refused={retentionRefusal} />
       </Stack>
     </ConfirmDialog>
   );

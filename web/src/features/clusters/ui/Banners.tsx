@@ -24,8 +24,12 @@ interface Props {
   cluster: Cluster;
 }
 
-/** What stands above the tabs: one banner, the others on request, and the next steps for an unhealthy cluster. */
+/**
+ * The banners above a cluster's tabs, of which only the first is shown until the user expands them, and the next steps for an unhealthy
+ * cluster.
+ */
 export function Banners({ project, cluster: c }: Props) {
+  // The API finds a deleted cluster only by its ID.
   const id = c.status === 'deleted' ? c.id : undefined;
   const { data: operations } = useQuery(clusterOperationsQuery(project, c.name, id));
   const button = (b: ProblemButton) => <BannerButton key={b.label} project={project} cluster={c} button={b} />;
@@ -38,6 +42,7 @@ export function Banners({ project, cluster: c }: Props) {
       </Sentence>
     ),
   });
+  // Until the operations are loaded, a busy status is assumed to come from one of them.
   const others = problemsOf(c, operations?.items.some(active) ?? true).map(banner);
   if (id) others.unshift({ key: 'deleted', urgent: true, render: (more) => <Deleted project={project} cluster={c} more={more} /> });
   const action = (o: Operation) => {
@@ -52,6 +57,7 @@ export function Banners({ project, cluster: c }: Props) {
   );
 }
 
+/** Loads and shows the remedies that the server proposes for the cluster. */
 function NextSteps({ project, cluster: c }: Props) {
   const { data = [], error, isPending } = useQuery(clusterRemediesQuery(project, c.name));
   // The server probes the nodes, which takes seconds if they do not answer.
@@ -78,7 +84,10 @@ function BannerButton({ project, cluster, button: r }: Props & { button: Problem
 
 const awaitsRestart = (o: Operation) => o.kind === 'set_extension' && o.status === 'succeeded' && (o.output as { restart_needed?: boolean } | null)?.restart_needed === true;
 
-/** A restore in place says to when, and can be undone. */
+/**
+ * Returns the result text of a new extension that needs a restart, or of a restore in place. Other operations get `undefined`, and so the
+ * default text.
+ */
 function resultOf(project: string, cluster: string, o: Operation) {
   if (awaitsRestart(o)) return `${doneText(o)} The change takes effect after a restart.`;
   const id = (o.output as { restore?: string } | null)?.restore;
@@ -90,11 +99,11 @@ function resultOf(project: string, cluster: string, o: Operation) {
   );
 }
 
-/** A deleted cluster has one next step. */
+/** The banner of a deleted cluster, with the button that restores it. `more` is the button that shows the other banners. */
 function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
-  const [asked, setAsked] = useState(false);
+  const [isRestoring, setIsRestoring] = useState(false);
   const { data: backups } = useQuery(clusterBackupsQuery(project, c.id));
-  const none = c.recoverability.to ? undefined : `No good backup of ${c.name} is left.`;
+  const restoreBlocked = c.recoverability.to ? undefined : `No good backup of ${c.name} is left.`;
   if (c.attached) {
     return (
       <Sentence tone="idle" banner action={more}>
@@ -109,7 +118,7 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
         banner
         action={
           <Group gap="xs">
-            <ActButton needs="owner" size="compact-md" blocked={none} onClick={() => setAsked(true)}>
+            <ActButton needs="owner" size="compact-md" blocked={restoreBlocked} onClick={() => setIsRestoring(true)}>
               Restore cluster
             </ActButton>
             {more}
@@ -123,7 +132,7 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
           </>
         ) : null}
       </Sentence>
-      {asked ? <UndeleteDialog project={project} cluster={c} backups={backups?.next === null ? backups.items.filter(isKept) : []} onClose={() => setAsked(false)} /> : null}
+      {isRestoring ? <UndeleteDialog project={project} cluster={c} backups={backups?.next === null ? backups.items.filter(isKept) : []} onClose={() => setIsRestoring(false)} /> : null}
     </>
   );
 }

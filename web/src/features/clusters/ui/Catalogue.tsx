@@ -16,12 +16,12 @@ interface Props {
   engines: readonly EngineEntry[];
   plans: readonly SizePlan[];
   search: CreateSearch;
-  /** Absent where nothing is installed. */
+  /** The chosen engine and its options. Absent if no engine can be chosen. */
   choice: Choice | undefined;
   change: Part['change'];
 }
 
-/** What there is to run, and how to get what Mainstay cannot install. */
+/** The engines to choose from in the create wizard, followed by those that must be installed first. */
 export function Catalogue({ engines, plans, search, choice, change }: Props) {
   const shown = found(engines, search);
   const offered = shown.filter(canChoose);
@@ -65,7 +65,7 @@ export function Catalogue({ engines, plans, search, choice, change }: Props) {
   );
 }
 
-/** `first` is what the Enter key chooses. */
+/** The search field and the category buttons. The Enter key in the search field chooses the engine `first`. */
 function Filters({ engines, search, change, first }: Pick<Props, 'engines' | 'search' | 'change'> & { first: EngineEntry | undefined }) {
   const input = useRef<HTMLInputElement>(null);
   useKeys({ f: () => input.current?.focus() });

@@ -13,42 +13,43 @@ import { useCanAddNodes, useEngine } from './useEngine';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
+/** The buttons and the menu beside a cluster's name. The user's role and the cluster's state decide which of them appear. */
 export function ClusterActions({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
   const admin = useMay('admin');
   const operator = useMay('operator');
   const owner = useMay('owner');
   const engine = useEngine(project, c);
-  const migrates = engine?.capabilities.includes('migration');
-  const noImport = isSharded(c) ? 'Import into a cluster without shards, then convert that cluster.' : undefined;
+  const canMigrate = engine?.capabilities.includes('migration');
+  const importBlocked = isSharded(c) ? 'Import into a cluster without shards, then convert that cluster.' : undefined;
   const canAdd = useCanAddNodes(project, c);
   const serving = c.status === 'running' || c.status === 'degraded';
   const notRunning = serving ? undefined : `${c.name} is not running.`;
-  const noBackup = backupBlocked(c, engine);
+  const backupRefusal = backupBlocked(c, engine);
   // A phone has no room for buttons beside the name, so those that the role may use move into the menu.
-  const isFolded = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false });
-  // Without those, the only item for an attached cluster deletes it.
-  const hasOwnItems = c.attached ? owner : admin;
-  const hasMenu = isFolded ? operator : hasOwnItems;
+  const isNarrow = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false });
+  // On a wide screen the menu is only for admins. For an attached cluster it has only "Delete", which needs an owner.
+  const hasWideMenu = c.attached ? owner : admin;
+  const hasMenu = isNarrow ? operator : hasWideMenu;
   const start = { label: 'Start', icon: <IconPlayerPlay {...icon} />, onClick: () => open({ what: 'start' }) };
   const restart = { label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) };
   return (
     <>
-      {c.status === 'stopped' && !c.attached && !isFolded ? (
+      {c.status === 'stopped' && !c.attached && !isNarrow ? (
         <ActButton needs="operator" onClick={() => open({ what: 'start' })}>
           Start
         </ActButton>
       ) : null}
-      {isFolded ? null : (
-        <ActButton needs="operator" variant={c.copy_of ? 'default' : undefined} blocked={noBackup} onClick={() => open({ what: 'backup' })}>
+      {isNarrow ? null : (
+        <ActButton needs="operator" variant={c.copy_of ? 'default' : undefined} blocked={backupRefusal} onClick={() => open({ what: 'backup' })}>
           Back up now
         </ActButton>
       )}
-      {canAdd && !isFolded ? (
+      {canAdd && !isNarrow ? (
         <ActButton needs="admin" variant="default" blocked={notRunning} onClick={() => open({ what: 'add' })}>
           Add node
         </ActButton>
       ) : null}
-      {operator && !admin && !c.attached && c.status !== 'stopped' && !isFolded ? (
+      {operator && !admin && !c.attached && c.status !== 'stopped' && !isNarrow ? (
         <ActButton needs="operator" variant="default" onClick={() => open({ what: 'restart' })}>
           Restart…
         </ActButton>
@@ -61,8 +62,8 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
             </ActionIcon>
           </Menu.Target>
           <Menu.Dropdown>
-            {isFolded ? <Item item={{ label: 'Back up now…', icon: <IconDatabaseExport {...icon} />, blocked: noBackup, onClick: () => open({ what: 'backup' }) }} /> : null}
-            {isFolded && canAdd && admin ? <Item item={{ label: 'Add node…', icon: <IconPlus {...icon} />, blocked: notRunning, onClick: () => open({ what: 'add' }) }} /> : null}
+            {isNarrow ? <Item item={{ label: 'Back up now…', icon: <IconDatabaseExport {...icon} />, blocked: backupRefusal, onClick: () => open({ what: 'backup' }) }} /> : null}
+            {isNarrow && canAdd && admin ? <Item item={{ label: 'Add node…', icon: <IconPlus {...icon} />, blocked: notRunning, onClick: () => open({ what: 'add' }) }} /> : null}
             {c.attached ? null : !admin ? (
               <Item item={c.status === 'stopped' ? start : restart} />
             ) : (
@@ -73,18 +74,18 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                 <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: notRunning, onClick: () => open({ what: c.pending_upgrade?.can_finalize === false ? 'continue-upgrade' : 'upgrade' }) }} />
                 {c.pending_upgrade?.can_finalize ? <Item item={{ label: 'Finalize upgrade…', icon: <IconCheck {...icon} />, blocked: notRunning, onClick: () => open({ what: 'finalize-upgrade' }) }} /> : null}
                 {c.previous_version || c.pending_upgrade?.can_undo ? <Item item={{ label: 'Undo upgrade…', icon: <IconArrowBackUp {...icon} />, onClick: () => open({ what: 'undo-upgrade' }) }} /> : null}
-                {owner && migrates ? (
+                {owner && canMigrate ? (
                   <Item
                     item={{
                       label: 'Migrate a database…',
                       icon: <IconDatabaseImport {...icon} />,
-                      // While one is under way, the dialog shows it.
-                      blocked: noImport ?? (serving || c.status === 'updating' ? undefined : `${c.name} is not running.`),
+                      // A migration sets the status `updating`, and the dialog then shows its progress.
+                      blocked: importBlocked ?? (serving || c.status === 'updating' ? undefined : `${c.name} is not running.`),
                       onClick: () => open({ what: 'migrate' }),
                     }}
                   />
                 ) : null}
-                {owner && engine?.migration?.dump_formats ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: noImport ?? notRunning, onClick: () => open({ what: 'dump' }) }} /> : null}
+                {owner && engine?.migration?.dump_formats ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: importBlocked ?? notRunning, onClick: () => open({ what: 'dump' }) }} /> : null}
                 <Item item={{ label: 'Create staging copy…', icon: <IconCopy {...icon} />, onClick: () => open({ what: 'copy' }) }} />
                 {c.copy_of ? <Item item={{ label: 'Refresh copy…', icon: <IconRefresh {...icon} />, blocked: notRunning, onClick: () => open({ what: 'refresh' }) }} /> : null}
                 <Item item={{ label: 'Rotate credentials…', icon: <IconKey {...icon} />, onClick: () => open({ what: 'rotate' }) }} />

@@ -28,12 +28,13 @@ import { useClusterMenu } from './useClusterMenu';
 import classes from './ClusterList.module.css';
 import { useEngineTitle } from './useEngine';
 
-/** Which of them needs me? */
+/** The page that lists the clusters of a project, with those that need attention first. */
 export function ClusterList() {
   const { project } = useParams({ from: '/shell/p/$project/clusters' });
   useTitle('Clusters', project);
   const query = useQuery(clustersQuery(project));
   const clusters = query.data?.items;
+  // Polls the same list, because events do not report changes of the off-site restore points.
   useQuery({ ...clustersQuery(project), enabled: clusters?.some(mayOffsiteMove) === true, ...polled(30_000) });
   return (
     <>
@@ -55,7 +56,10 @@ export function ClusterList() {
   );
 }
 
-/** Problems come before advice. The keys keep a dialog open when the order changes. */
+/**
+ * Shows the list above the setup checklist and the doctor's findings if a cluster needs attention, and below them otherwise. The keys keep
+ * a dialog open when the order changes.
+ */
 function ListAndAdvice({ project, clusters }: { project: string; clusters: readonly Cluster[] }) {
   const list = <List key="list" project={project} clusters={clusters} />;
   const advice = [<Checklist key="setup" project={project} />, <DoctorCard key="doctor" project={project} />];
@@ -72,21 +76,22 @@ function CreateButton({ project }: { project: string }) {
 }
 
 function NoClusters({ project }: { project: string }) {
-  const may = useMay('admin');
+  const mayCreate = useMay('admin');
   const owner = useMay('owner');
   const { role } = useStanding();
-  if (!may) return <EmptyState>No clusters in {project} yet. Creating a cluster requires the admin role. Your role is {role}.</EmptyState>;
-  const says = 'No clusters yet. A cluster is a database that Mainstay runs, monitors and backs up. Creating one takes about a minute.';
-  // Who may do all that is to set up has the button in the list of it.
-  if (!owner) return <EmptyState action={<CreateButton project={project} />}>{says}</EmptyState>;
+  if (!mayCreate) return <EmptyState>No clusters in {project} yet. Creating a cluster requires the admin role. Your role is {role}.</EmptyState>;
+  const explanation = 'No clusters yet. A cluster is a database that Mainstay runs, monitors and backs up. Creating one takes about a minute.';
+  // An owner finds the create button in the setup checklist instead.
+  if (!owner) return <EmptyState action={<CreateButton project={project} />}>{explanation}</EmptyState>;
   return (
     <>
-      <EmptyState>{says}</EmptyState>
+      <EmptyState>{explanation}</EmptyState>
       <Checklist project={project} />
     </>
   );
 }
 
+/** The filters and the table of the clusters. The filters and the sort order are kept in the URL. */
 function List({ project, clusters }: { project: string; clusters: readonly Cluster[] }) {
   const engineTitle = useEngineTitle();
   const search = useSearch({ from: '/shell/p/$project/clusters' });

@@ -33,16 +33,17 @@ import { ClusterDialogs, ClusterRestore } from './lazyDialogs';
 import { useCanAddNodes, useEngine, useEngineTitle } from './useEngine';
 import classes from './ClusterPage.module.css';
 
-/** What stands around every tab of a cluster: its name, its state, what is being done to it. */
+/** The frame around all pages of a cluster: its header, banners, tabs and dialogs. */
 export function ClusterPage() {
   const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster' });
   const query = useQuery(clusterQuery(project, name));
   const { dialog, open, close } = useDialogs();
-  const moved = useAddress(project, name, query.data);
-  // A cluster whose creation fails is removed, while the cache still has it as being created. Another may have its name by now.
+  const isRedirecting = useCanonicalAddress(project, name, query.data);
+  // A cluster whose creation fails is removed while the cache still has it, so a 404 counts even if there is cached data.
   const isGone = isProblem(query.error, 404);
-  const isAskedAgain = isGone && query.isFetching && !query.isFetchedAfterMount;
-  if (query.isPending || moved || isAskedAgain) {
+  // A new cluster may have the name by now, so a cached 404 is not shown while it is being checked.
+  const isRechecking = isGone && query.isFetching && !query.isFetchedAfterMount;
+  if (query.isPending || isRedirecting || isRechecking) {
     return (
       <Waiting>
         <CardsSkeleton />
@@ -65,7 +66,7 @@ export function ClusterPage() {
   );
 }
 
-/** A link may lead to a tab that an attached cluster lacks, and whose requests would be refused. */
+/** Shows the current page only if an attached cluster has it. A link may lead to another page, whose requests the server would refuse. */
 function AttachedOutlet({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const tabs = useTabs(project, c);
   const asked = pagePath(useChildMatches({ select: (matches) => matches[0]?.pathname ?? '' }));
@@ -73,7 +74,10 @@ function AttachedOutlet({ project, cluster: c }: { project: string; cluster: Clu
   return <EmptyState action={<LinkButton to={`/p/${project}/clusters/${c.status === 'deleted' ? c.id : c.name}/backups`}>View backups</LinkButton>}>This page is not available for attached clusters. Mainstay only backs up {c.name}.</EmptyState>;
 }
 
-/** One dialog at a time. That for a restore is in the address, so that it can be sent to somebody, and so is one that a link opens. */
+/**
+ * Tracks the one open dialog. The restore dialog is kept in the URL, so that it can be shared. A link can name any other dialog in the URL
+ * too, which then takes precedence over the local state.
+ */
 function useDialogs() {
   const [dialog, setDialog] = useState<Exclude<Dialog, { what: 'restore' }>>();
   const linked = linkedDialog(useSearch({ from: '/shell/p/$project/clusters/$cluster' }));
@@ -92,7 +96,7 @@ function useDialogs() {
   return { dialog: linked ?? dialog, open, close };
 }
 
-/** The restore dialog opens over the page that one is on. */
+/** Shows the restore dialog over the current page if the URL asks for it. */
 function Restoring({ project, cluster }: { project: string; cluster: Cluster }) {
   const { restore, at, to } = useSearch({ from: '/shell/p/$project/clusters/$cluster' });
   const navigate = useNavigate();
@@ -103,30 +107,34 @@ function Restoring({ project, cluster }: { project: string; cluster: Cluster }) 
 }
 
 /**
- * A name belongs to a cluster while that is there; afterwards it may be another's. The page of a deleted one has its id as address:
- * whoever comes by its name is sent there, and back when it is restored.
+ * Redirects to the cluster's canonical URL, and returns whether it is doing so. A deleted cluster is addressed by its ID, because its name
+ * can be used again; after it is restored, it is addressed by its name. The cached cluster moves to the new query key.
  */
-function useAddress(project: string, address: string, cluster: Cluster | undefined): boolean {
+function useCanonicalAddress(project: string, address: string, cluster: Cluster | undefined): boolean {
   const client = useQueryClient();
   const navigate = useNavigate();
-  const right = cluster?.status === 'deleted' ? cluster.id : cluster?.name;
-  const wrong = right !== undefined && right !== address && (cluster?.status === 'deleted' || address === cluster?.id);
+  const canonical = cluster?.status === 'deleted' ? cluster.id : cluster?.name;
+  const needsRedirect = canonical !== undefined && canonical !== address && (cluster?.status === 'deleted' || address === cluster?.id);
   useEffect(() => {
-    if (!wrong) return;
-    client.setQueryData(clusterQuery(project, right).queryKey, cluster);
+    if (!needsRedirect) return;
+    client.setQueryData(clusterQuery(project, canonical).queryKey, cluster);
     client.removeQueries({ queryKey: clusterQuery(project, address).queryKey, exact: true });
-    void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: right }, replace: true });
-  }, [address, client, cluster, navigate, project, right, wrong]);
-  return wrong;
+    void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: canonical }, replace: true });
+  }, [address, client, cluster, navigate, project, canonical, needsRedirect]);
+  return needsRedirect;
 }
 
+/**
+ * Handles a name that no cluster has. It redirects to the cluster of that name that was deleted last, or else says why the creation failed
+ * or that nothing was found.
+ */
 function NotThere({ project, name }: { project: string; name: string }) {
   const { data } = useQuery(deletedClustersQuery(project));
   const deleted = data?.items.filter((c) => c.status === 'deleted' && c.name === name).toSorted((a, b) => (b.deleted_at ?? '').localeCompare(a.deleted_at ?? ''))[0];
-  useAddress(project, name, deleted);
-  const last = useQuery(recentOperationsQuery(project)).data?.items.find((o) => o.cluster === name);
-  if (data && !deleted && last?.status === 'failed') {
-    const failure = failureOf(last);
+  useCanonicalAddress(project, name, deleted);
+  const lastOperation = useQuery(recentOperationsQuery(project)).data?.items.find((o) => o.cluster === name);
+  if (data && !deleted && lastOperation?.status === 'failed') {
+    const failure = failureOf(lastOperation);
     return (
       <>
         <PageHead title={`${name} was not created`} />
@@ -134,7 +142,7 @@ function NotThere({ project, name }: { project: string; name: string }) {
           {failure ? <Message {...failure} /> : null}
         </Sentence>
         <Group gap="sm" mt="md">
-          <LinkButton to={`/p/${project}/operations`} search={{ show: 'all', op: last.id }}>
+          <LinkButton to={`/p/${project}/operations`} search={{ show: 'all', op: lastOperation.id }}>
             View operation
           </LinkButton>
           <LinkButton to={`/p/${project}/clusters`}>All clusters</LinkButton>
@@ -188,7 +196,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
   );
 }
 
-/** Keys of the page, and what the palette lists for it. */
+/** Registers the keyboard shortcuts of the page and the cluster's commands in the command palette. */
 function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => void) {
   const tabs = useTabs(project, c);
   const navigate = useNavigate();

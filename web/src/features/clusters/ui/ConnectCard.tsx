@@ -18,7 +18,7 @@ import { Section } from './Section';
 import classes from './Overview.module.css';
 import { useEngine } from './useEngine';
 
-/** Who can connect, and the way to change that: an endpoint that only this server reaches is opened first, any other restricted. */
+/** Says who can connect to the cluster, with buttons to allow network access to a local endpoint or to edit the allow-list. */
 function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const open = useDialog();
   const { host } = c.endpoints.read_write;
@@ -45,24 +45,29 @@ function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
   );
 }
 
-/** Where clients connect, and with what. */
+/**
+ * Shows the endpoints of a cluster and connection snippets for clients. The snippets contain the password only while an admin has revealed
+ * it.
+ */
 export function ConnectCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const [kind, setKind] = useState<Kind>('url');
+  // Set only while the password is revealed.
   const [login, setLogin] = useState<Credentials>();
   const [wantsTls, setWantsTls] = useState<boolean>();
   const open = useDialog();
   const { read_write: rw, read_only: ro, nodes = [], extra } = c.endpoints;
   const engine = useEngine(project, c);
   const needsTls = Boolean(c.require_tls);
+  // TLS is preselected for an endpoint that other machines can reach.
   const tls = needsTls || (wantsTls ?? !isLocal(rw.host));
-  const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), { sharded: isSharded(c), tls }) : [];
-  const snippet = all.find((s) => s.kind === kind) ?? all[0];
+  const allSnippets = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), { sharded: isSharded(c), tls }) : [];
+  const snippet = allSnippets.find((s) => s.kind === kind) ?? allSnippets[0];
   const load = useCallback(async () => {
     const found = await loadCredentials(project, c.name);
     setLogin(found);
     return found.password;
   }, [project, c.name]);
-  const shown = useCallback((value?: string) => {
+  const forgetLoginWhenHidden = useCallback((value?: string) => {
     if (value === undefined) setLogin(undefined);
   }, []);
   if (!rw.host) {
@@ -109,7 +114,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             </div>
           ) : null}
         </div>
-        <ViewTabs<Kind> label="Connection method" views={all.map((s) => [s.kind, s.label] as const)} value={snippet?.kind ?? kind} onChange={setKind} />
+        <ViewTabs<Kind> label="Connection method" views={allSnippets.map((s) => [s.kind, s.label] as const)} value={snippet?.kind ?? kind} onChange={setKind} />
         {snippet ? <CopyField value={snippet.text} what={`${snippet.label} snippet`} multiline={snippet.text.includes('\n')} /> : null}
         <Group gap="md" justify="space-between">
           <Checkbox label={needsTls ? 'Verified TLS (required by this cluster)' : 'Verified TLS'} checked={tls} disabled={needsTls} onChange={(event) => setWantsTls(event.currentTarget.checked)} />
@@ -149,7 +154,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
         ) : null}
         <RoleGate needs="admin">
           <Group gap="sm" align="flex-start">
-            <Secret what="password" load={load} onShown={shown} />
+            <Secret what="password" load={load} onShown={forgetLoginWhenHidden} />
             <Button variant="default" onClick={() => open({ what: 'rotate' })}>
               Rotate…
             </Button>

@@ -20,9 +20,12 @@ const DATA = [
   { value: 'present', label: 'The present data' },
 ];
 
-/** A new cluster from the newest backup or the present data, masked by a script where the engine runs one. */
+/**
+ * Creates a staging copy: a new cluster from the newest backup or the present data. If the engine runs scripts, a script can mask the data.
+ */
 export function CopyDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, data: c.recoverability.to ? 'backup' : 'present', script: '', databases: '', refresh: 'off', plan: '', expires: 'never' });
+  // Each edit makes a different request, which needs a new idempotency key.
   const [key, setKey] = useState(newKey);
   const [allowNoChanges, setAllowNoChanges] = useState(false);
   const [tried, setTried] = useState(false);
@@ -43,9 +46,10 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
   // The new cluster is in the list before the dialog closes.
   const fault = act.isPending ? undefined : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
   const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
-  const [settled] = useDebouncedValue(name, 400);
-  const canPreview = Boolean(clusters && c.recoverability.to) && !latest && !fault && settled === name && act.isIdle;
-  const origin = useQuery({ ...copyPlanQuery(project, c.name, settled), enabled: canPreview, placeholderData: keepPreviousData }).data?.summary[0];
+  const [settledName] = useDebouncedValue(name, 400);
+  const canPreview = Boolean(clusters && c.recoverability.to) && !latest && !fault && settledName === name && act.isIdle;
+  // The first line of the server's plan says where the data comes from.
+  const origin = useQuery({ ...copyPlanQuery(project, c.name, settledName), enabled: canPreview, placeholderData: keepPreviousData }).data?.summary[0];
   const confirm = () => {
     setTried(true);
     if (fault) return;
@@ -56,10 +60,10 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
     };
     act.mutate({ key, body: { name, latest, refresh, expires, plan: plan || undefined, ...(masked ? { script, keep_databases: databases, allow_no_changes: allowNoChanges } : {}) } }, { onSuccess });
   };
-  const none = latest || c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
+  const noBackup = latest || c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Create a staging copy of ${c.name}`} action="Create copy" size={600} busy={act.isPending} error={refused ? undefined : act.error} blocked={none} onConfirm={confirm}>
-      <Sentence tone={none ? 'warn' : 'idle'}>{none ?? `The copy is a new cluster. ${c.name} is not changed.`}</Sentence>
+    <ConfirmDialog opened onClose={onClose} title={`Create a staging copy of ${c.name}`} action="Create copy" size={600} busy={act.isPending} error={refused ? undefined : act.error} blocked={noBackup} onConfirm={confirm}>
+      <Sentence tone={noBackup ? 'warn' : 'idle'}>{noBackup ?? `The copy is a new cluster. ${c.name} is not changed.`}</Sentence>
       <TextInput label="Name" {...field('name')} error={(tried && fault) || refused} autoComplete="off" spellCheck={false} />
       <NativeSelect label="Data to copy" description={latest ? 'Also at each refresh. If a backup is needed for that, it is kept for one day.' : origin && <Message text={origin} />} data={DATA} {...field('data')} />
       {runsScripts ? (

@@ -21,13 +21,16 @@ import { CreateBackups } from './CreateBackups';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
 
-/** What it is called and how it stands; then it is made. */
+/**
+ * The last step of the create wizard: asks for the name, the mode, backups and other options, and creates the cluster. `isReachable` says
+ * whether other machines can connect to its endpoints.
+ */
 export function CreateName({ project, choice, search, change, isReachable }: Part & { project: string; search: CreateSearch; isReachable: boolean }) {
   const { data: clusters } = useQuery(clustersQuery(project));
   const { data: offsite } = useQuery(offsiteStoragesQuery(project));
-  const kept = keptOf(search, choice, offsite);
+  const backupChoice = keptOf(search, choice, offsite);
   const [key] = useState(newKey);
-  const [checked, setChecked] = useState(false);
+  const [showsNameFault, setShowsNameFault] = useState(false);
   const [failover, setFailover] = useState(true);
   const [tlsChoice, setTlsChoice] = useState<boolean>();
   const requireTls = tlsChoice ?? isReachable;
@@ -39,19 +42,19 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
   const name = search.name ?? '';
   const fault = nameFault(name, clusters?.items.map((c) => c.name) ?? [], project);
   const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
-  const unready = rentBlocked(choice);
-  const why = useBlocked('admin', unready);
+  const rentFault = rentBlocked(choice);
+  const blockedReason = useBlocked('admin', rentFault);
   useFreshPrices(act.error);
   const create = () => {
-    setChecked(true);
-    // The Enter key sends a form whose button cannot be pressed.
-    if (why) return;
+    setShowsNameFault(true);
+    // The Enter key submits the form even while the button is blocked.
+    if (blockedReason) return;
     if (fault) {
       document.getElementById('cluster-name')?.focus();
       return;
     }
     act.mutate(
-      { key, body: { ...bodyOf(choice, name, failover, kept), require_tls: requireTls, maintenance_window: windowBody(maintenance) } },
+      { key, body: { ...bodyOf(choice, name, failover, backupChoice), require_tls: requireTls, maintenance_window: windowBody(maintenance) } },
       { onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }) },
     );
   };
@@ -71,8 +74,8 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
           placeholder="orders-db"
           value={name}
           onChange={(e) => change({ name: e.currentTarget.value || undefined })}
-          onBlur={() => setChecked(name !== '')}
-          error={checked ? (fault ?? refused) : refused}
+          onBlur={() => setShowsNameFault(name !== '')}
+          error={showsNameFault ? (fault ?? refused) : refused}
           autoComplete="off"
           spellCheck={false}
           maw={400}
@@ -104,7 +107,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
             onChange={(e) => setFailover(e.currentTarget.checked)}
           />
         )}
-        <CreateBackups project={project} kept={kept} choice={choice} change={change} />
+        <CreateBackups project={project} kept={backupChoice} choice={choice} change={change} />
         <WindowFields value={maintenance} onChange={setWindowChoice} canUpgrade={canUpgrade} isSingle={choice.mode === 'single'} />
         <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Security." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
         {isReachable ? (
@@ -112,13 +115,13 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
         ) : (
           <Sentence tone="idle">Only this server can connect. You can allow network access later.</Sentence>
         )}
-        {unready ? <Sentence tone="warn">{unready}</Sentence> : null}
+        {rentFault ? <Sentence tone="warn">{rentFault}</Sentence> : null}
         {refused ? null : <ActError error={act.error} />}
         <Group justify="space-between" className={classes.buttons}>
           <Button variant="default" onClick={() => change({ step: 2 }, false)}>
             Back
           </Button>
-          <ActButton needs="admin" blocked={unready} type="submit" loading={act.isPending}>
+          <ActButton needs="admin" blocked={rentFault} type="submit" loading={act.isPending}>
             Create cluster
           </ActButton>
         </Group>
@@ -127,7 +130,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
   );
 }
 
-/** A line for each sentence. */
+/** Renders each note on its own line. */
 function described(notes: readonly string[]): ReactNode {
   if (notes.length === 0) return undefined;
   return notes.map((note) => (

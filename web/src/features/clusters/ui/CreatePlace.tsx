@@ -20,7 +20,10 @@ const PLACES = [
   ['new', 'New machines', 'One for each node, rented from a provider.'],
 ] as const;
 
-/** Where its nodes stand, and what they may use. `wanted` is the version that was chosen. */
+/**
+ * The second step of the create wizard: existing hosts and a size plan, or rented machines. `wanted` is the version that the user chose;
+ * rented machines get another one if Mainstay has no build of it.
+ */
 export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
   const { project, choice, change } = props;
   const { rented, engine, version } = choice;
@@ -80,6 +83,7 @@ export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
   );
 }
 
+/** The choice of the host and the plan for a cluster on existing hosts. */
 function OnHosts({ project, hosts, choice, change }: Props) {
   const query = useQuery(plansQuery(project));
   const together = togetherText(choice);
@@ -115,15 +119,16 @@ function OnHosts({ project, hosts, choice, change }: Props) {
   );
 }
 
+/** The size plans to choose from. The first plan is the default, so its name is not written to the URL. */
 function Plans({ plans, choice, change }: Part & { plans: readonly SizePlan[] }) {
-  const [machine] = plans;
-  if (!machine) return null;
+  const [defaultPlan] = plans;
+  if (!defaultPlan) return null;
   return (
     <Radio.Group
       label="Plan"
       description="The plan sets the size of each node. CPU and memory are enforced where the host supports it; disk space is not."
-      value={choice.plan ?? machine.name}
-      onChange={(name) => change({ plan: name === machine.name ? undefined : String(name) })}
+      value={choice.plan ?? defaultPlan.name}
+      onChange={(name) => change({ plan: name === defaultPlan.name ? undefined : String(name) })}
     >
       <Stack gap="sm" mt={8}>
         {plans.map((p) =>

@@ -10,7 +10,7 @@ import { plansQuery } from '../queries';
 import { useCreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
 
-/** What will be made, as the server sees it. */
+/** The summary beside the steps of the create wizard. `kept` are the backup choices, and `isLast` is true in the last step. */
 export function CreateSummary({ project, choice, kept, name, isLast }: { project: string; choice: Choice; kept: Kept; name?: string; isLast: boolean }) {
   const { data, error } = useCreatePlan(project, choice);
   const { rented } = choice;
@@ -18,7 +18,8 @@ export function CreateSummary({ project, choice, kept, name, isLast }: { project
   const plan = rented ? undefined : (plans?.find((p) => p.name === choice.plan) ?? plans?.[0]);
   const words = plan && planWords(plan, choice.severalHosts);
   const price = plan?.price_per_month;
-  // The first line is what stands here already; then come the hosts or machines, if any, and the schedule where none was chosen.
+  // The server's summary begins with a line for the cluster, one for the hosts or machines if there is a choice, and one for the backup
+  // schedule. This component shows those itself. The remaining lines are the engine's settings.
   const settings = withActions(data?.summary, data?.summary_messages).slice(rented || choice.severalHosts ? 3 : 2);
   // Earlier steps warn beside their own fields, so the server's warnings appear in the last one.
   const warnings = data && isLast ? withActions(data.warnings, data.warning_messages) : [];

@@ -20,7 +20,7 @@ import classes from './CreateWizard.module.css';
 
 type Step = 1 | 2 | 3;
 
-/** From choice to running. What is chosen stands in the address, so that Back and reload keep it. */
+/** The page that creates a cluster in three steps. The choices are kept in the URL, so that the Back button and a reload keep them. */
 export function CreateWizard() {
   const { project } = useParams({ from: '/shell/p/$project/clusters/new' });
   const search = useSearch({ from: '/shell/p/$project/clusters/new' });
@@ -35,7 +35,7 @@ export function CreateWizard() {
   const rented = useRented(project, search.rent && { provider: search.provider, region: search.region, plan: search.machine });
   const choice = chosen(search, engines, plans, hosts, rented);
   const change = (part: CreateSearch, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
-  // An attached engine has a dialog in place of the later steps.
+  // Mainstay does not run an attached engine, so a dialog for its address replaces steps 2 and 3.
   const attached = isAttached(choice?.engine);
   const step = attached ? 1 : (search.step ?? 1);
   return (
@@ -75,6 +75,7 @@ export function CreateWizard() {
   );
 }
 
+/** The numbered links to the steps from 1 to `last`. */
 function Steps({ step, last, go }: { step: Step; last: Step; go: (step: Step) => void }) {
   const names = ['Service', 'Location and plan', 'Name and options'] as const;
   return (

@@ -16,7 +16,7 @@ import { clusterBackupsQuery, deletePlanQuery, useDeleteCluster } from '../queri
 import { isKept, protection } from '../model';
 import { PlanText } from '~/shared/ui/PlanText';
 
-/** Says what is lost before it asks for the name. */
+/** Deletes a cluster. It shows the server's plan and what is lost, and the user confirms by typing the name. */
 export function DeleteDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const [skipFinal, setSkipFinal] = useState(false);
   const [deleteBackups, setDeleteBackups] = useState(false);
@@ -26,7 +26,8 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
   const options = { ...deletionOf({ skipFinal, deleteBackups }), ...(destroy ? { destroy } : {}) };
   const { data, error, isPending, refetch } = useQuery(deletePlanQuery(project, cluster.name, options));
   const act = useDeleteCluster(project, cluster.name);
-  const guarded = protection(cluster);
+  const protectedReason = protection(cluster);
+  // 412 means that the cluster changed after the plan was made, so the plan is loaded again.
   const confirm = () =>
     act.mutate(
       { ...options, confirm: cluster.name, tag: data?.tag },
@@ -42,11 +43,11 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
       danger
       busy={act.isPending}
       error={act.error}
-      blocked={guarded ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
+      blocked={protectedReason ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
       onConfirm={confirm}
     >
-      {guarded ? (
-        <Sentence tone="warn">{guarded}</Sentence>
+      {protectedReason ? (
+        <Sentence tone="warn">{protectedReason}</Sentence>
       ) : (
         <>
           {cluster.attached ? <p style={{ margin: 0 }}>Mainstay only stops backing up {cluster.name}. The cluster keeps running and keeps its data.</p> : null}
@@ -69,17 +70,20 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
   );
 }
 
-/** What the two choices cost, in numbers. */
+/**
+ * Warns of the data and the backups that are lost by skipping the final backup or deleting the earlier ones. The worst case is tested
+ * first.
+ */
 function Lost({ project, cluster, skipFinal, deleteBackups }: { project: string; cluster: Cluster; skipFinal: boolean; deleteBackups: boolean }) {
   const { data: backups } = useQuery(clusterBackupsQuery(project, cluster.name));
   const kept = backups?.items.filter(isKept) ?? [];
   const storages = new Set(kept.flatMap((b) => b.copies.filter((c) => c.status !== 'expired').map((c) => c.storage))).size;
-  const those = `${backups?.next ? 'more than ' : ''}${count(kept.length, 'backup')} on ${count(storages, 'storage')}`;
+  const backupsText = `${backups?.next ? 'more than ' : ''}${count(kept.length, 'backup')} on ${count(storages, 'storage')}`;
   const newest = cluster.recoverability.to;
   if (skipFinal && cluster.attached) {
     return deleteBackups && kept.length > 0 ? (
       <Sentence tone="bad" banner>
-        This cannot be undone. No backup of {cluster.name} remains: {those} {kept.length === 1 ? 'is' : 'are'} deleted.
+        This cannot be undone. No backup of {cluster.name} remains: {backupsText} {kept.length === 1 ? 'is' : 'are'} deleted.
       </Sentence>
     ) : null;
   }
@@ -87,7 +91,7 @@ function Lost({ project, cluster, skipFinal, deleteBackups }: { project: string;
     return (
       <Sentence tone="bad" banner>
         This cannot be undone. All data of {cluster.name}
-        {kept.length > 0 ? ` and its ${those}` : ''} {kept.length > 0 ? 'are' : 'is'} deleted.
+        {kept.length > 0 ? ` and its ${backupsText}` : ''} {kept.length > 0 ? 'are' : 'is'} deleted.
       </Sentence>
     );
   }
@@ -101,7 +105,7 @@ function Lost({ project, cluster, skipFinal, deleteBackups }: { project: string;
   if (deleteBackups && kept.length > 0) {
     return (
       <Sentence tone="warn" banner>
-        Only the final backup remains. {those.charAt(0).toUpperCase() + those.slice(1)} {kept.length === 1 ? 'is' : 'are'} deleted.
+        Only the final backup remains. {backupsText.charAt(0).toUpperCase() + backupsText.slice(1)} {kept.length === 1 ? 'is' : 'are'} deleted.
       </Sentence>
     );
   }

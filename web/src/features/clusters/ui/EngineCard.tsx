@@ -26,7 +26,7 @@ function Name({ engine: e }: { engine: EngineEntry }) {
   );
 }
 
-/** A service that can be chosen. */
+/** The card of an engine that can be chosen in the create wizard. `on` says whether it is the chosen one. */
 export function EngineCard({ engine: e, on }: { engine: EngineEntry; on: boolean }) {
   const purpose = `purpose-${e.name}`;
   return (
@@ -60,6 +60,7 @@ export function EngineOptions({ plans, choice, change }: Part & { plans: readonl
   );
 }
 
+/** The version that will be installed, with the PostGIS option if there is such a build. */
 function Version({ choice: { engine: e, version, postgis }, change }: Part) {
   const build = postgisBuild(e, version);
   return (
@@ -78,6 +79,7 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
   );
 }
 
+/** The available size plans. `of` is the engine's title, for screen readers. */
 function Sizes({ of, plans }: { of: string; plans: readonly SizePlan[] }) {
   if (plans.length === 0) return null;
   const priced = plans.some((p) => typeof p.price_per_month === 'number');
@@ -96,7 +98,7 @@ function Sizes({ of, plans }: { of: string; plans: readonly SizePlan[] }) {
   );
 }
 
-/** One that the machine lacks: it cannot be chosen, and says how to install it. */
+/** The card of an engine that is not installed. It cannot be chosen, and says how to install the engine. */
 export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
   return (
     <div className={classes.service} data-absent>

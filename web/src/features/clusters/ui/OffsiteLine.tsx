@@ -17,7 +17,7 @@ interface Props {
   isBackingUp: boolean;
 }
 
-/** The restore point that survives the loss of this machine, or the next step towards one. */
+/** Shows the off-site restore point, which survives the loss of this machine, and the next step if something prevents one. */
 export function OffsiteLine(props: Props) {
   const { project, cluster } = props;
   const { data: storages } = useQuery(offsiteStoragesQuery(project));
@@ -46,6 +46,7 @@ export function OffsiteLine(props: Props) {
   );
 }
 
+/** The button or the sentence for the next step. The default case is `wait`: only Mainstay's own backup is missing. */
 function Remedy({ project, cluster, isBackingUp, remedy }: Props & { remedy: OffsiteRemedy }) {
   const open = useDialog();
   const { administrator } = useStanding();

@@ -18,7 +18,7 @@ import classes from './Overview.module.css';
 const CopyCard = lazy(async () => ({ default: (await import('./CopyCard')).CopyCard }));
 const ShardsCard = lazy(async () => ({ default: (await import('./ShardsCard')).ShardsCard }));
 
-/** Is it well, and can I get it back? */
+/** The first page of a cluster: cards for its recovery status, nodes, usage, endpoints, protection and recent activity. */
 export function Overview() {
   const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster' });
   const { data: cluster } = useQuery(clusterQuery(project, name));

@@ -12,36 +12,39 @@ import { HostFailoverLine } from './HostFailoverLine';
 import { Section } from './Section';
 import classes from './Overview.module.css';
 
-/** Switches act at once, and show what the server says. */
+/**
+ * Shows termination protection, failover, pending updates and the server's notes. A switch sends its change at once, and always shows the
+ * server's state.
+ */
 export function ProtectionCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const patch = usePatchCluster(project, c.name);
-  const why = useBlocked('admin');
-  const row = (label: string, key: 'protected' | 'auto_failover', on: boolean, text: string) => (
+  const blockedReason = useBlocked('admin');
+  const switchRow = (label: string, key: 'protected' | 'auto_failover', on: boolean, text: string) => (
     <div className={classes.line}>
       <span className={classes.label}>{label}</span>
       <Switch
         aria-label={label}
         checked={on}
-        disabled={why !== undefined}
+        disabled={blockedReason !== undefined}
         onChange={(event) => patch.mutate({ [key]: event.currentTarget.checked })}
         label={on ? 'On' : 'Off'}
         labelPosition="left"
       />
-      <span className={classes.value}>{why ?? text}</span>
+      <span className={classes.value}>{blockedReason ?? text}</span>
     </div>
   );
   const replicas = c.nodes.filter((n) => n.role !== 'primary' && n.status === 'running');
   const shards = c.shards ?? [];
-  const alone = shards.filter((s) => !replicas.some((n) => n.shard === s.number));
+  const shardsWithoutReplica = shards.filter((s) => !replicas.some((n) => n.shard === s.number));
   return (
     <Section title="Protection" order={4}>
-      {row('Termination protection', 'protected', c.protected, c.protected ? 'The cluster cannot be stopped or deleted.' : 'The cluster can be stopped and deleted.')}
+      {switchRow('Termination protection', 'protected', c.protected, c.protected ? 'The cluster cannot be stopped or deleted.' : 'The cluster can be stopped and deleted.')}
       {hasOwnFailover(c) ? (
         <div className={classes.line}>
-          <Sentence tone="idle">{isSharded(c) ? shardFailoverText(shards.length, alone.length) : SENT_PAST}</Sentence>
+          <Sentence tone="idle">{isSharded(c) ? shardFailoverText(shards.length, shardsWithoutReplica.length) : SENT_PAST}</Sentence>
         </div>
       ) : (
-        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas.length))
+        switchRow('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas.length))
       )}
       <div className={classes.line}>
         <HostFailoverLine cluster={c} />

@@ -20,44 +20,45 @@ import { OffsiteLine } from './OffsiteLine';
 import { Section } from './Section';
 import classes from './Overview.module.css';
 
-/** The stream of events does not bring how archiving goes, or the off-site restore point. */
-const LOOK_AGAIN = 10_000;
+/** The cluster is polled, because events report neither the start of WAL archiving nor the off-site restore point. */
+const POLL_MS = 10_000;
 const DAYS = 7;
 const WEEK = DAYS * 86_400_000;
 
-/** Can I get it back, and to when? */
+/** Shows the latest restore point of a cluster, its backups of the last week, the next scheduled backup, and the recommended next step. */
 export function RecoverabilityCard({ project, cluster }: { project: string; cluster: Cluster }) {
   const clock = useClock();
   useNow(60_000);
   const open = useDialog();
   const { tone, text, way } = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
-  const starting = deleted ? undefined : pitrStart(cluster);
-  useQuery({ ...clusterQuery(project, cluster.name), enabled: starting !== undefined || mayOffsiteMove(cluster), ...polled(LOOK_AGAIN) });
+  const pitrStartNote = deleted ? undefined : pitrStart(cluster);
+  useQuery({ ...clusterQuery(project, cluster.name), enabled: pitrStartNote !== undefined || mayOffsiteMove(cluster), ...polled(POLL_MS) });
   const { data: backups } = useQuery(clusterBackupsQuery(project, deleted ? cluster.id : cluster.name));
   // A deleted cluster keeps its schedules for when it is restored; until then none of them runs.
   const { data: schedules } = useQuery({ ...schedulesQuery(project, cluster.name), enabled: !deleted });
   const stopped = cluster.status === 'stopped';
-  const next = (deleted || stopped ? undefined : schedules)?.items
+  const nextBackupAt = (deleted || stopped ? undefined : schedules)?.items
     .filter((s) => s.enabled)
     .flatMap((s) => s.next_runs.slice(0, 1))
     .toSorted()[0];
-  const isFirst = way === 'back_up' && tone !== 'bad';
+  // The tone is `bad` if backups have failed. Otherwise the cluster is new and only waits for its first backup.
+  const awaitsFirstBackup = way === 'back_up' && tone !== 'bad';
   const isRunning = backups?.items.some((b) => b.status === 'running');
   return (
     <Section title="Recovery" order={1}>
       <Stack gap="sm">
-        <Sentence tone={isFirst && schedules && !next && !isRunning ? 'warn' : tone} large>
+        <Sentence tone={awaitsFirstBackup && schedules && !nextBackupAt && !isRunning ? 'warn' : tone} large>
           {text}
-          {isFirst && isRunning ? ' The first backup is running.' : null}
-          {isFirst && !isRunning && next ? (
+          {awaitsFirstBackup && isRunning ? ' The first backup is running.' : null}
+          {awaitsFirstBackup && !isRunning && nextBackupAt ? (
             <>
               {' '}
-              The first scheduled backup is due at <Time at={next} />.
+              The first scheduled backup is due at <Time at={nextBackupAt} />.
             </>
           ) : null}
         </Sentence>
-        {starting ? <Sentence tone={starting.tone}>{starting.text}</Sentence> : null}
+        {pitrStartNote ? <Sentence tone={pitrStartNote.tone}>{pitrStartNote.text}</Sentence> : null}
         {needsOffsite(cluster) ? <OffsiteLine project={project} cluster={cluster} isBackingUp={isRunning === true} /> : null}
         {backups && backups.items.length > 0 ? <Week backups={backups.items} loadedAfter={backups.loadedAfter} /> : null}
         <Group gap="sm">
@@ -75,9 +76,9 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
             {way === 'drill' && !deleted ? <LinkButton to={`/p/${project}/clusters/${cluster.name}/backups`}>Choose a backup to test</LinkButton> : null}
           </RoleGate>
           <Text size="sm" c="dimmed" flex="1 1 140px">
-            {isFirst && next ? null : next ? (
+            {awaitsFirstBackup && nextBackupAt ? null : nextBackupAt ? (
               <>
-                Next backup: <Time at={next} />
+                Next backup: <Time at={nextBackupAt} />
               </>
             ) : stopped ? (
               'No backups are made while the cluster is stopped.'
@@ -94,12 +95,13 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
   );
 }
 
-function name(b: Backup, at: string): string {
+/** Returns the accessible name of a backup's mark: its time, its status and how it was verified. */
+function markName(b: Backup, at: string): string {
   const proof = b.status === 'completed' ? `, ${lookOf('proof', b.proof).word.toLowerCase()}` : '';
   return `${at}: ${lookOf('backup', b.status).word.toLowerCase()}${proof}`;
 }
 
-/** The backups of the last seven days on a line; what they are is in their names. */
+/** Draws the backups of the last seven days on a time line. Backups before the time `loadedAfter` are not loaded. */
 function Week({ backups, loadedAfter }: { backups: readonly Backup[]; loadedAfter: number }) {
   const clock = useClock();
   const now = serverNow();
@@ -113,7 +115,7 @@ function Week({ backups, loadedAfter }: { backups: readonly Backup[]; loadedAfte
           const drilled = b.status === 'completed' && (b.proof === 'drilled' || b.proof === 'suspicious');
           return (
             <li key={b.id} className={classes.point} style={{ left: `${100 - ((now - at) / WEEK) * 100}%` }}>
-              <StatusIcon noun={drilled ? 'proof' : 'backup'} status={drilled ? b.proof : b.status} name={name(b, moment(at, now, clock))} />
+              <StatusIcon noun={drilled ? 'proof' : 'backup'} status={drilled ? b.proof : b.status} name={markName(b, moment(at, now, clock))} />
             </li>
           );
         })}

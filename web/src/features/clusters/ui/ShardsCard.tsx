@@ -36,7 +36,7 @@ const facts: Column<Shard>[] = [
 
 const columns: Column<Shard>[] = [{ id: 'number', head: 'Shard', cell: (s) => s.number }, ...facts];
 
-/** How the keys are divided. */
+/** Lists the shards of a cluster with their nodes, hash slots, keys and memory. */
 export function ShardsCard({ cluster: c }: { cluster: Cluster }) {
   const open = useDialog();
   return (

@@ -26,28 +26,30 @@ type When = 'now' | 'window' | 'rehearse';
 
 const actions: Record<When, string> = { now: 'Upgrade cluster', window: 'Rehearse and schedule upgrade', rehearse: 'Rehearse upgrade' };
 
-/** To a newer version: at once, in a window, or only as a rehearsal. */
+/** Upgrades a cluster to a newer version: at once, in a maintenance window, or only as a rehearsal. */
 export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const engineTitle = useEngineTitle();
   const { data: engines } = useQuery(enginesQuery(project));
   const engine = engines?.items.find((e) => e.name === cluster.engine);
+  // A rebuild is the cluster's own version with newer libraries.
   const rebuild = rebuildOf(engine, cluster.version, cluster.build);
   const versions = [...newerVersions(engine ? versionsOf(engine) : [], cluster.version), ...(rebuild ? [rebuild] : [])];
   const label = (value: string) => (value === rebuild ? `${cluster.version} with newer libraries` : engine ? versionText(engine, value) : value);
   const choices = versions.map((value) => ({ value, label: label(value) }));
   const [chosen, setChosen] = useState<string | null>(null);
   const [when, setWhen] = useState<When>('now');
-  const [span, setSpan] = useState('sun 03:00-05:00');
+  const [windowText, setWindowText] = useState('sun 03:00-05:00');
+  // The default is the rebuild, or else the first newer version that is already installed.
   const to = chosen ?? rebuild ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
   const { data, error, isLoading, refetch } = useQuery(upgradePlanQuery(project, cluster.name, to, when === 'rehearse'));
   const act = useUpgrade(project, cluster.name);
   const [key] = useState(newKey);
-  // The nodes only restart: there is nothing to rehearse, and nothing to wait for.
+  // A minor upgrade only restarts the nodes, so it has no rehearsal and no maintenance window.
   const minor = data?.plan.kind === 'update_cluster';
-  // The risks of a restart, such as a version without a way back, are confirmed by name.
+  // The user need not type the cluster's name for a minor upgrade without warnings.
   const isHarmless = minor && data?.plan.warnings.length === 0;
-  const missing = engines && to === undefined ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.` : undefined;
-  const wanted = { to, rehearse_only: when === 'rehearse', ...(when === 'window' && !minor ? { window: span, time_zone: timeZone() } : {}) };
+  const noNewerVersion = engines && to === undefined ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.` : undefined;
+  const request = { to, rehearse_only: when === 'rehearse', ...(when === 'window' && !minor ? { window: windowText, time_zone: timeZone() } : {}) };
   return (
     <ConfirmDialog
       opened
@@ -57,13 +59,13 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
       typed={when === 'rehearse' || isHarmless ? undefined : cluster.name}
       busy={act.isPending}
       error={act.error}
-      blocked={missing ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
-      onConfirm={() => act.mutate({ ...wanted, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      blocked={noNewerVersion ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
+      onConfirm={() => act.mutate({ ...request, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
-      {missing ? <Sentence tone="idle">{missing} Install a newer one first.</Sentence> : null}
+      {noNewerVersion ? <Sentence tone="idle">{noNewerVersion} Install a newer one first.</Sentence> : null}
       {to === undefined ? null : <Select label="New version" data={choices} value={to} onChange={setChosen} allowDeselect={false} />}
       {cluster.build && engine?.builds?.length ? <UpdateEngines engine={cluster.engine} /> : null}
-      {minor || missing ? null : (
+      {minor || noNewerVersion ? null : (
         <Radio.Group label="When" description="A rehearsal first tries the upgrade with the newest backup." value={when} onChange={(next) => setWhen(next as When)}>
           <Stack gap="xs" mt={4}>
             <Radio value="now" label="Right after the rehearsal" />
@@ -73,14 +75,17 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
         </Radio.Group>
       )}
       {when === 'window' && !minor ? (
-        <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={span} onChange={(event) => setSpan(event.currentTarget.value)} />
+        <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={windowText} onChange={(event) => setWindowText(event.currentTarget.value)} />
       ) : null}
       {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
 }
 
-/** Back to the old version: after a major upgrade with the data of that moment, after a pending one with all data. */
+/**
+ * Returns a cluster to its old version. After a major upgrade it gets the data from the time of the upgrade; after an upgrade that is not
+ * finalized it keeps all data.
+ */
 export function UndoUpgradeDialog({ project, cluster, onClose }: Props) {
   const { data, error, isPending, refetch } = useQuery(undoUpgradePlanQuery(project, cluster.name));
   const act = useUndoUpgrade(project, cluster.name);

@@ -17,6 +17,7 @@ import { heardAt, nodesSentence, recoverabilityOf, toneOf, type EngineTitle } fr
 import { isOffsiteBehind, needsOffsite } from '../offsite';
 import classes from './ClusterList.module.css';
 
+/** Returns the columns of the cluster list. `link` renders a cluster's name. */
 export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: EngineTitle): Column<Cluster>[] {
   return [
     {
@@ -59,11 +60,11 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
     { id: 'recoverable', head: 'Latest restore point', sort: (c) => parse(c.recoverability.to), cell: (c) => <RecoverableTo cluster={c} copies /> },
     { id: 'offsite', head: 'Off-site to', sort: (c) => parse(c.offsite?.to), cell: (c) => <OffsiteTo cluster={c} /> },
     { id: 'drill', head: 'Last restore test', sort: (c) => parse(c.recoverability.last_drill_at), cell: (c) => <LastDrill cluster={c} /> },
-    { id: 'alerts', head: 'Alerts', number: true, sort: (c) => open(c), cell: (c) => open(c) },
+    { id: 'alerts', head: 'Alerts', number: true, sort: (c) => openAlertCount(c), cell: (c) => openAlertCount(c) },
   ];
 }
 
-const open = (c: Cluster) => (c.alerts ?? []).filter((a) => a.state !== 'cleared').length;
+const openAlertCount = (c: Cluster) => (c.alerts ?? []).filter((a) => a.state !== 'cleared').length;
 
 /** Marks a staging copy. A protected copy is not deleted, so its expiry is left out. */
 export function CopyNote({ cluster: c }: { cluster: Cluster }) {
@@ -84,7 +85,7 @@ function Status({ cluster: c }: { cluster: Cluster }) {
   useNow(5000);
   const { link } = useConnection();
   const heard = heardAt(c);
-  // While the stream is there, whatever is no longer heard of is told: what nothing was told of is as it was.
+  // While the event stream is live, the server reports nodes that go silent. Without the stream, "running" is stale after 30 seconds.
   const stale = link !== 'live' && c.status === 'running' && heard !== undefined && serverNow() - heard > 30_000;
   return (
     <>
@@ -98,18 +99,18 @@ function Status({ cluster: c }: { cluster: Cluster }) {
   );
 }
 
-/** The latest moment that can be restored. Its copies are counted only if one is not verified. */
+/** Shows the latest restore point. With `copies`, it also says how many copies are verified, unless all are. */
 export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies?: boolean }) {
   useNow(60_000);
   const { tone, text } = recoverabilityOf(c, serverNow());
   const r = c.recoverability;
   if (!r.to && c.copy_of && tone !== 'bad') return <span>Not backed up</span>;
-  if (!r.to) return <span>{tone === 'bad' ? 'No good backup' : 'No backup yet'} {tone === 'bad' ? <Mark tone="failed" text={text} /> : null}</span>;
+  if (!r.to) return <span>{tone === 'bad' ? 'No good backup' : 'No backup yet'} {tone === 'bad' ? <Mark status="failed" text={text} /> : null}</span>;
   return (
     <span className={classes.name}>
       <Time at={r.to} />
       {copies && r.copies_verified < r.copies ? <span>({r.copies_verified} of {count(r.copies, 'copy', 'copies')} verified)</span> : null}
-      {tone === 'bad' || tone === 'warn' || tone === 'unknown' ? <Mark tone={tone === 'bad' ? 'failed' : 'degraded'} text={text} /> : null}
+      {tone === 'bad' || tone === 'warn' || tone === 'unknown' ? <Mark status={tone === 'bad' ? 'failed' : 'degraded'} text={text} /> : null}
     </span>
   );
 }
@@ -122,13 +123,14 @@ export function OffsiteTo({ cluster: c }: { cluster: Cluster }) {
   return (
     <span className={classes.name}>
       {to ? <Time at={to} /> : 'None'}
-      {warning ? <Mark tone="degraded" text={warning} /> : null}
+      {warning ? <Mark status="degraded" text={warning} /> : null}
     </span>
   );
 }
 
-function Mark({ tone, text }: { tone: string; text: string }) {
-  return <StatusIcon noun="cluster" status={tone} name={text} />;
+/** A warning icon with `text` as its name. `status` is the cluster status whose icon it borrows. */
+function Mark({ status, text }: { status: string; text: string }) {
+  return <StatusIcon noun="cluster" status={status} name={text} />;
 }
 
 function LastDrill({ cluster: { attached, recoverability: r } }: { cluster: Cluster }) {

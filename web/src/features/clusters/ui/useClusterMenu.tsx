@@ -20,7 +20,10 @@ const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
 type Open = { what: 'backup' | 'delete' | 'restore' | 'schedules' | 'start' | 'stop'; cluster: Cluster };
 
-/** What can be done with a cluster from a list. */
+/**
+ * Returns the menu of a row in the cluster list, the dialog that the menu has opened, which the caller renders, and a function that backs
+ * up several clusters.
+ */
 export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuItem[]; dialogs: ReactNode; backUpAll: (all: readonly Cluster[]) => void } {
   const [open, setOpen] = useState<Open>();
   const navigate = useNavigate();
@@ -30,7 +33,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
   const operator = useMay('operator');
   const offline = useOffline();
   const { data: engines } = useQuery(enginesQuery(project));
-  // What such a backup lacks is said before it is made.
+  // An engine's backup note says what its backups lack. The menu opens the dialog that shows it, instead of starting the backup at once.
   const hasNote = (c: Cluster) => engines?.items.some((e) => e.name === c.engine && e.backup_note);
   const backUp = async (c: Cluster) => {
     const params = { path: { id: c.name }, query: { project }, header: { 'Idempotency-Key': newKey() } };

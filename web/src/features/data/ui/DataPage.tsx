@@ -15,7 +15,7 @@ import { selection, type Condition } from '../model';
 import { itemsQuery, rowsQuery, type Source } from '../queries';
 import { RowFilters } from './RowFilters';
 
-/** Live tables and rows, or keys and values. */
+/** The page for browsing the live data of a cluster: tables and rows, or keys and values. */
 export function DataPage() {
   const { role } = useStanding();
   if (!useMay('admin')) return <EmptyState>Browsing data requires the admin role. Your role is {role}.</EmptyState>;
@@ -28,7 +28,7 @@ function detail(item: DataItem, isKey: boolean): string {
   return [item.kind, item.kind === 'table' && aboutRows(item.rows), size, isKey && ttl].filter(Boolean).join(' · ');
 }
 
-// A key can be a secret, so neither the pattern nor the open key is in the address.
+/** Lists the tables or keys, and opens one in a drawer. A key can be a secret, so neither the pattern nor the open key is in the URL. */
 function Items({ project, cluster, has }: TabProps) {
   const hasKeys = !has('databases');
   const [database, setDatabase] = useState<string>();
@@ -38,9 +38,9 @@ function Items({ project, cluster, has }: TabProps) {
   const [opened, setOpened] = useState<DataItem>();
   const source = { project, cluster: cluster.name, database };
   const query = useQuery(itemsQuery(source, pattern || undefined, cursors.at(-1)));
-  // The chooser stays while a page loads, or fails to.
-  const [known, setKnown] = useState(query.data);
-  if (query.data && query.data !== known) setKnown(query.data);
+  // The last answer is kept, so that the database chooser stays while a page loads or fails to load.
+  const [lastAnswer, setLastAnswer] = useState(query.data);
+  if (query.data && query.data !== lastAnswer) setLastAnswer(query.data);
   const search = (event: FormEvent) => {
     event.preventDefault();
     if (text === pattern && cursors.length === 0) void query.refetch();
@@ -51,13 +51,13 @@ function Items({ project, cluster, has }: TabProps) {
     setDatabase(name);
     setCursors([]);
   };
-  const [things, open] = hasKeys ? (['keys', 'Value'] as const) : (['tables', 'Rows'] as const);
+  const [things, openLabel] = hasKeys ? (['keys', 'Value'] as const) : (['tables', 'Rows'] as const);
   return (
     <Stack gap="md" maw={960}>
       <form onSubmit={search}>
         <Group gap="sm" align="flex-end">
-          {known && known.databases.length > 1 ? (
-            <NativeSelect label="Database" maw="100%" data={known.databases} value={database ?? known.database} onChange={(event) => choose(event.currentTarget.value)} />
+          {lastAnswer && lastAnswer.databases.length > 1 ? (
+            <NativeSelect label="Database" maw="100%" data={lastAnswer.databases} value={database ?? lastAnswer.database} onChange={(event) => choose(event.currentTarget.value)} />
           ) : null}
           <TextInput label={hasKeys ? 'Key pattern' : 'Table name'} placeholder={hasKeys ? 'user:*' : undefined} flex="1 1 160px" value={text} onChange={(event) => setText(event.currentTarget.value)} autoComplete="off" autoCapitalize="off" spellCheck={false} />
           <Button type="submit" variant="default" loading={query.isRefetching}>
@@ -73,8 +73,8 @@ function Items({ project, cluster, has }: TabProps) {
             empty={next_cursor ? `No matching ${things} on this page. The next page may have some.` : `No ${pattern ? 'matching ' : ''}${things}.`}
             detail={(item) => detail(item, hasKeys)}
             actions={(item) => (
-              <Button size="xs" variant="default" onClick={() => setOpened(item)} aria-label={`${open} of ${item.name}`}>
-                {open}
+              <Button size="xs" variant="default" onClick={() => setOpened(item)} aria-label={`${openLabel} of ${item.name}`}>
+                {openLabel}
               </Button>
             )}
           />
@@ -91,6 +91,7 @@ function Items({ project, cluster, has }: TabProps) {
   );
 }
 
+/** The rows of one table or the value of one key, with filters, sorting and paging. */
 function Rows({ source, name, detail: facts }: { source: Source; name: string; detail: string }) {
   const [cursors, setCursors] = useState<string[]>([]);
   const [conditions, setConditions] = useState<Condition[]>([]);

@@ -20,6 +20,7 @@ interface Props {
   finding: Finding;
 }
 
+/** One finding of the production-readiness checks, with a row for each object that it applies to. */
 export function FindingItem({ project, finding: f }: Props) {
   const { tone, prefix } = stateLook(f.state);
   const title = `${prefix}${f.title}`;
@@ -39,8 +40,9 @@ export function FindingItem({ project, finding: f }: Props) {
   );
 }
 
+/** One affected object, with a link to the page that fixes the finding and a button to accept or reopen it. */
 function ObjectRow({ project, finding: f, object: o }: Props & { object: FindingObject }) {
-  const [asked, setAsked] = useState(false);
+  const [isAccepting, setIsAccepting] = useState(false);
   const reopen = useReopenFinding(project);
   const owner = useMay('owner');
   const admin = useMay('admin');
@@ -48,6 +50,7 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
   const mayDecide = f.object_kind === 'host' || f.object_kind === 'installation' ? administrator : admin;
   const place = placeOf(f.code, project, o.name);
   const cluster = f.object_kind === 'cluster' ? o.name : undefined;
+  // The link button is left out if the detail text already links to the same page.
   const isLinked = o.actions?.some((action) => linkOf(action, project, cluster)?.to === place?.to);
   const label = labelOf(f, o);
   return (
@@ -73,12 +76,12 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
         </ActButton>
       ) : null}
       {mayDecide && f.state !== 'accepted' ? (
-        <ActButton variant="subtle" size="compact-sm" onClick={() => setAsked(true)}>
+        <ActButton variant="subtle" size="compact-sm" onClick={() => setIsAccepting(true)}>
           Accept…
         </ActButton>
       ) : null}
       <ActError error={reopen.error} />
-      {asked ? <AcceptDialog project={project} finding={f} object={o} onClose={() => setAsked(false)} /> : null}
+      {isAccepting ? <AcceptDialog project={project} finding={f} object={o} onClose={() => setIsAccepting(false)} /> : null}
     </li>
   );
 }

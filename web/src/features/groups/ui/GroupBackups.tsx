@@ -14,15 +14,15 @@ import { flawOf, partsText } from '../model';
 import classes from './Groups.module.css';
 
 function completeness(backup: GroupBackup): string {
+  if (!backup.restorable) return backup.status === 'running' ? 'In progress' : 'Incomplete';
   const flaw = flawOf(backup);
   return flaw ? `Restorable, but ${flaw}` : 'Complete';
 }
 
-/** What the lanes show, in words. */
+/** The table of a group's backups. It has the same information as the chart in `GroupLanes`. */
 export function GroupBackups({ group, backups, onRestore }: { group: Group; backups: readonly GroupBackup[]; onRestore: (b: GroupBackup) => void }) {
   const denied = useBlocked('operator');
   const menu = (b: GroupBackup): MenuItem[] => [{ label: 'Restore…', blocked: b.restorable ? denied : 'This group backup is incomplete and cannot be restored.', onClick: () => onRestore(b) }];
-  const whole = (b: GroupBackup) => (b.restorable ? completeness(b) : b.status === 'running' ? 'In progress' : 'Incomplete');
   return (
     <details>
       <summary>{count(backups.length, 'backup')} of the group</summary>
@@ -44,7 +44,7 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
                 </>
               ),
             },
-            { id: 'whole', head: 'Completeness', cell: whole },
+            { id: 'whole', head: 'Completeness', cell: completeness },
             { id: 'parts', head: 'Parts', cell: partsText },
             { id: 'took', head: 'Duration', number: true, sort: (b) => between(b.created_at, b.finished_at), cell: (b) => <Elapsed from={b.created_at} to={b.finished_at} /> },
             { id: 'description', head: 'Description', cell: (b) => b.description },
@@ -56,7 +56,7 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
             <>
               <Time at={b.created_at} /> <StatusBadge noun="backup" status={statusOf(b)} />
               <Text size="sm" c="dimmed">
-                {whole(b)}, {partsText(b)}
+                {completeness(b)}, {partsText(b)}
               </Text>
             </>
           )}

@@ -18,7 +18,7 @@ import { GroupLanes } from './GroupLanes';
 import { RestoreGroupDialog } from './RestoreGroupDialog';
 import classes from './Groups.module.css';
 
-type Asked = { what: 'backup' | 'delete' | 'members' } | { what: 'restore'; backup: GroupBackup };
+type OpenDialog = { what: 'backup' | 'delete' | 'members' } | { what: 'restore'; backup: GroupBackup };
 
 interface Props {
   project: string;
@@ -28,21 +28,21 @@ interface Props {
   onSchedule: (name: string | undefined) => void;
 }
 
-/** A group: to when it can be brought back as a whole, and a lane for each member. */
+/** The card of a group: its latest restore point, a time line of backups for each member, its schedules and its actions. */
 export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
   const query = useGroupBackups(project, g);
   const { data: clusters } = useQuery(clustersQuery(project));
-  const [asked, setAsked] = useState<Asked>();
+  const [dialog, setDialog] = useState<OpenDialog>();
   const admin = useMay('admin');
   const members = (clusters?.items ?? []).filter((c) => g.members.includes(c.name));
   const backups = query.data?.items ?? [];
   const newest = newestWhole(backups) ?? (g.last_backup?.restorable ? g.last_backup : undefined);
   const flaw = newest && flawOf(newest);
-  const deleted = deletedMembersText(g);
-  const close = () => setAsked(undefined);
+  const deletedMembers = deletedMembersText(g);
+  const close = () => setDialog(undefined);
   const items: MenuItem[] = [
-    { label: 'Edit members…', onClick: () => setAsked({ what: 'members' }) },
-    { label: 'Delete group…', danger: true, divided: true, onClick: () => setAsked({ what: 'delete' }) },
+    { label: 'Edit members…', onClick: () => setDialog({ what: 'members' }) },
+    { label: 'Delete group…', danger: true, divided: true, onClick: () => setDialog({ what: 'delete' }) },
   ];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label={`Group ${g.name}`}>
@@ -50,17 +50,17 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
         <div className={classes.head}>
           <h2 className={classes.title}>
             {g.name}
-            <span className={classes.sub}>{standing(g, members)}</span>
+            <span className={classes.sub}>{runningText(g, members)}</span>
           </h2>
-          <ActButton needs="operator" variant="default" size="compact-sm" onClick={() => setAsked({ what: 'backup' })} aria-label={`Back up group now, ${g.name}`}>
+          <ActButton needs="operator" variant="default" size="compact-sm" onClick={() => setDialog({ what: 'backup' })} aria-label={`Back up group now, ${g.name}`}>
             Back up group now
           </ActButton>
-          <ActButton needs="operator" variant="default" size="compact-sm" blocked={!newest && 'No complete group backup yet.'} onClick={() => newest && setAsked({ what: 'restore', backup: newest })} aria-label={`Restore group…, ${g.name}`}>
+          <ActButton needs="operator" variant="default" size="compact-sm" blocked={!newest && 'No complete group backup yet.'} onClick={() => newest && setDialog({ what: 'restore', backup: newest })} aria-label={`Restore group…, ${g.name}`}>
             Restore group…
           </ActButton>
           {admin ? <RowMenu name={g.name} items={() => items} /> : null}
         </div>
-        {deleted ? <Sentence tone="bad">{deleted}</Sentence> : null}
+        {deletedMembers ? <Sentence tone="bad">{deletedMembers}</Sentence> : null}
         {newest ? (
           <Sentence tone={flaw ? 'warn' : 'good'}>
             The latest restore point of the group is <Time at={newest.created_at} />
@@ -73,21 +73,21 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
           {() => (
             <>
               <GroupLanes group={g} members={members} backups={backups} />
-              {backups.length > 0 ? <GroupBackups group={g} backups={backups} onRestore={(backup) => setAsked({ what: 'restore', backup })} /> : null}
+              {backups.length > 0 ? <GroupBackups group={g} backups={backups} onRestore={(backup) => setDialog({ what: 'restore', backup })} /> : null}
             </>
           )}
         </Loaded>
         <GroupSchedules project={project} group={g} opened={schedule} onOpen={onSchedule} />
       </Stack>
-      {asked?.what === 'backup' ? <BackUpGroupDialog project={project} group={g} onClose={close} /> : null}
-      {asked?.what === 'members' ? <MembersDialog project={project} group={g} onClose={close} /> : null}
-      {asked?.what === 'delete' ? <DeleteGroupDialog project={project} group={g} onClose={close} /> : null}
-      {asked?.what === 'restore' ? <RestoreGroupDialog project={project} group={g} backup={asked.backup} onClose={close} /> : null}
+      {dialog?.what === 'backup' ? <BackUpGroupDialog project={project} group={g} onClose={close} /> : null}
+      {dialog?.what === 'members' ? <MembersDialog project={project} group={g} onClose={close} /> : null}
+      {dialog?.what === 'delete' ? <DeleteGroupDialog project={project} group={g} onClose={close} /> : null}
+      {dialog?.what === 'restore' ? <RestoreGroupDialog project={project} group={g} backup={dialog.backup} onClose={close} /> : null}
     </Card>
   );
 }
 
-function standing(g: Group, members: readonly Cluster[]): string {
+function runningText(g: Group, members: readonly Cluster[]): string {
   const running = members.filter((c) => c.status === 'running').length;
   return `${running} of ${g.size} running`;
 }

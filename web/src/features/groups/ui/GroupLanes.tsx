@@ -14,7 +14,10 @@ const looks: Record<PartState, { icon: TablerIcon; ink: string; word: string }> 
   missing: { icon: IconCircleDashed, ink: 'idle', word: 'backup missing: the group backup is incomplete' },
 };
 
-/** A lane a member under one axis; an upright line where all lanes have their part. The table below says the same. */
+/**
+ * Draws a time line (a lane) for each member, with an icon for its part of each group backup. A vertical line joins the parts of a backup
+ * that can be restored.
+ */
 export function GroupLanes({ group, members, backups }: { group: Group; members: readonly Cluster[]; backups: readonly GroupBackup[] }) {
   const clock = useClock();
   useNow(60_000);

@@ -20,7 +20,7 @@ const fields: Field<Group>[] = [
   { id: 'created', head: 'Created', sort: (g) => Date.parse(g.created_at) },
 ];
 
-/** One point for several clusters. */
+/** The page that lists the groups of a project. A group backs up several clusters at the same point in time. */
 export function GroupsPage() {
   const { project } = useParams({ from: '/shell/p/$project/groups' });
   const { group, schedule } = useSearch({ from: '/shell/p/$project/groups' });

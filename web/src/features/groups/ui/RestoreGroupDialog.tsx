@@ -15,24 +15,26 @@ import { Time } from '~/shared/ui/Time';
 import { membersChange, suffixFault } from '../model';
 import { groupRestorePlanQuery, useRestoreGroup } from '../queries';
 
-/** All members together; new clusters come first, as nothing is lost by them. */
+/**
+ * Restores all members from a group backup, into new clusters or in place. New clusters are the default, because they overwrite nothing.
+ */
 export function RestoreGroupDialog({ project, group, backup, onClose }: { project: string; group: Group; backup: GroupBackup; onClose: () => void }) {
   const admin = useMay('admin');
   const { data: clusters } = useQuery(clustersQuery(project));
   const [where, setWhere] = useState<'new' | 'members'>('new');
   const [suffix, setSuffix] = useState('restored');
-  // The group may have had other members then.
+  // The backup's members count, as the group may have changed since.
   const members = backup.parts.map((part) => part.cluster);
   const hadOthers = membersChange(members, group.members) !== undefined;
   const fault = where === 'new' ? suffixFault(suffix, members, clusters?.items.map((c) => c.name) ?? []) : undefined;
-  const wish = where === 'members' ? { in_place: true } : fault ? undefined : { new_suffix: `-${suffix}` };
-  const [settled] = useDebouncedValue(wish, 300);
-  const plan = useQuery(groupRestorePlanQuery(project, backup.id, settled as RestoreGroup | undefined));
+  const request = where === 'members' ? { in_place: true } : fault ? undefined : { new_suffix: `-${suffix}` };
+  const [settledRequest] = useDebouncedValue(request, 300);
+  const plan = useQuery(groupRestorePlanQuery(project, backup.id, settledRequest as RestoreGroup | undefined));
   const act = useRestoreGroup(project, backup.id);
   const [key] = useState(newKey);
-  const current = JSON.stringify(wish) === JSON.stringify(settled);
-  const blocked = fault ?? (plan.error ? plan.error.message : plan.data && current ? undefined : 'Checking what will change…');
-  const send = () => act.mutate({ key, body: { ...wish, ...(where === 'members' ? { confirm: group.name } : {}) } as RestoreGroup }, { onSuccess: onClose });
+  const isPlanCurrent = JSON.stringify(request) === JSON.stringify(settledRequest);
+  const blocked = fault ?? (plan.error ? plan.error.message : plan.data && isPlanCurrent ? undefined : 'Checking what will change…');
+  const send = () => act.mutate({ key, body: { ...request, ...(where === 'members' ? { confirm: group.name } : {}) } as RestoreGroup }, { onSuccess: onClose });
   return (
     <ConfirmDialog
       opened
@@ -60,7 +62,7 @@ export function RestoreGroupDialog({ project, group, backup, onClose }: { projec
           {admin ? <Radio value="members" label="Existing member clusters" description={`This replaces the data of ${members.join(', ')}. Safety backups are made first, and the current data is kept for a few days.`} /> : null}
         </Stack>
       </Radio.Group>
-      {plan.isFetching && !plan.data ? <Waiting /> : plan.data && current ? <PlanText plan={plan.data} /> : <ActError error={plan.error} />}
+      {plan.isFetching && !plan.data ? <Waiting /> : plan.data && isPlanCurrent ? <PlanText plan={plan.data} /> : <ActError error={plan.error} />}
     </ConfirmDialog>
   );
 }

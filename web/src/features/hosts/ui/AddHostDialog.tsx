@@ -14,15 +14,18 @@ import { HostKey } from './HostKey';
 import { JoinDialog } from './JoinDialog';
 import { SshFields } from './SshFields';
 
-/** The form, then the plan, then the operation; or the form, then the join command. */
+/**
+ * Adds a host. Over SSH or at a provider, the dialog shows the form, then the plan, then the running operation. With a command, it shows
+ * the form and then the join command.
+ */
 export function AddHostDialog({ project, hosts, onClose }: { project: string; hosts: readonly Host[]; onClose: () => void }) {
   const [key] = useState(newKey);
-  const [way, setWay] = useState('ssh');
+  const [method, setMethod] = useState('ssh');
   const [draft, setDraft] = useState({ name: '', region: '', address: '' });
   const [noEtcd, setNoEtcd] = useState(false);
   const [ssh, setSsh] = useState(NO_SSH);
   const [machine, setMachine] = useState<MachineDraft>({});
-  const rented = useRented(project, way === 'provider' ? machine : undefined);
+  const rented = useRented(project, method === 'provider' ? machine : undefined);
   const [token, plan, add] = [useCreateHostToken(project), usePlanHost(project), useAddHost(project)];
   const reload = useReloadProviders();
   const error = token.error ?? plan.error ?? add.error;
@@ -30,15 +33,17 @@ export function AddHostDialog({ project, hosts, onClose }: { project: string; ho
   if (token.data) return <JoinDialog token={token.data} hosts={hosts} onClose={onClose} />;
   if (add.data) return <OperationDialog project={project} operation={add.data} onEnd={rented && reload} onClose={onClose} />;
 
-  const dialog = { opened: true, onClose, title: 'Add host', busy: token.isPending || plan.isPending || add.isPending, error: hostKeyOf(error) ? undefined : error };
-  const onError = (e: Error) => setSsh((now) => (now.login === ssh.login ? { ...now, hostKey: hostKeyOf(e) ?? now.hostKey } : now));
+  const dialogProps = { opened: true, onClose, title: 'Add host', busy: token.isPending || plan.isPending || add.isPending, error: hostKeyOf(error) ? undefined : error };
+  // If the server refuses an unknown or changed SSH host key, the form shows that key for confirmation, unless the login was edited
+  // meanwhile.
+  const keepHostKey = (e: Error) => setSsh((now) => (now.login === ssh.login ? { ...now, hostKey: hostKeyOf(e) ?? now.hostKey } : now));
   if (plan.data) {
-    const back = (e: Error) => {
-      onError(e);
+    const backToForm = (e: Error) => {
+      keepHostKey(e);
       plan.reset();
     };
     return (
-      <ConfirmDialog {...dialog} action={rented ? 'Rent machine' : 'Add host'} onConfirm={() => add.mutate({ key, body: plan.variables }, { onError: back })}>
+      <ConfirmDialog {...dialogProps} action={rented ? 'Rent machine' : 'Add host'} onConfirm={() => add.mutate({ key, body: plan.variables }, { onError: backToForm })}>
         <PlanText plan={plan.data} />
         <Button variant="default" size="compact-md" style={{ alignSelf: 'start' }} disabled={add.isPending} onClick={plan.reset}>
           Back
@@ -48,16 +53,16 @@ export function AddHostDialog({ project, hosts, onClose }: { project: string; ho
   }
 
   const reset = () => [token, plan, add].forEach((act) => act.reset());
-  const next = () => {
+  const submitForm = () => {
     reset();
     const [name, region, address] = [draft.name.trim(), draft.region.trim(), draft.address.trim()];
-    const where: Partial<AddHost> = way === 'ssh' ? { ssh: accessOf(ssh), region: region || undefined, address: address || undefined } : { machine: rented?.order };
-    if (way === 'command') token.mutate({ key: newKey(), region });
-    else plan.mutate({ name, no_etcd: noEtcd, ...where }, { onError });
+    const where: Partial<AddHost> = method === 'ssh' ? { ssh: accessOf(ssh), region: region || undefined, address: address || undefined } : { machine: rented?.order };
+    if (method === 'command') token.mutate({ key: newKey(), region });
+    else plan.mutate({ name, no_etcd: noEtcd, ...where }, { onError: keepHostKey });
   };
   const choose = (chosen: string) => {
     reset();
-    setWay(chosen);
+    setMethod(chosen);
   };
   const field = (name: keyof typeof draft) => ({
     value: draft[name],
@@ -66,22 +71,22 @@ export function AddHostDialog({ project, hosts, onClose }: { project: string; ho
     spellCheck: false,
   });
   const region = <TextInput label="Region (optional)" description="The nodes of a cluster are spread over regions." placeholder="eu-west" {...field('region')} />;
-  const blocked = way === 'command' ? undefined : !draft.name.trim() ? 'Enter a name.' : way === 'ssh' ? sshBlocked(ssh) : rented?.order ? undefined : 'Choose a plan.';
+  const blocked = method === 'command' ? undefined : !draft.name.trim() ? 'Enter a name.' : method === 'ssh' ? sshBlocked(ssh) : rented?.order ? undefined : 'Choose a plan.';
   return (
-    <ConfirmDialog {...dialog} action={way === 'command' ? 'Create command' : 'Continue'} blocked={blocked} onConfirm={next}>
-      <Radio.Group aria-label="How to add the host" value={way} onChange={choose}>
+    <ConfirmDialog {...dialogProps} action={method === 'command' ? 'Create command' : 'Continue'} blocked={blocked} onConfirm={submitForm}>
+      <Radio.Group aria-label="How to add the host" value={method} onChange={choose}>
         <Group gap="md">
           <Radio value="ssh" label="Over SSH" />
           <Radio value="provider" label="At a provider" />
           <Radio value="command" label="With a command" />
         </Group>
       </Radio.Group>
-      {way === 'command' ? (
+      {method === 'command' ? (
         <>
           <p style={{ margin: 0 }}>Install Mainstay and the database engines on the new machine. Then run the join command there to add the machine as a host.</p>
           {region}
         </>
-      ) : way === 'provider' && !rented ? (
+      ) : method === 'provider' && !rented ? (
         <Sentence tone="idle">No providers yet. Close this dialog and choose Add provider, below the hosts.</Sentence>
       ) : (
         <>

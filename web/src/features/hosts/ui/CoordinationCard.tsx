@@ -14,7 +14,7 @@ import { coordinationTone, memberLook } from '../coordination';
 import { coordinationQuery, useRebuildCoordination, useSetLease } from '../queries';
 import classes from './Hosts.module.css';
 
-/** The etcd that failover between hosts needs. */
+/** Shows the state of the etcd cluster that failover between hosts needs. Administrators can rebuild it and change its lease. */
 export function CoordinationCard({ project }: { project: string }) {
   const { data, error, refetch } = useQuery(coordinationQuery(project));
   const { administrator } = useStanding();

@@ -12,6 +12,7 @@ import { useDrainHost } from '../queries';
 import { useProjectName } from './useProjectName';
 import classes from './Hosts.module.css';
 
+/** Confirms moving all nodes off a host, and then lists the moves that were started and those that were refused. */
 export function DrainHostDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
   const [key] = useState(newKey);
   const act = useDrainHost(project, h.id);

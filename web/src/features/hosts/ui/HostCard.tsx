@@ -18,10 +18,15 @@ import { useChangeHost } from '../queries';
 import { useProjectName } from './useProjectName';
 import classes from './Hosts.module.css';
 
+/** The dialogs that the menu of a host can open. */
 export type HostAsk = 'edit' | 'ssh' | 'gateway' | 'drain' | 'replace' | 'remove';
 
 const UNMEASURED = 'No current measurement';
 
+/**
+ * The card of a host: its status, capacity, engines and nodes, and a menu for administrators. `host.first` marks the host that runs
+ * Mainstay itself.
+ */
 export function HostCard({ project, host: h, hosts, onAsk }: { project: string; host: Host; hosts: readonly Host[]; onAsk: (what: HostAsk) => void }) {
   const engineTitle = useEngineTitle();
   const { administrator } = useStanding();
@@ -98,7 +103,7 @@ function Nodes({ host: h }: { host: Host }) {
   );
 }
 
-/** Addresses of the page hold names; the IDs work too, until the names are known. */
+/** A link to a node. The API gives the IDs of its project and cluster; the link uses these until the names are loaded. */
 function NodeLine({ node: n }: { node: HostNode }) {
   const here = useStanding().project;
   const name = useProjectName(n.project);

@@ -38,7 +38,7 @@ const fields: Field<Host>[] = [
   { id: 'nodes', head: 'Nodes', sort: (h) => h.node_count },
 ];
 
-/** Which machines are there, and what runs on them? */
+/** The page that lists the hosts with their nodes, the state of etcd and the certificate, and the providers of rented machines. */
 export function HostsPage() {
   const { project } = useParams({ from: '/shell/p/$project/hosts' });
   useTitle('Hosts', project);
@@ -48,7 +48,7 @@ export function HostsPage() {
   const [upgrading, setUpgrading] = useState(false);
   const [asked, setAsked] = useState<{ what: HostAsk; host: Host }>();
   const hosts = query.data?.items;
-  // A dialog follows its host, and outlasts its removal.
+  // A dialog gets the current state of its host. After the host is removed, it keeps the state from when it was opened.
   const dialog = asked && { project, host: hosts?.find((h) => h.id === asked.host.id) ?? asked.host, onClose: () => setAsked(undefined) };
   return (
     <>

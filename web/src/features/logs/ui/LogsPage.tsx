@@ -20,7 +20,7 @@ import { downloadAddress, logQuery, type LogFilter, type LogSource } from '../qu
 import type { LogsSearch } from '../search';
 import classes from './LogsPage.module.css';
 
-/** Entries at first, and after each request for older ones. The last is the most that the server returns. */
+/** How many entries are loaded at first, and after each click on "Show older entries". The last number is the server's maximum. */
 const LIMITS = [100, 300, 1000, 2000, 5000];
 
 const severities = [
@@ -33,13 +33,15 @@ export function LogsPage() {
   return <EngineTab title="Logs" page={Search} />;
 }
 
+/** The filters for the log of one node, and the matching entries. The filters are kept in the URL. */
 function Search({ project, cluster, has }: TabProps) {
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/logs' });
   const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/logs' });
   const change = (part: LogsSearch) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true, resetScroll: false });
   const [text, setText] = useState(search.q ?? '');
   const [follow, setFollow] = useState(false);
-  const [round, setRound] = useState(0);
+  // Part of the key of `Entries`: searching for the same text again mounts it anew, which starts with the first page.
+  const [searchCount, setSearchCount] = useState(0);
   const seesQueries = useMay('operator');
   const period = useSettled(periodQuery(search)).settled;
   const node = cluster.nodes.find((n) => n.name === search.node) ?? receiver(cluster.nodes) ?? cluster.nodes[0];
@@ -49,7 +51,7 @@ function Search({ project, cluster, has }: TabProps) {
   const filter: LogFilter = { grep: search.q, ...(has('log_filters') ? { ...period, severity: search.severity, slow: search.slow && 'true' } : {}) };
   const submit = (event: FormEvent) => {
     event.preventDefault();
-    if (text === (search.q ?? '')) setRound(round + 1);
+    if (text === (search.q ?? '')) setSearchCount(searchCount + 1);
     else change({ q: text || undefined });
   };
   return (
@@ -77,22 +79,23 @@ function Search({ project, cluster, has }: TabProps) {
         </Button>
       </Group>
       {seesQueries ? null : <Text c="dimmed">Query texts can contain secrets, so they are hidden from viewers.</Text>}
-      <Entries key={JSON.stringify([node.name, filter, round])} source={source} filter={filter} follow={follow} />
+      <Entries key={JSON.stringify([node.name, filter, searchCount])} source={source} filter={filter} follow={follow} />
     </Stack>
   );
 }
 
+/** Shows the newest matching entries, newest first, and loads older ones on request. */
 function Entries({ source, filter, follow }: { source: LogSource; filter: LogFilter; follow: boolean }) {
   const [limit, setLimit] = useState(LIMITS[0] ?? 1);
   const query = useQuery({ ...logQuery(source, filter, limit, follow), placeholderData: keepPreviousData });
-  const more = LIMITS.find((n) => n > limit);
+  const nextLimit = LIMITS.find((n) => n > limit);
   return (
     <Loaded query={query} things="the log">
       {({ entries, matches }) => {
         if (entries.length === 0) return <EmptyState>{Object.values(filter).some(Boolean) ? 'No matching entries.' : 'The log is empty.'}</EmptyState>;
         const older = matches - entries.length;
         // A reply has a limit in bytes too: then a higher number brings nothing more.
-        const canLoad = query.isPlaceholderData || (more !== undefined && entries.length === limit);
+        const canLoad = query.isPlaceholderData || (nextLimit !== undefined && entries.length === limit);
         return (
           <Stack gap="sm" align="flex-start">
             <ActError error={query.error} />
@@ -104,7 +107,7 @@ function Entries({ source, filter, follow }: { source: LogSource; filter: LogFil
               {entries.map((entry, n) => <Entry key={older + n} entry={entry} />).toReversed()}
             </ol>
             {older <= 0 ? null : canLoad ? (
-              <Button variant="default" loading={query.isPlaceholderData} onClick={() => setLimit(more ?? limit)}>
+              <Button variant="default" loading={query.isPlaceholderData} onClick={() => setLimit(nextLimit ?? limit)}>
                 Show older entries
               </Button>
             ) : (

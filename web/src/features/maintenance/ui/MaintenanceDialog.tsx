@@ -18,18 +18,18 @@ import { SizeFields } from './SizeFields';
 /** A resize or restart, now or in a maintenance window. */
 export function MaintenanceDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: 'resize' | 'restart'; onClose: () => void }) {
   const [choice, setChoice] = useState(NO_SIZE);
-  const [waits, setWaits] = useState(false);
-  const [span, setSpan] = useState('sun 03:00-05:00');
+  const [inWindow, setInWindow] = useState(false);
+  const [windowText, setWindowText] = useState('sun 03:00-05:00');
   const [key] = useState(newKey);
   const navigate = useNavigate();
   const resizes = verb === 'resize';
-  const { settled: wanted, current } = useSettled<Wanted>({ size: sizeOf(choice), window: waits ? span : undefined });
+  const { settled: wanted, current } = useSettled<Wanted>({ size: sizeOf(choice), window: inWindow ? windowText : undefined });
   const { data, error, isLoading, refetch } = useQuery({ ...maintenancePlanQuery(project, cluster.name, wanted), enabled: !resizes || wanted.size !== undefined });
   const act = useMaintenance(project, cluster.name, wanted);
   const done = () => {
     onClose();
-    // That page shows what is planned.
-    if (waits) void navigate({ to: '/p/$project/clusters/$cluster/nodes', params: { project, cluster: cluster.name } });
+    // The Nodes page shows the scheduled maintenance.
+    if (inWindow) void navigate({ to: '/p/$project/clusters/$cluster/nodes', params: { project, cluster: cluster.name } });
   };
   const title = resizes ? 'Resize' : 'Restart';
   return (
@@ -37,7 +37,7 @@ export function MaintenanceDialog({ project, cluster, verb, onClose }: { project
       opened
       onClose={onClose}
       title={`${title} ${cluster.name}`}
-      action={waits ? `Schedule ${verb}` : `${title} cluster`}
+      action={inWindow ? `Schedule ${verb}` : `${title} cluster`}
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data && current ? undefined : 'Checking what will change…'}
@@ -51,14 +51,14 @@ export function MaintenanceDialog({ project, cluster, verb, onClose }: { project
       ) : (
         <Text>The nodes of {cluster.name} restart one after another. If possible, a replica takes over before the primary restarts.</Text>
       )}
-      <Radio.Group label="When" value={waits ? 'window' : 'now'} onChange={(next) => setWaits(next === 'window')}>
+      <Radio.Group label="When" value={inWindow ? 'window' : 'now'} onChange={(next) => setInWindow(next === 'window')}>
         <Stack gap="xs" mt={4}>
           <Radio value="now" label="Now" />
           <Radio value="window" label="In a maintenance window" />
         </Stack>
       </Radio.Group>
-      {waits ? <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={span} onChange={(event) => setSpan(event.currentTarget.value)} /> : null}
-      {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} summary={resizes || waits} /> : <ActError error={error} />}
+      {inWindow ? <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={windowText} onChange={(event) => setWindowText(event.currentTarget.value)} /> : null}
+      {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} summary={resizes || inWindow} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
 }

@@ -22,7 +22,7 @@ import { InviteDialog } from './InviteDialog';
 import { PasswordLinkDialog } from './PasswordLinkDialog';
 import { RolesTable } from './RolesTable';
 
-/** Who may what? */
+/** The page that lists the members of a project with their roles. Owners can invite and remove members and change roles. */
 export function MembersPage() {
   const { project } = useParams({ from: '/shell/p/$project/members' });
   useTitle('Members', project);
@@ -31,7 +31,7 @@ export function MembersPage() {
   const change = useSetRole(project);
   const [inviting, setInviting] = useState(false);
   const [removing, setRemoving] = useState<Member>();
-  const [linking, setLinking] = useState<Member>();
+  const [resettingPassword, setResettingPassword] = useState<Member>();
   const { administrator } = useStanding();
   const members = query.data?.items ?? [];
   const invite = (
@@ -39,9 +39,10 @@ export function MembersPage() {
       Invite member
     </ActButton>
   );
-  const locked = (m: Member) => (m.direct_role === null ? 'This role comes from a group of the identity provider.' : lastOwner(members, m, project));
+  // Returns why the member's role cannot be changed and the member cannot be removed, or `undefined`.
+  const lockReason = (m: Member) => (m.direct_role === null ? 'This role comes from a group of the identity provider.' : lastOwner(members, m, project));
   const role = (m: Member) => {
-    const why = locked(m);
+    const why = lockReason(m);
     if (!owner || why) return <span title={why}>{m.role}</span>;
     return (
       <NativeSelect
@@ -55,8 +56,8 @@ export function MembersPage() {
     );
   };
   const menu = (m: Member): MenuItem[] => [
-    ...(administrator ? [{ label: 'Reset password…', onClick: () => setLinking(m) }] : []),
-    { label: 'Remove…', danger: true, blocked: locked(m), onClick: () => setRemoving(m) },
+    ...(administrator ? [{ label: 'Reset password…', onClick: () => setResettingPassword(m) }] : []),
+    { label: 'Remove…', danger: true, blocked: lockReason(m), onClick: () => setRemoving(m) },
   ];
   return (
     <>
@@ -95,7 +96,7 @@ export function MembersPage() {
         <RolesTable />
       </Stack>
       {inviting ? <InviteDialog project={project} onClose={() => setInviting(false)} /> : null}
-      {linking ? <PasswordLinkDialog member={linking} onClose={() => setLinking(undefined)} /> : null}
+      {resettingPassword ? <PasswordLinkDialog member={resettingPassword} onClose={() => setResettingPassword(undefined)} /> : null}
       {removing ? <RemoveDialog project={project} member={removing} onClose={() => setRemoving(undefined)} /> : null}
     </>
   );

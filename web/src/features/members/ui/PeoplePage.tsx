@@ -41,11 +41,11 @@ export function PeoplePage() {
 function People() {
   const people = useQuery(peopleQuery);
   const policy = useQuery(secondFactorPolicyQuery);
-  const [resetting, setResetting] = useState<User>();
-  const [linking, setLinking] = useState<User>();
+  const [resettingFactor, setResettingFactor] = useState<User>();
+  const [resettingPassword, setResettingPassword] = useState<User>();
   const menu = (user: User): MenuItem[] => [
-    { label: 'Reset password…', onClick: () => setLinking(user) },
-    { label: 'Reset second factor…', danger: true, blocked: user.second_factor ? undefined : `${user.name} has no second factor.`, onClick: () => setResetting(user) },
+    { label: 'Reset password…', onClick: () => setResettingPassword(user) },
+    { label: 'Reset second factor…', danger: true, blocked: user.second_factor ? undefined : `${user.name} has no second factor.`, onClick: () => setResettingFactor(user) },
   ];
   return (
     <Stack gap="lg">
@@ -73,12 +73,13 @@ function People() {
           />
         )}
       </Loaded>
-      {linking ? <PasswordLinkDialog member={linking} onClose={() => setLinking(undefined)} /> : null}
-      {resetting ? <ResetDialog user={resetting} onClose={() => setResetting(undefined)} /> : null}
+      {resettingPassword ? <PasswordLinkDialog member={resettingPassword} onClose={() => setResettingPassword(undefined)} /> : null}
+      {resettingFactor ? <ResetDialog user={resettingFactor} onClose={() => setResettingFactor(undefined)} /> : null}
     </Stack>
   );
 }
 
+/** Says whether signing in needs a second factor, with the button that changes this. */
 function Policy({ policy }: { policy: SecondFactorPolicy }) {
   const [asking, setAsking] = useState(false);
   const change = (

@@ -31,12 +31,15 @@ const ranges: readonly { range: Range; label: string }[] = [
   { range: '30d', label: '30 days' },
 ];
 
-function pace({ step_seconds: step }: Curves, isLive: boolean): string {
+/** Says how much time each point of the charts stands for. */
+function resolutionText({ step_seconds: step }: Curves, isLive: boolean): string {
   if (step >= 60) return `Average of ${duration(step)}, shaded up to the maximum`;
   return isLive ? 'Live, every 5 s' : `One value every ${duration(step)}`;
 }
 
-/** What is it doing? */
+/**
+ * The page with the charts of a cluster's metrics, for a preset or a custom period. The period and the hidden nodes are kept in the URL.
+ */
 export function MetricsPage() {
   const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster/metrics' });
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/metrics' });
@@ -47,8 +50,8 @@ export function MetricsPage() {
   const hosts = useHosts(project);
   const range = search.range ?? '1h';
   const custom = search.since !== undefined;
-  const typed = useSettled(search.since ? { since: search.since, until: search.until } : undefined).settled;
-  const query = useQuery(curvesQuery(project, name, typed && custom ? typed : { range }));
+  const customPeriod = useSettled(search.since ? { since: search.since, until: search.until } : undefined).settled;
+  const query = useQuery(curvesQuery(project, name, customPeriod && custom ? customPeriod : { range }));
   const change = (part: Partial<MetricsSearch>) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
   const button = (label: string, pressed: boolean, part: () => Partial<MetricsSearch>) => (
     <Button key={label} variant="default" size="xs" px={{ base: 8, sm: 14 }} aria-pressed={pressed} bg={pressed ? 'var(--ms-selected)' : undefined} onClick={() => pressed || change(part())}>
@@ -67,7 +70,7 @@ export function MetricsPage() {
         </Group>
       ) : null}
       <Loaded query={query} things="the metrics">
-        {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} limited={nodes} sync={cluster?.id ?? name} custom={custom} isLive={!custom && !query.isError} left={search.without ?? []} change={change} />}
+        {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} clusterNodes={nodes} sync={cluster?.id ?? name} custom={custom} isLive={!custom && !query.isError} hiddenNodes={search.without ?? []} change={change} />}
       </Loaded>
     </Stack>
   );
@@ -76,27 +79,32 @@ export function MetricsPage() {
 interface Props {
   curves: Curves;
   /** The nodes with their limits. */
-  limited: Cluster['nodes'];
+  clusterNodes: Cluster['nodes'];
+  /** Charts with the same value share their cursor. */
   sync: string;
+  /** Whether the period is a custom one. */
   custom: boolean;
   isLive: boolean;
-  /** Nodes that are not drawn. */
-  left: readonly string[];
+  /** The names of the nodes that the user has hidden. */
+  hiddenNodes: readonly string[];
   change: (part: Partial<MetricsSearch>) => void;
 }
 
-function Charts({ curves, limited, sync, custom, isLive, left, change }: Props) {
+/** A chart for each metric with a line for each node, the buttons that hide nodes, and the list of marked events. */
+function Charts({ curves, clusterNodes, sync, custom, isLive, hiddenNodes, change }: Props) {
   const [table, setTable] = useState(false);
+  // The index selects a node's colour, which must not change when other nodes are hidden.
   const nodes = curves.nodes.map((node, index) => ({ node, index }));
-  const drawn = nodes.filter(({ node }) => !left.includes(node.name));
+  const drawn = nodes.filter(({ node }) => !hiddenNodes.includes(node.name));
   const silent = curves.nodes.flatMap((node) => {
     const found = silentSince(curves, node);
     return found ? [{ node, since: found.since }] : [];
   });
-  const nothing = silent.length === curves.nodes.length && silent.every((s) => s.since === undefined);
+  const hasNoData = silent.length === curves.nodes.length && silent.every((s) => s.since === undefined);
   const marks = marksOf(curves);
   const toggle = (name: string) => {
-    const next = left.includes(name) ? left.filter((n) => n !== name) : [...left, name];
+    const next = hiddenNodes.includes(name) ? hiddenNodes.filter((n) => n !== name) : [...hiddenNodes, name];
+    // Hiding the last visible node shows all nodes again.
     change({ without: next.length > 0 && next.length < curves.nodes.length ? next : undefined });
   };
   return (
@@ -104,21 +112,21 @@ function Charts({ curves, limited, sync, custom, isLive, left, change }: Props) 
       <Group justify="space-between" gap="sm">
         <Group gap={4} role="group" aria-label="Nodes">
           {nodes.map(({ node, index }) => (
-            <Button key={node.id} variant="default" size="xs" aria-pressed={!left.includes(node.name)} leftSection={<LineMark index={index} />} onClick={() => toggle(node.name)} data-left={left.includes(node.name) || undefined} className={classes.node}>
+            <Button key={node.id} variant="default" size="xs" aria-pressed={!hiddenNodes.includes(node.name)} leftSection={<LineMark index={index} />} onClick={() => toggle(node.name)} data-left={hiddenNodes.includes(node.name) || undefined} className={classes.node}>
               {node.name}
             </Button>
           ))}
         </Group>
         <Group gap="md">
           <Text size="sm" c="dimmed">
-            {pace(curves, isLive)}
+            {resolutionText(curves, isLive)}
           </Text>
           <Button variant="default" size="xs" aria-pressed={table} onClick={() => setTable(!table)}>
             Table
           </Button>
         </Group>
       </Group>
-      {nothing ? (
+      {hasNoData ? (
         <Text c="dimmed">{custom ? 'No metrics in this period.' : 'No metrics yet. The first measurements appear within 15 seconds.'}</Text>
       ) : (
         silent.map(({ node, since }) => (
@@ -134,21 +142,21 @@ function Charts({ curves, limited, sync, custom, isLive, left, change }: Props) 
         {metricsOf(curves).map((m) => {
           const shown = drawn.filter(({ node }) => !m.replicas || node.role !== 'primary');
           if (shown.length === 0) return null;
-          const of = shown.map((s) => s.node);
-          const full = m.name === 'disk_percent' ? toFull(of) : undefined;
+          const shownNodes = shown.map((s) => s.node);
+          const full = m.name === 'disk_percent' ? toFull(shownNodes) : undefined;
           return (
             <Chart
               key={m.name}
               title={full ? `${m.title} · ${full}` : m.title}
               lines={shown.map(({ node, index }) => ({ label: node.name, index }))}
-              data={seriesOf(curves, m.name, of)}
+              data={seriesOf(curves, m.name, shownNodes)}
               format={m.format}
               max={m.max}
-              limit={limitLine(limited.filter((node) => !left.includes(node.name)), m.name)}
+              limit={limitLine(clusterNodes.filter((node) => !hiddenNodes.includes(node.name)), m.name)}
               least={m.least}
               marks={marks}
               sync={sync}
-              sentence={sentence(m, curves, of)}
+              sentence={sentence(m, curves, shownNodes)}
             />
           );
         })}

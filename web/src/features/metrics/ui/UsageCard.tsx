@@ -39,11 +39,12 @@ export function UsageCard({ project, cluster: { name, nodes } }: { project: stri
   );
 }
 
+/** Shows the use of one resource on the node that uses most of it, as a bar and as the trend of the last hour. */
 function Gauge({ resource, nodes, children }: { resource: Resource; nodes: readonly NodeUsage[]; children?: ReactNode }) {
   const usage = highest(nodes, resource);
   const tone = toneOf(usage?.share);
   const history = usage?.history ?? [];
-  // The line of the first few minutes would be a speck.
+  // The trend is drawn once a tenth of the hour has values. A shorter line would be too small to read.
   const hasTrend = history.filter((value) => value !== null).length > history.length / 10;
   return (
     <div data-tone={tone}>

@@ -18,49 +18,54 @@ interface Props {
   onClose: () => void;
 }
 
+/**
+ * The first step of a migration: the form for the connection to the source database. `onCheck` gets the form once it is valid, and `onDump`
+ * switches to the import of a dump.
+ */
 export function Configure({ engine, profile, draft, error, busy, onCheck, onDump, onClose }: Props) {
-  const named = profile?.needs_database ?? false;
+  const needsDatabase = profile?.needs_database ?? false;
   const hints = sourceHints[engine];
-  const needsUser = named || hints?.user !== undefined;
-  const [d, setDraft] = useState(draft);
+  const needsUser = needsDatabase || hints?.user !== undefined;
+  const [form, setDraft] = useState(draft);
   const [tried, setTried] = useState(false);
-  const wrong = tried ? faults(d, named, hints) : {};
+  const fieldErrors = tried ? faults(form, needsDatabase, hints) : {};
   const problem = isProblem(error) ? error : undefined;
   const change = (more: Partial<Draft>) => setDraft((before) => ({ ...before, ...more }));
-  const text = (name: 'host' | 'port' | 'database' | 'user' | 'options') => ({
-    value: d[name],
-    error: wrong[name] ?? (problem?.field === name ? problem.detail : undefined),
+  // The props that the text fields share. A field shows the form's own error, or else the server's.
+  const fieldProps = (name: 'host' | 'port' | 'database' | 'user' | 'options') => ({
+    value: form[name],
+    error: fieldErrors[name] ?? (problem?.field === name ? problem.detail : undefined),
     autoComplete: 'off',
     spellCheck: false,
   });
   const submit = (event: FormEvent) => {
     event.preventDefault();
     setTried(true);
-    if (Object.keys(faults(d, named, hints)).length === 0) onCheck(d);
+    if (Object.keys(faults(form, needsDatabase, hints)).length === 0) onCheck(form);
   };
   return (
     <form onSubmit={submit}>
       <Stack gap="md">
         {profile?.source_effect === 'emptied' ? <Sentence tone="warn">The migration empties the queues of the source: their messages are moved, not copied. This cannot be undone.</Sentence> : null}
-        <TextInput label="Host" description="You can also paste a connection URL." withAsterisk {...text('host')} onChange={(e) => change(pasted(e.currentTarget.value, profile) ?? { host: e.currentTarget.value })} />
+        <TextInput label="Host" description="You can also paste a connection URL." withAsterisk {...fieldProps('host')} onChange={(e) => change(pasted(e.currentTarget.value, profile) ?? { host: e.currentTarget.value })} />
         <Group grow align="flex-start">
-          <TextInput label="Port" placeholder="Default" {...text('port')} onChange={(e) => change({ port: e.currentTarget.value })} />
-          {profile?.database_label ? <TextInput label={profile.database_label} withAsterisk={named} placeholder={named ? undefined : 'All'} {...text('database')} onChange={(e) => change({ database: e.currentTarget.value })} /> : null}
+          <TextInput label="Port" placeholder="Default" {...fieldProps('port')} onChange={(e) => change({ port: e.currentTarget.value })} />
+          {profile?.database_label ? <TextInput label={profile.database_label} withAsterisk={needsDatabase} placeholder={needsDatabase ? undefined : 'All'} {...fieldProps('database')} onChange={(e) => change({ database: e.currentTarget.value })} /> : null}
         </Group>
         <Group grow align="flex-start">
-          <TextInput label="User" withAsterisk={needsUser} placeholder={needsUser ? undefined : 'Optional'} {...text('user')} onChange={(e) => change({ user: e.currentTarget.value })} />
-          <PasswordInput label="Password" value={d.password} onChange={(e) => change({ password: e.currentTarget.value })} autoComplete="off" visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }} />
+          <TextInput label="User" withAsterisk={needsUser} placeholder={needsUser ? undefined : 'Optional'} {...fieldProps('user')} onChange={(e) => change({ user: e.currentTarget.value })} />
+          <PasswordInput label="Password" value={form.password} onChange={(e) => change({ password: e.currentTarget.value })} autoComplete="off" visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }} />
         </Group>
         {profile?.takes_options ? (
-          <TextInput label="Options" description={`${hints?.options?.text ?? 'As after the question mark of a URL.'} Do not enter secrets here.`} placeholder={hints?.options?.example ?? 'name=value&name=value'} {...text('options')} onChange={(e) => change({ options: e.currentTarget.value })} />
+          <TextInput label="Options" description={`${hints?.options?.text ?? 'As after the question mark of a URL.'} Do not enter secrets here.`} placeholder={hints?.options?.example ?? 'name=value&name=value'} {...fieldProps('options')} onChange={(e) => change({ options: e.currentTarget.value })} />
         ) : null}
-        <NativeSelect label="Encryption" data={[...encryptions]} value={d.tls} onChange={(e) => change({ tls: e.currentTarget.value as Draft['tls'] })} />
-        {d.tls === 'verify' ? (
-          <Textarea label="CA certificate" description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary." value={d.ca} onChange={(e) => change({ ca: e.currentTarget.value })} autosize minRows={1} maxRows={6} spellCheck={false} />
+        <NativeSelect label="Encryption" data={[...encryptions]} value={form.tls} onChange={(e) => change({ tls: e.currentTarget.value as Draft['tls'] })} />
+        {form.tls === 'verify' ? (
+          <Textarea label="CA certificate" description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary." value={form.ca} onChange={(e) => change({ ca: e.currentTarget.value })} autosize minRows={1} maxRows={6} spellCheck={false} />
         ) : null}
         {/* Only the engines with named databases are copied with dump tools. */}
-        {named ? (
-          <Checkbox label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server." checked={d.trusted} onChange={(e) => change({ trusted: e.currentTarget.checked })} />
+        {needsDatabase ? (
+          <Checkbox label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server." checked={form.trusted} onChange={(e) => change({ trusted: e.currentTarget.checked })} />
         ) : null}
         <Sentence
           tone="idle"

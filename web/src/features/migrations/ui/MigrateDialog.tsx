@@ -13,19 +13,19 @@ import { Progress } from './Progress';
 import { Upload } from './Upload';
 import { Validation } from './Validation';
 
-/** Where the data comes from, what speaks against it, and how far it is. */
+/** Migrates a database or imports a dump in three steps: the source, the server's checks, and the progress. */
 export function MigrateDialog({ project, cluster, profile, dump = false, onClose }: { project: string; cluster: Cluster; profile?: MigrationProfile; dump?: boolean; onClose: () => void }) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   const [isDump, setIsDump] = useState(dump);
   const [draft, setDraft] = useState<Draft>(empty);
   const [key, setKey] = useState(newKey);
-  // What was found stays while it is looked for anew.
+  // The plan is kept in state, so that it stays on the screen while the checks run again.
   const [plan, setPlan] = useState<MigrationPlan>();
-  const [begun, setBegun] = useState<string>();
-  // One that waits for its cutover may have begun days ago. Its result is shown here too.
+  const [operationId, setOperationId] = useState<string>();
+  // A migration that is already under way opens the last step. Its ID is kept, so that its result is shown after it has ended.
   const { data: operations } = useQuery(clusterOperationsQuery(project, cluster.name));
-  const operation = begun ?? operations?.items.find(isUnderWay)?.id;
-  if (operation !== begun) setBegun(operation);
+  const operation = operationId ?? operations?.items.find(isUnderWay)?.id;
+  if (operation !== operationId) setOperationId(operation);
   const check = useCheckMigration(project);
   const start = useStartMigration(project);
   // Without a source, the server loads the uploaded dump.
@@ -34,9 +34,9 @@ export function MigrateDialog({ project, cluster, profile, dump = false, onClose
     check.reset();
     setIsDump(true);
   };
-  const look = (next: Draft) => {
+  const runChecks = (next: Draft) => {
     setDraft(next);
-    // Another result is another order.
+    // A new check can give another plan, and starting that needs a new idempotency key.
     setKey(newKey());
     start.reset();
     check.mutate(request(next), { onSuccess: setPlan, onError: () => setPlan(undefined) });
@@ -44,8 +44,8 @@ export function MigrateDialog({ project, cluster, profile, dump = false, onClose
   const begin = () => {
     if (!plan) return;
     const order = { key, hash: plan.hash, body: request(draft) };
-    // 412: the checks have another result by now, which has to be read first.
-    start.mutate(order, { onSuccess: (o) => setBegun((o as Operation).id), onError: (e) => void (isProblem(e, 412) && look(draft)) });
+    // 412 means that the checks give another result by now. They run again, so that the user reads it first.
+    start.mutate(order, { onSuccess: (o) => setOperationId((o as Operation).id), onError: (e) => void (isProblem(e, 412) && runChecks(draft)) });
   };
   const step = operation ? 2 : plan ? 1 : 0;
   return (
@@ -53,13 +53,13 @@ export function MigrateDialog({ project, cluster, profile, dump = false, onClose
       <Stepper active={step} size="sm" iconSize={small ? 24 : undefined} styles={small ? { separator: { marginInline: 4 } } : undefined} allowNextStepsSelect={false}>
         <Stepper.Step label={isDump ? 'Upload' : 'Configure'}>
           {isDump ? (
-            <Upload project={project} cluster={cluster.name} formats={profile?.dump_formats} error={check.error} busy={check.isPending} onUploaded={() => look(draft)} onClose={onClose} />
+            <Upload project={project} cluster={cluster.name} formats={profile?.dump_formats} error={check.error} busy={check.isPending} onUploaded={() => runChecks(draft)} onClose={onClose} />
           ) : (
-            <Configure engine={cluster.engine} profile={profile} draft={draft} error={check.error} busy={check.isPending} onCheck={look} onDump={toDump} onClose={onClose} />
+            <Configure engine={cluster.engine} profile={profile} draft={draft} error={check.error} busy={check.isPending} onCheck={runChecks} onDump={toDump} onClose={onClose} />
           )}
         </Stepper.Step>
         <Stepper.Step label="Validation">
-          {plan ? <Validation plan={plan} isDump={isDump} error={start.error} busy={check.isPending || start.isPending} onBack={() => setPlan(undefined)} onAgain={() => look(draft)} onStart={begin} /> : null}
+          {plan ? <Validation plan={plan} isDump={isDump} error={start.error} busy={check.isPending || start.isPending} onBack={() => setPlan(undefined)} onAgain={() => runChecks(draft)} onStart={begin} /> : null}
         </Stepper.Step>
         <Stepper.Step label={isDump ? 'Import' : 'Migration'}>{operation ? <Progress project={project} cluster={cluster.name} id={operation} onClose={onClose} /> : null}</Stepper.Step>
       </Stepper>

@@ -11,14 +11,17 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { awaitsCutover, cutoverFailed, resultOf } from '../model';
 import { useCutOver } from '../queries';
 
-/** The migration goes on when this is closed; the bar of the cluster shows it then. */
+/**
+ * The last step of a migration: its progress, the cutover button and its result. The migration continues if the dialog is closed, and the
+ * cluster's banner then shows it.
+ */
 export function Progress({ project, cluster, id, onClose }: { project: string; cluster: string; id: string; onClose: () => void }) {
   const query = useQuery(operationQuery(project, id));
   const cutOver = useCutOver(project, cluster);
   return (
     <Loaded query={query} things="the migration">
       {(operation) => {
-        const { notes, allow, paused, arrived, source } = resultOf(operation);
+        const { notes, allow: allowWritesStatement, paused, arrived, source } = resultOf(operation);
         return (
           <Stack gap="md">
             <OperationSteps project={project} operation={operation} />
@@ -42,12 +45,12 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
               </Sentence>
             ))}
             {operation.status === 'succeeded' && source ? <Sentence tone="good">Done. Point your applications to the address under Connect in the overview. {source}</Sentence> : null}
-            {operation.status === 'succeeded' && allow ? (
+            {operation.status === 'succeeded' && allowWritesStatement ? (
               <>
                 <Sentence tone="good">
                   Done. {paused === undefined ? '' : `Writes were paused for ${duration(paused)}. `}Point your applications to the address under Connect in the overview. The old database is read-only. To allow writes there again, run:
                 </Sentence>
-                <CopyField value={allow} what="the statement" multiline wraps />
+                <CopyField value={allowWritesStatement} what="the statement" multiline wraps />
               </>
             ) : null}
             <DialogFooter error={cutOver.error}>

@@ -32,27 +32,29 @@ interface Props {
 
 const titles: Record<NodeVerb, string> = { add: 'Add a node to', move: 'Move', promote: 'Promote', reboot: 'Restart', remove: 'Remove' };
 
-function behind(node?: Node): string {
+/** Says how far a replica is behind its primary. */
+function lagSentence(node?: Node): string {
   if (!node || node.lag_bytes === null || node.lag_bytes === undefined) return 'The replication lag is unknown.';
   const lag = `${lagAmount(node)} (${duration(node.lag_seconds ?? 0)}) behind`;
   return node.lag_bytes === 0 ? `The replica is ${lag}: no data is lost.` : `The replica is ${lag}. It catches up before it is promoted.`;
 }
 
-/** With shards, where the plan's summary says the rest of an addition or a promotion. */
-function saysOfShard(verb: NodeVerb, cluster: Cluster, node?: Node): string | undefined {
+/** Describes an action in a sharded cluster. Returns `undefined` if the general description applies. */
+function describeInShard(verb: NodeVerb, cluster: Cluster, node?: Node): string | undefined {
   const shard = cluster.shards?.find((s) => s.number === node?.shard);
   if (verb === 'add') return 'The new replica gets a copy of the keys of one shard. There is no downtime.';
   if (!node || !shard) return undefined;
-  if (verb === 'promote') return `${node.name} replaces ${shard.primary} as the primary of shard ${shard.number}. ${behind(node)}`;
+  if (verb === 'promote') return `${node.name} replaces ${shard.primary} as the primary of shard ${shard.number}. ${lagSentence(node)}`;
   if (verb === 'remove') return `${node.name} is removed from shard ${shard.number}, and its data is deleted. ${shard.nodes.length > 2 ? 'The other nodes of the shard keep their data.' : `The primary ${shard.primary} keeps its data, and has no replica left.`}`;
   if (verb === 'reboot' && node.role === 'primary') return `${node.name} is the primary of shard ${shard.number}: its sessions are closed, and the keys of this shard are unavailable until it has restarted or a replica has taken over.`;
   return undefined;
 }
 
-function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): string {
+/** Describes what an action does to the node and its clients. `keepsSessions` says whether the engine's connections survive a promotion. */
+function describeAction(verb: NodeVerb, cluster: Cluster, keepsSessions: boolean, node?: Node): string {
   if (isMultiPrimary(cluster) && verb === 'add') return `The new node gets a copy of the data of ${cluster.name}. After that, it accepts writes like the others.`;
   if (isMultiPrimary(cluster) && verb === 'reboot') return `${node?.name} will restart, and its sessions will be closed. During the restart, clients are sent to another node.`;
-  const ofShard = isSharded(cluster) && saysOfShard(verb, cluster, node);
+  const ofShard = isSharded(cluster) && describeInShard(verb, cluster, node);
   if (ofShard) return ofShard;
   const primary = cluster.nodes.find((n) => n.role === 'primary');
   switch (verb) {
@@ -61,7 +63,7 @@ function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): st
     case 'move':
       return `A new node with a new name gets a copy of the data on another host. After it has caught up, ${node?.name} is removed from host ${node?.host}.`;
     case 'promote':
-      return `This node becomes the primary, and ${primary?.name ?? 'the current primary'} becomes a replica. ${behind(node)} ${keeps ? 'Connections wait and then continue on the new primary. Those that cannot move are closed.' : 'New connections wait. Open connections are closed, and clients must connect again.'}`;
+      return `This node becomes the primary, and ${primary?.name ?? 'the current primary'} becomes a replica. ${lagSentence(node)} ${keepsSessions ? 'Connections wait and then continue on the new primary. Those that cannot move are closed.' : 'New connections wait. Open connections are closed, and clients must connect again.'}`;
     case 'reboot':
       return node?.role === 'primary'
         ? `${node.name} is the primary: its sessions are closed, and it accepts no writes until the restart is complete.`
@@ -71,7 +73,10 @@ function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): st
   }
 }
 
-/** An act on a node, with its plan; what takes something away wants the node's name. */
+/**
+ * Adds, moves, promotes, restarts or removes a node, after showing the server's plan. A promotion and a removal are confirmed by typing the
+ * node's name.
+ */
 export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const hosts = useHosts(project);
   const [host, setHost] = useState<string>();
@@ -79,27 +84,30 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const [force, setForce] = useState(false);
   const [choice, setChoice] = useState(NO_SIZE);
   const { settled: size, current } = useSettled(sizeOf(choice));
-  const keeps = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === cluster.engine)?.capabilities.includes('sessions') ?? false;
+  const keepsSessions = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === cluster.engine)?.capabilities.includes('sessions') ?? false;
   const [machine, setMachine] = useState<MachineDraft>();
   const providers = useProviders(project);
   const rented = useRented(project, machine);
-  const incomplete = rented ? !rented.order : isSizeUnreadable(choice);
-  const found = cluster.nodes.find((n) => n.name === node);
+  const lacksSize = rented ? !rented.order : isSizeUnreadable(choice);
+  const currentNode = cluster.nodes.find((n) => n.name === node);
   const { administrator } = useStanding();
-  const emptied = verb === 'remove' && administrator ? hosts.find((h) => h.name === found?.host && h.machine && h.node_count === 1 && !h.first) : undefined;
+  // The rented host that the removal leaves without nodes. An administrator can destroy its machine in the same step.
+  const emptiedHost = verb === 'remove' && administrator ? hosts.find((h) => h.name === currentNode?.host && h.machine && h.node_count === 1 && !h.first) : undefined;
   const [destroy, setDestroy] = useState(false);
-  const act = { project, cluster: cluster.name, node, verb, host, shard, size, machine: rented?.order, force, destroy: destroy && emptied !== undefined };
+  const act = { project, cluster: cluster.name, node, verb, host, shard, size, machine: rented?.order, force, destroy: destroy && emptiedHost !== undefined };
+  // The operation that also destroys a machine. The dialog stays open and shows its progress.
   const [destroying, setDestroying] = useState<Operation>();
   const reloadProviders = useReloadProviders();
-  const placing = (verb === 'add' || verb === 'move') && hosts.length > 1 && !rented;
+  const offersHosts = (verb === 'add' || verb === 'move') && hosts.length > 1 && !rented;
   const inShard = isSharded(cluster) && (verb === 'add' || verb === 'promote');
-  const { data, error, isPending, refetch } = useQuery({ ...nodePlanQuery(act), enabled: !incomplete && !destroying });
+  const { data, error, isPending, refetch } = useQuery({ ...nodePlanQuery(act), enabled: !lacksSize && !destroying });
   const run = useNodeAct(act);
   useFreshPrices(error);
   useFreshPrices(run.error);
   const [key] = useState(newKey);
   const target = node ?? cluster.name;
   const started = (operation: unknown) => (act.destroy ? setDestroying(operation as Operation) : onClose());
+  // 412 means that the node or the cluster changed after the plan was made, so the plan is loaded again.
   const confirm = () => run.mutate({ key, tag: data?.tag }, { onSuccess: started, onError: (e) => void (isProblem(e, 412) && refetch()) });
   const button = verb === 'add' ? 'Add node' : `${titles[verb]} ${target}`;
   if (destroying) return <OperationDialog project={project} operation={destroying} onEnd={reloadProviders} onClose={onClose} />;
@@ -115,10 +123,10 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       danger={verb === 'remove' || force}
       busy={run.isPending}
       error={run.error}
-      blocked={incomplete ? 'Choose a plan.' : error ? error.message : data && current ? undefined : 'Checking what will change…'}
+      blocked={lacksSize ? 'Choose a plan.' : error ? error.message : data && current ? undefined : 'Checking what will change…'}
       onConfirm={confirm}
     >
-      {force || (node && !found) ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
+      {force || (node && !currentNode) ? null : <p style={{ margin: 0 }}>{describeAction(verb, cluster, keepsSessions, currentNode)}</p>}
       {inShard && verb === 'add' ? (
         <NativeSelect
           label="Shard"
@@ -137,17 +145,17 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
         </Radio.Group>
       ) : null}
       {rented ? <MachinePicker project={project} value={rented} onChange={setMachine} /> : null}
-      {placing ? <HostSelect hosts={hosts} automatic={`if possible, a host and a region without a node of this ${isSharded(cluster) ? 'shard' : 'cluster'}.`} current={found?.host} value={host} onChange={setHost} /> : null}
+      {offersHosts ? <HostSelect hosts={hosts} automatic={`if possible, a host and a region without a node of this ${isSharded(cluster) ? 'shard' : 'cluster'}.`} current={currentNode?.host} value={host} onChange={setHost} /> : null}
       {verb === 'add' && !rented ? <SizeFields project={project} cluster={cluster} none="Same as the cluster" value={choice} onChange={setChoice} /> : null}
-      {emptied ? (
+      {emptiedHost ? (
         <Checkbox
           label="Also destroy the machine"
-          description={`Host ${emptied.name} is removed, its disk is deleted, and you stop paying for it. ${monthlyText(emptied.machine?.price)}.${hosts.length === 3 ? ' Failover between hosts ends, as it needs three hosts.' : ''}`}
+          description={`Host ${emptiedHost.name} is removed, its disk is deleted, and you stop paying for it. ${monthlyText(emptiedHost.machine?.price)}.${hosts.length === 3 ? ' Failover between hosts ends, as it needs three hosts.' : ''}`}
           checked={destroy}
           onChange={(event) => setDestroy(event.currentTarget.checked)}
         />
       ) : null}
-      {incomplete ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || placing || inShard || force || act.destroy || size !== undefined} /> : <ActError error={error} />}
+      {lacksSize ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || offersHosts || inShard || force || act.destroy || size !== undefined} /> : <ActError error={error} />}
       {verb === 'promote' && (force || error) ? (
         <Checkbox
           label="Promote even if recent writes may be lost"

@@ -22,13 +22,13 @@ import { Time, Unknown } from '~/shared/ui/Time';
 import { planName } from '../model';
 import classes from './NodeDrawer.module.css';
 
-/** All of one node, and what it says. */
+/** The drawer with the details and the recent log of the node `name`. It is closed if there is no name. */
 export function NodeDrawer({ project, cluster, name, onClose }: { project: string; cluster: Cluster; name?: string; onClose: () => void }) {
   const node = cluster.nodes.find((n) => n.name === name);
   return (
     <Drawer opened={name !== undefined} onClose={onClose} title={name ?? ''} wide>
       {node ? (
-        <Inside project={project} cluster={cluster} node={node} />
+        <NodeDetails project={project} cluster={cluster} node={node} />
       ) : (
         <Sentence tone="warn">
           There is no node named {name} in {cluster.name}.
@@ -38,8 +38,8 @@ export function NodeDrawer({ project, cluster, name, onClose }: { project: strin
   );
 }
 
-function Inside({ project, cluster, node: n }: { project: string; cluster: Cluster; node: Node }) {
-  const { data: m } = useQuery(nodeMetricsQuery(project, cluster.name, n.name));
+function NodeDetails({ project, cluster, node: n }: { project: string; cluster: Cluster; node: Node }) {
+  const { data: metrics } = useQuery(nodeMetricsQuery(project, cluster.name, n.name));
   const hosts = useHosts(project);
   const none = 'No measurement yet';
   const size = (value?: number) => (value === undefined ? <Unknown why={none} /> : engineBytes(value));
@@ -57,10 +57,10 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
           ['Lag', <Lag key="l" node={n} />],
           ['Host', placeText(hosts, n.host)],
           ['Plan', planName(n)],
-          ['Memory', size(m?.memory_bytes)],
-          ['Disk', size(m?.data_bytes)],
-          ['Free on the host', size(m?.disk_free_bytes)],
-          ['Connections', m?.connections ?? n.connections ?? <Unknown key="c" why={none} />],
+          ['Memory', size(metrics?.memory_bytes)],
+          ['Disk', size(metrics?.data_bytes)],
+          ['Free on the host', size(metrics?.disk_free_bytes)],
+          ['Connections', metrics?.connections ?? n.connections ?? <Unknown key="c" why={none} />],
           ['Log position', n.position ? <code key="p">{n.position}</code> : <Unknown key="p" why="Not reported" />],
           ['Last contact', <Time key="h" at={n.observed_at} as="age" />],
           ['Created', <Time key="a" at={n.created_at} />],
@@ -72,17 +72,18 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
   );
 }
 
+/** The last 300 log entries of a node. The search filters only these, in the browser. */
 function Logs({ project, cluster, node }: { project: string; cluster: string; node: string }) {
   const [follow, setFollow] = useState(true);
   const small = useMediaQuery('(max-width: 767px)', false, { getInitialValueInEffect: false });
   const [wrap, setWrap] = useState(small);
   const [text, setText] = useState('');
   const query = useQuery(logQuery({ project, cluster, node }, {}, 300, follow));
-  const place = useRef<HTMLPreElement>(null);
-  const all = query.data?.entries.map((entry) => entry.text) ?? [];
-  const lines = text ? all.filter((l) => l.toLowerCase().includes(text.toLowerCase())) : all;
+  const logElement = useRef<HTMLPreElement>(null);
+  const allLines = query.data?.entries.map((entry) => entry.text) ?? [];
+  const lines = text ? allLines.filter((l) => l.toLowerCase().includes(text.toLowerCase())) : allLines;
   useEffect(() => {
-    if (follow) place.current?.scrollTo({ top: place.current.scrollHeight });
+    if (follow) logElement.current?.scrollTo({ top: logElement.current.scrollHeight });
   }, [follow, query.data]);
   return (
     <section aria-label={`Log of ${node}`}>
@@ -98,7 +99,7 @@ function Logs({ project, cluster, node }: { project: string; cluster: string; no
       ) : query.isError && !query.data ? (
         <ErrorCard error={query.error} things="the log" retry={() => void query.refetch()} />
       ) : (
-        <pre ref={place} className={classes.log} data-wrap={wrap || undefined} tabIndex={0} aria-label={`Log lines of ${node}`}>
+        <pre ref={logElement} className={classes.log} data-wrap={wrap || undefined} tabIndex={0} aria-label={`Log lines of ${node}`}>
           {lines.length > 0 ? lines.join('\n') : text ? 'No matching lines.' : 'The log is empty.'}
         </pre>
       )}

@@ -32,7 +32,7 @@ const VIEWS = [
   ['topology', 'Topology'],
 ] as const;
 
-/** Who is who, and how far behind? */
+/** The page that shows the nodes of a cluster with their roles, lag and usage, as a table or as a topology drawing. */
 export function NodesPage() {
   const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster/nodes' });
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/nodes' });
@@ -41,15 +41,15 @@ export function NodesPage() {
   const open = useDialog();
   useTitle(name, 'Nodes');
   const change = (part: typeof search, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
-  const flip = () => change({ view: search.view ? undefined : 'topology' });
-  useKeys({ e: flip });
-  const measure = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/metrics', params: { project, cluster: name }, search: clean({ without: cluster?.nodes.map((n) => n.name).filter((n) => n !== node) }) });
-  const read = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/logs', params: { project, cluster: name }, search: { node } });
+  const toggleView = () => change({ view: search.view ? undefined : 'topology' });
+  useKeys({ e: toggleView });
+  const showMetrics = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/metrics', params: { project, cluster: name }, search: clean({ without: cluster?.nodes.map((n) => n.name).filter((n) => n !== node) }) });
+  const showLogs = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/logs', params: { project, cluster: name }, search: { node } });
   const hosts = useHosts(project);
-  const menu = useNodeMenu(cluster, hosts.length > 1, read, measure);
+  const menu = useNodeMenu(cluster, hosts.length > 1, showLogs, showMetrics);
   const { usage } = useUsage(project, name, cluster?.nodes ?? []);
   if (!cluster) return null;
-  const show = (n: Node) => change({ node: n.name }, false);
+  const openDrawer = (n: Node) => change({ node: n.name }, false);
   const link = (n: Node) => (
     <Link from="/p/$project/clusters/$cluster/nodes" to="." search={(before) => ({ ...before, node: n.name })} className={classes.name}>
       {n.name}
@@ -73,7 +73,7 @@ export function NodesPage() {
       {cluster.host_failover ? <TakeoverCard cluster={cluster} /> : null}
       {timeline?.under_way ? <TakeoverTimeline timeline={timeline} /> : null}
       {search.view === 'topology' ? (
-        <Topology cluster={cluster} hosts={hosts} onOpen={show} />
+        <Topology cluster={cluster} hosts={hosts} onOpen={openDrawer} />
       ) : (
         <DataTable
           caption={`Nodes of ${cluster.name}`}
@@ -82,7 +82,7 @@ export function NodesPage() {
           columns={columns(cluster, hosts, link, usage)}
           id={(n) => n.id}
           name={(n) => n.name}
-          onOpen={show}
+          onOpen={openDrawer}
           menu={menu}
           sort={sortOf(search.sort)}
           onSort={(sort) => change({ sort: sortText(sort) })}
@@ -112,8 +112,9 @@ export function NodesPage() {
   );
 }
 
+/** Returns the columns of the node table. The plan has a column only if the nodes differ in it. */
 function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => ReactNode, usage: (n: Node) => NodeUsage): Column<Node>[] {
-  const used = (head: Resource): Column<Node> => ({ id: head.toLowerCase(), head, number: true, sort: (n) => usage(n)[head]?.share, cell: (n) => <UsageText usage={usage(n)[head]} /> });
+  const usageColumn = (head: Resource): Column<Node> => ({ id: head.toLowerCase(), head, number: true, sort: (n) => usage(n)[head]?.share, cell: (n) => <UsageText usage={usage(n)[head]} /> });
   return [
     { id: 'name', head: 'Name', name: true, width: 140, text: (n) => n.name, cell: link },
     { id: 'role', head: 'Role', sort: (n) => `${n.shard ?? ''} ${n.role}`, cell: (n) => roleText(cluster, n) },
@@ -134,22 +135,23 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
     { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
     ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n)) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
     { id: 'address', head: 'Address', text: (n) => `${n.address}:${n.port}`, cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
-    used('CPU'),
-    used('Memory'),
-    used('Disk'),
-    used('Connections'),
+    usageColumn('CPU'),
+    usageColumn('Memory'),
+    usageColumn('Disk'),
+    usageColumn('Connections'),
     { id: 'age', head: 'Created', sort: (n) => n.created_at, cell: (n) => <Time at={n.created_at} as="age" /> },
   ];
 }
 
-function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, read: (node: string) => void, measure: (node: string) => void) {
+/** Returns a function that builds the menu of a node, with the items that the user's role allows. */
+function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, showLogs: (node: string) => void, showMetrics: (node: string) => void) {
   const open = useDialog();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   return (n: Node): MenuItem[] => {
     if (!cluster) return [];
     const items: (MenuItem | false)[] = [
-      { label: 'Logs', onClick: () => read(n.name) },
-      { label: 'Metrics', onClick: () => measure(n.name) },
+      { label: 'Logs', onClick: () => showLogs(n.name) },
+      { label: 'Metrics', onClick: () => showMetrics(n.name) },
       admin && {
         label: 'Promote…',
         divided: true,

@@ -17,10 +17,11 @@ import { resyncPlanQuery, useResync } from '../queries';
 export function ResyncDialog({ project, cluster, node, onClose }: { project: string; cluster: Cluster; node?: string; onClose: () => void }) {
   const primary = receiver(cluster.nodes);
   const sharded = isSharded(cluster);
-  const others = cluster.nodes.filter((n) => (sharded ? n.role !== 'primary' : n !== primary));
+  const candidates = cluster.nodes.filter((n) => (sharded ? n.role !== 'primary' : n !== primary));
   const noun = isMultiPrimary(cluster) ? 'node' : 'replica';
-  const fenced = others.filter((n) => n.status === 'fenced');
-  const [nodes, setNodes] = useState((node ? others.filter((n) => n.name === node) : fenced.length > 0 ? fenced : others).map((n) => n.name));
+  const fenced = candidates.filter((n) => n.status === 'fenced');
+  // Preselects the named node, or else the fenced nodes, or else all candidates. A fenced node is a former primary.
+  const [nodes, setNodes] = useState((node ? candidates.filter((n) => n.name === node) : fenced.length > 0 ? fenced : candidates).map((n) => n.name));
   const [wantsRewind, setWantsRewind] = useState(true);
   const hasFenced = fenced.some((n) => nodes.includes(n.name));
   const rewind = wantsRewind && hasFenced;
@@ -49,7 +50,7 @@ export function ResyncDialog({ project, cluster, node, onClose }: { project: str
       </p>
       <Checkbox.Group label={noun === 'node' ? 'Nodes' : 'Replicas'} value={nodes} onChange={setNodes}>
         <Stack gap="xs" mt={4}>
-          {others.map((n) => (
+          {candidates.map((n) => (
             <Checkbox key={n.id} value={n.name} label={n.name} description={resyncNote(cluster, n)} />
           ))}
         </Stack>

@@ -47,6 +47,7 @@ function Objects({ project, cluster, has }: TabProps) {
   );
 }
 
+/** The table for the kind of objects that the server returned. Topics come with a second table for the consumer lag. */
 function Lists({ found, isFiltered }: { found: ClusterObjects; isFiltered: boolean }) {
   const empty = (things: string) => emptyText(things, isFiltered, found.warnings.length === 0);
   const partial = found.omitted > 0;
@@ -79,6 +80,7 @@ interface ListProps<T> {
   summary: (row: T) => string;
   badge?: (row: T) => ReactNode;
   empty: string;
+  /** Whether the server left out rows. */
   partial: boolean;
 }
 

@@ -9,14 +9,15 @@ import { choices, title } from '../model';
 import { useChoose, type Choice } from '../queries';
 import { INTERRUPT_EFFECT } from '../remedies';
 
-const words: Record<Choice, string> = { cancel: 'Cancel and undo', 'force-cancel': 'Interrupt…', retry: 'Retry step', skip: 'Skip step…', abandon: 'Abandon…' };
-const verb = (choice: Choice) => words[choice].replace('…', '');
+const LABELS: Record<Choice, string> = { cancel: 'Cancel and undo', 'force-cancel': 'Interrupt…', retry: 'Retry step', skip: 'Skip step…', abandon: 'Abandon…' };
+const verb = (choice: Choice) => LABELS[choice].replace('…', '');
 
 /** These need a confirmation and the role admin. */
 type Drastic = Exclude<Choice, 'cancel' | 'retry'>;
 const isDrastic = (choice: Choice): choice is Drastic => choice !== 'cancel' && choice !== 'retry';
 
-function says(choice: Drastic, o: Operation): string {
+/** Explains the consequences of a drastic choice, for its confirmation dialog. */
+function consequences(choice: Drastic, o: Operation): string {
   if (choice === 'force-cancel') return INTERRUPT_EFFECT;
   const name = currentStep(o);
   const step = name ? `step “${name}”` : 'current step';
@@ -25,14 +26,14 @@ function says(choice: Drastic, o: Operation): string {
     : `Stops the operation immediately. Completed steps are not undone, the ${step} is left unfinished, and later steps are not run. If it was switching the primary or the data, the cluster stays closed until you promote a node or restore a backup.`;
 }
 
-/** What can be decided about an operation; what leaves something behind says so first. */
+/** The buttons that cancel, retry, skip or abandon an operation. A drastic choice first opens a confirmation dialog. */
 export function Choices({ project, operation: o }: { project: string; operation: Operation }) {
   const choose = useChoose(project);
-  const [asked, setAsked] = useState<Drastic>();
-  const run = (choice: Choice) => choose.mutate({ id: o.id, choice }, { onSuccess: () => setAsked(undefined) });
+  const [confirming, setConfirming] = useState<Drastic>();
+  const run = (choice: Choice) => choose.mutate({ id: o.id, choice }, { onSuccess: () => setConfirming(undefined) });
   return (
     <>
-      {asked ? null : <ActError error={choose.error} />}
+      {confirming ? null : <ActError error={choose.error} />}
       <Group gap="sm">
         {choices(o).map((choice) => (
           <ActButton
@@ -40,24 +41,24 @@ export function Choices({ project, operation: o }: { project: string; operation:
             needs={isDrastic(choice) ? 'admin' : 'operator'}
             variant="default"
             loading={choose.isPending && choose.variables.choice === choice}
-            onClick={() => (isDrastic(choice) ? setAsked(choice) : run(choice))}
+            onClick={() => (isDrastic(choice) ? setConfirming(choice) : run(choice))}
           >
-            {words[choice]}
+            {LABELS[choice]}
           </ActButton>
         ))}
       </Group>
-      {asked ? (
+      {confirming ? (
         <ConfirmDialog
           opened
-          onClose={() => setAsked(undefined)}
-          title={`${asked === 'skip' ? 'Skip a step of' : verb(asked)} “${title(o)}”`}
-          action={verb(asked)}
+          onClose={() => setConfirming(undefined)}
+          title={`${confirming === 'skip' ? 'Skip a step of' : verb(confirming)} “${title(o)}”`}
+          action={verb(confirming)}
           danger
           busy={choose.isPending}
           error={choose.error}
-          onConfirm={() => run(asked)}
+          onConfirm={() => run(confirming)}
         >
-          <p style={{ margin: 0 }}>{says(asked, o)}</p>
+          <p style={{ margin: 0 }}>{consequences(confirming, o)}</p>
         </ConfirmDialog>
       ) : null}
     </>

@@ -10,12 +10,13 @@ import { barsOf, title } from '../model';
 import { clusterOperationsQuery, isMine, withBar } from '../queries';
 import { OperationSteps } from './OperationSteps';
 
-const read = new Set<string>();
+/** The IDs of the operations whose results the user has closed. The set outlives the component, so they stay closed on other pages. */
+const dismissed = new Set<string>();
 
-/** Something else that the page has to say. `more` is the button that shows the rest, for the banner that comes first. */
+/** A banner above a cluster's tabs. Only the first banner gets `more`, the button that shows the others. */
 export interface Banner {
   key: string;
-  /** It comes before operations, except for one that was asked for here and has not succeeded. */
+  /** Urgent banners come first. An operation is urgent if it was started in this browser and is active or has failed. */
   urgent?: boolean;
   render: (more: ReactNode) => ReactNode;
 }
@@ -23,29 +24,32 @@ export interface Banner {
 interface Props {
   project: string;
   cluster: string;
+  /** The ID of a deleted cluster, which the API does not find by its name. */
   id?: string;
-  /** More than a sentence of what was done, where there is more to say. */
+  /** Replaces the default text of a succeeded operation, unless it returns nothing. */
   result?: (o: Operation) => ReactNode;
+  /** An additional button in the bar of an operation. */
   action?: (o: Operation) => ReactNode;
+  /** The banners that are not operations, such as alerts. */
   others: readonly Banner[];
 }
 
-/** The one banner of a cluster: what is being done to it, or what is wrong with it. A result stays until it is closed. */
+/** Shows the operations of a cluster and its other banners: the first one, and the rest on request. */
 export function ObjectBar({ project, cluster, id, result, action, others }: Props) {
   const [expanded, setExpanded] = useState(false);
   const { data } = useQuery(clusterOperationsQuery(project, cluster, id));
   const [opened, setOpened] = useState<string>();
-  const [, again] = useState(0);
+  const [, rerender] = useState(0);
   useNow(1000);
   useEffect(() => {
     return withBar(cluster);
   }, [cluster]);
-  const all = data?.items ?? [];
-  const shown = all.find((o) => o.id === opened);
+  const operations = data?.items ?? [];
+  const inDrawer = operations.find((o) => o.id === opened);
   const close = (o: Operation) => {
-    // What ended before it was read too: closing one must not bring up the one before.
-    for (const other of all) if (other === o || (isMine(other.id) && !active(other))) read.add(other.id);
-    again((n) => n + 1);
+    // The user's other ended operations are dismissed too, or closing one result would bring up the one before.
+    for (const other of operations) if (other === o || (isMine(other.id) && !active(other))) dismissed.add(other.id);
+    rerender((n) => n + 1);
   };
   const bar = (o: Operation): Banner => ({
     key: o.id,
@@ -73,7 +77,7 @@ export function ObjectBar({ project, cluster, id, result, action, others }: Prop
       />
     ),
   });
-  const banners = [...barsOf(all, serverNow(), read, isMine).map(bar), ...others].toSorted((a, b) => Number(b.urgent ?? false) - Number(a.urgent ?? false));
+  const banners = [...barsOf(operations, serverNow(), dismissed, isMine).map(bar), ...others].toSorted((a, b) => Number(b.urgent ?? false) - Number(a.urgent ?? false));
   if (expanded && banners.length < 2) setExpanded(false);
   const more =
     banners.length > 1 ? (
@@ -86,8 +90,8 @@ export function ObjectBar({ project, cluster, id, result, action, others }: Prop
       {banners.slice(0, expanded ? undefined : 1).map((b, n) => (
         <Fragment key={b.key}>{b.render(n === 0 ? more : null)}</Fragment>
       ))}
-      <Drawer opened={shown !== undefined} onClose={() => setOpened(undefined)} title={shown ? title(shown) : ''}>
-        {shown ? <OperationSteps project={project} operation={shown} /> : null}
+      <Drawer opened={inDrawer !== undefined} onClose={() => setOpened(undefined)} title={inDrawer ? title(inDrawer) : ''}>
+        {inDrawer ? <OperationSteps project={project} operation={inDrawer} /> : null}
       </Drawer>
     </>
   );

@@ -36,7 +36,8 @@ const parts: readonly { part: Part; label: string }[] = [
   { part: 'all', label: 'All' },
 ];
 
-const nothing: Record<Part, string> = {
+/** The text of each view when it is empty. */
+const EMPTY_TEXTS: Record<Part, string> = {
   running: 'Nothing is running.',
   decision: 'Nothing needs attention.',
   ended: 'No finished operations yet.',
@@ -49,7 +50,10 @@ const link = (o: Operation) => (
   </Anchor>
 );
 
-/** What is running, what needs a decision? */
+/**
+ * The page that lists the operations of a project, in views for running, stuck and finished ones. The filters and the open drawer are kept
+ * in the URL.
+ */
 export function OperationsPage() {
   const { project } = useParams({ from: '/shell/p/$project/operations' });
   const search = useSearch({ from: '/shell/p/$project/operations' });
@@ -60,6 +64,7 @@ export function OperationsPage() {
   const all = useMemo(() => merged(running.data?.items ?? [], listed.data?.pages.flatMap((p) => p.items) ?? []), [running.data, listed.data]);
   const change = (part: Partial<OperationsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const show = search.show ?? 'running';
+  // Active operations are always loaded completely, so only the other views can have more pages.
   const hasOlder = show !== 'running' && show !== 'decision' && listed.hasNextPage;
   const rows = useMemo(() => filteredOperations(all, search), [all, search]);
   return (
@@ -80,7 +85,7 @@ export function OperationsPage() {
                   ) : null
                 }
               >
-                {hasOlder ? 'No match among the loaded operations. Load more to search older operations.' : search.kind || search.cluster || search.who ? 'No operations match these filters.' : nothing[show]}
+                {hasOlder ? 'No match among the loaded operations. Load more to search older operations.' : search.kind || search.cluster || search.who ? 'No operations match these filters.' : EMPTY_TEXTS[show]}
               </EmptyState>
             ) : (
               <DataTable
@@ -102,7 +107,7 @@ export function OperationsPage() {
                     </Group>
                     <Text size="sm" c="dimmed">
                       {o.cluster ? `${o.cluster} · ` : ''}
-                      <At operation={o} />
+                      <ProgressOrOutcome operation={o} />
                     </Text>
                   </>
                 )}
@@ -132,6 +137,7 @@ interface FiltersProps {
   change: (part: Partial<OperationsSearch>) => void;
 }
 
+/** The tabs of the views, with the numbers of running and stuck operations. */
 function Parts({ all, search, change }: FiltersProps) {
   const views = parts.map(({ part, label }) => {
     const number = part === 'running' || part === 'decision' ? all.filter((o) => partOf(o) === part).length : 0;
@@ -153,8 +159,8 @@ function Filters({ all, search, change }: FiltersProps) {
   );
 }
 
-/** Where it is, or how it ended. */
-function At({ operation: o }: { operation: Operation }) {
+/** Shows the progress of an active operation, or how it ended. */
+function ProgressOrOutcome({ operation: o }: { operation: Operation }) {
   const failure = failureOf(o);
   if (failure) return <span className={classes.error}><Message {...failure} /></span>;
   if (!active(o)) return o.finished_at ? <>Finished <Time at={o.finished_at} /></> : <Unknown why="No end time" />;
@@ -166,7 +172,7 @@ const columns: Column<Operation>[] = [
   { id: 'what', head: 'Operation', width: 160, text: (o) => kindTitle(o), cell: link },
   { id: 'cluster', head: 'Cluster', name: true, cell: (o) => o.cluster ?? <Unknown why="Not related to a cluster" /> },
   { id: 'status', head: 'Status', sort: (o) => trouble(lookOf('operation', o.status).tone), cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
-  { id: 'at', head: 'Progress', width: 240, cell: (o) => <At operation={o} /> },
+  { id: 'at', head: 'Progress', width: 240, cell: (o) => <ProgressOrOutcome operation={o} /> },
   { id: 'took', head: 'Duration', number: true, sort: (o) => between(o.created_at, o.finished_at), cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
   { id: 'began', head: 'Started', sort: (o) => parse(o.created_at), cell: (o) => <Time at={o.created_at} /> },
   { id: 'who', head: 'Started by', width: 170, cell: (o) => actorName(o.requested_by) },

@@ -21,21 +21,23 @@ interface Props {
   remedies: readonly Remedy[];
 }
 
+/** Identifies a remedy across reloads of the list. A restore to a point in time differs from the restore of a backup. */
 const keyOf = (r: Remedy) => `${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`;
 
 /** The server's next steps for an unhealthy cluster, with the least loss first. */
 export function Remedies({ project, cluster, remedies }: Props) {
   const perform = usePerformRemedy(project, cluster);
   // The dialog keeps the remedy as it was shown, so that the server refuses a loss that has grown since.
-  const [asked, setAsked] = useState<Remedy>();
-  const run = (remedy: Remedy) => perform.mutate({ remedy, key: newKey() }, { onSuccess: () => setAsked(undefined) });
+  const [confirming, setConfirming] = useState<Remedy>();
+  const run = (remedy: Remedy) => perform.mutate({ remedy, key: newKey() }, { onSuccess: () => setConfirming(undefined) });
   const ask = (remedy?: Remedy) => {
     perform.reset();
-    setAsked(remedy);
+    setConfirming(remedy);
   };
-  const error = asked ? undefined : perform.error;
-  // On a phone the end of the list is out of view, so an error stands at the remedy that was pressed.
-  const refused = remedies.find((r) => perform.variables && keyOf(r) === keyOf(perform.variables.remedy));
+  const error = confirming ? undefined : perform.error;
+  // An error is shown at the remedy that was pressed, because the end of the list may be out of view on a phone.
+  const pressed = remedies.find((r) => perform.variables && keyOf(r) === keyOf(perform.variables.remedy));
+  // Returns the button of a remedy, or `null` if the dashboard cannot perform it. Its command is shown then.
   const action = (r: Remedy) => {
     const button = buttonOf(r);
     if (r.action === 'remove_host') {
@@ -46,11 +48,11 @@ export function Remedies({ project, cluster, remedies }: Props) {
       );
     }
     if (!button) return null;
-    const asks = needsConfirmation(r);
+    const needsDialog = needsConfirmation(r);
     return (
       <RoleGate needs={button.needs} otherwise={<Text size="sm" c="dimmed">Requires the {button.needs} role</Text>}>
-        <ActButton size="compact-sm" variant="default" loading={perform.isPending} onClick={() => (asks ? ask(r) : run(r))}>
-          {asks ? `${button.label}…` : button.label}
+        <ActButton size="compact-sm" variant="default" loading={perform.isPending} onClick={() => (needsDialog ? ask(r) : run(r))}>
+          {needsDialog ? `${button.label}…` : button.label}
         </ActButton>
       </RoleGate>
     );
@@ -76,32 +78,32 @@ export function Remedies({ project, cluster, remedies }: Props) {
                     </Text>
                   ) : null}
                   {r.command && !action(r) ? <CopyField command value={r.command} what="command" /> : null}
-                  {r === refused ? <ActError error={error} /> : null}
+                  {r === pressed ? <ActError error={error} /> : null}
                 </Stack>
               </li>
             ))}
           </ol>
-          {refused ? null : <ActError error={error} />}
+          {pressed ? null : <ActError error={error} />}
         </Card>
       ) : null}
-      {asked ? (
+      {confirming ? (
         <ConfirmDialog
           opened
           onClose={() => ask(undefined)}
-          title={plainText(asked.title, quotedIn(asked.title, asked.actions))}
-          action={buttonOf(asked)?.label ?? ''}
-          typed={nameToType(asked, cluster)}
+          title={plainText(confirming.title, quotedIn(confirming.title, confirming.actions))}
+          action={buttonOf(confirming)?.label ?? ''}
+          typed={nameToType(confirming, cluster)}
           danger
           busy={perform.isPending}
           error={perform.error}
-          onConfirm={() => run(asked)}
+          onConfirm={() => run(confirming)}
         >
           <p style={{ margin: 0 }}>
-            <Message text={asked.reason} actions={quotedIn(asked.reason, asked.actions)} cluster={cluster} /> {buttonOf(asked)?.effect}
+            <Message text={confirming.reason} actions={quotedIn(confirming.reason, confirming.actions)} cluster={cluster} /> {buttonOf(confirming)?.effect}
           </p>
-          {losesData(asked) ? (
-            <Sentence tone={asked.loss === 'none' ? 'idle' : 'warn'}>
-              <Loss remedy={asked} />
+          {losesData(confirming) ? (
+            <Sentence tone={confirming.loss === 'none' ? 'idle' : 'warn'}>
+              <Loss remedy={confirming} />
             </Sentence>
           ) : null}
         </ConfirmDialog>
@@ -110,6 +112,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
   );
 }
 
+/** Says which writes a remedy loses. */
 function Loss({ remedy: r }: { remedy: Remedy }) {
   if (r.loss === 'none') return r.action === 'wait' || r.action === 'manual' ? null : 'No writes are lost.';
   if (r.loss !== 'after' || !r.loses_after) return <strong>Writes may be lost; how many is unknown.</strong>;

@@ -13,7 +13,7 @@ import { SecondFactorCard } from './SecondFactorCard';
 import { SessionsCard } from './SessionsCard';
 import classes from './Profile.module.css';
 
-/** Who I am here, where I am signed in, and how I like the page. */
+/** The page with the user's own account, sessions and appearance settings. */
 export function ProfilePage() {
   useTitle('Profile');
   const query = useQuery(meQuery);
@@ -33,7 +33,7 @@ export function ProfilePage() {
             ) : (
               <Sentence tone="idle">You are signed in with the API token {me.name}, which has no password and no sessions.</Sentence>
             )}
-            <Looks />
+            <AppearanceCard />
           </div>
         )}
       </Loaded>
@@ -49,8 +49,8 @@ function PasswordCardIfSet() {
 
 const zone = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** Kept in this browser alone. */
-function Looks() {
+/** The appearance settings, which are saved only in this browser. */
+function AppearanceCard() {
   const { colorScheme, setColorScheme } = useMantineColorScheme();
   const [compact, hour12, singleKeys, screenReader] = [usePreference('compact'), usePreference('hour12'), usePreference('singleKeys'), usePreference('screenReader')];
   return (

@@ -14,6 +14,7 @@ import classes from './Profile.module.css';
 
 const FEW_RECOVERY_CODES = 3;
 
+/** The card in which users set up, replace or disable their second factor: an authenticator app with recovery codes. */
 export function SecondFactorCard() {
   const query = useQuery(secondFactorQuery);
   return (
@@ -57,8 +58,10 @@ function Manage({ factor }: { factor: SecondFactor }) {
 }
 
 const faultOf = (error: unknown, field: string) => (isProblem(error, 422) && error.field === field ? error.detail : undefined);
+/** Returns the error unless it is shown at the password or the code field. */
 const otherThanFields = (error: unknown) => (faultOf(error, 'password') || faultOf(error, 'code') ? undefined : error);
 
+/** What proves the user's identity before a change: the password and, if there is a second factor, its current code. */
 interface Proof {
   password: string;
   code: string;
@@ -92,6 +95,7 @@ function SetUpDialog({ replaces, onClose }: { replaces: boolean; onClose: () => 
   );
 }
 
+/** Shows the new secret, and enables it once the user has entered a code from the app. */
 function FirstCodeDialog({ setup, onClose }: { setup: SecondFactorSetup; onClose: () => void }) {
   const [code, setCode] = useState('');
   const act = useConfirmSecondFactor();

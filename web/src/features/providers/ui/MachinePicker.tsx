@@ -7,6 +7,10 @@ import { machinePlansQuery, providersQuery, regionsQuery } from '../queries';
 
 const loading = <Loader size={16} role="img" aria-label="Loading" />;
 
+/**
+ * Three selects for a machine to rent: provider, region and plan. A new provider clears the other two. A new region keeps the plan's name,
+ * which counts if that region offers it too.
+ */
 export function MachinePicker({ project, value, onChange }: { project: string; value: Rented; onChange: (draft: MachineDraft) => void }) {
   const { provider, region, offer } = value;
   const providers = useQuery(providersQuery(project));

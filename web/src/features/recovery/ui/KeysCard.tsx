@@ -12,14 +12,14 @@ import { recoveryKeysQuery, useAddKey, useRemoveKey, useRotateKey } from '../que
 import { KeyShown } from './KeyShown';
 import classes from './Recovery.module.css';
 
-type Asked = { what: 'add' | 'rotate' } | { what: 'remove'; name: string };
+type OpenDialog = { what: 'add' | 'rotate' } | { what: 'remove'; name: string };
 
-/** Who can open the backups without Mainstay. */
+/** Lists the recovery keys of a project, which open its backups without Mainstay. Owners can add, rotate and remove keys. */
 export function KeysCard({ project }: { project: string }) {
   const query = useQuery(recoveryKeysQuery(project));
   const owner = useMay('owner');
-  const [asked, setAsked] = useState<Asked>();
-  const close = () => setAsked(undefined);
+  const [dialog, setDialog] = useState<OpenDialog>();
+  const close = () => setDialog(undefined);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Keys">
       <h2 className={classes.title}>1. Keys</h2>
@@ -43,7 +43,7 @@ export function KeysCard({ project }: { project: string }) {
                     </span>
                   </span>
                   {owner && items.length > 1 && k.name !== 'default' ? (
-                    <Button className={classes.screen} variant="subtle" color="danger" size="compact-sm" onClick={() => setAsked({ what: 'remove', name: k.name })} aria-label={`Remove…, the key ${k.name}`}>
+                    <Button className={classes.screen} variant="subtle" color="danger" size="compact-sm" onClick={() => setDialog({ what: 'remove', name: k.name })} aria-label={`Remove…, the key ${k.name}`}>
                       Remove…
                     </Button>
                   ) : null}
@@ -62,21 +62,22 @@ export function KeysCard({ project }: { project: string }) {
       </Loaded>
       {owner ? (
         <Group gap="sm" mt="md" className={classes.screen}>
-          <Button variant="default" onClick={() => setAsked({ what: 'add' })}>
+          <Button variant="default" onClick={() => setDialog({ what: 'add' })}>
             Add key…
           </Button>
-          <Button variant="default" onClick={() => setAsked({ what: 'rotate' })}>
+          <Button variant="default" onClick={() => setDialog({ what: 'rotate' })}>
             Rotate key…
           </Button>
         </Group>
       ) : null}
-      {asked?.what === 'add' ? <AddDialog project={project} onClose={close} /> : null}
-      {asked?.what === 'rotate' ? <RotateDialog project={project} onClose={close} /> : null}
-      {asked?.what === 'remove' ? <RemoveDialog project={project} name={asked.name} onClose={close} /> : null}
+      {dialog?.what === 'add' ? <AddDialog project={project} onClose={close} /> : null}
+      {dialog?.what === 'rotate' ? <RotateDialog project={project} onClose={close} /> : null}
+      {dialog?.what === 'remove' ? <RemoveDialog project={project} name={dialog.name} onClose={close} /> : null}
     </Card>
   );
 }
 
+/** Asks for the name of a new recovery key, and then shows that key once. `key` in the request is the idempotency key. */
 function AddDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [name, setName] = useState('');
   const [key] = useState(newKey);

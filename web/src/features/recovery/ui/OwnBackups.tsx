@@ -12,7 +12,7 @@ import { ownBackupsQuery, useBackUpOwn } from '../queries';
 import { ControlPlaneKitDialog } from './ControlPlaneKitDialog';
 import classes from './Recovery.module.css';
 
-/** Mainstay itself is in the storages too, so that history and settings come back with the data. */
+/** Shows the backups of Mainstay's own data in each storage. They bring back its settings and history after the loss of the machine. */
 export function OwnBackups() {
   const query = useQuery(ownBackupsQuery);
   const act = useBackUpOwn();
@@ -62,6 +62,7 @@ export function OwnBackups() {
   );
 }
 
+/** Says whether the control-plane kit, which holds the key to these backups, was saved. */
 function KitState({ savedAt }: { savedAt?: string | null }) {
   if (!savedAt) {
     return (

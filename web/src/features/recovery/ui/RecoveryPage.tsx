@@ -20,7 +20,10 @@ import { RehearseCard } from './RehearseCard';
 import { StoragesCard } from './StoragesCard';
 import classes from './Recovery.module.css';
 
-/** What if all is lost but the storages? */
+/**
+ * The printable page with all that is needed to recover from the storages after the machine is lost: keys, storages, steps and rehearsals.
+ * Elements with the class `screen` are not printed.
+ */
 export function RecoveryPage() {
   const { project } = useParams({ from: '/shell/p/$project/recovery' });
   useTitle('Recovery kit', project);
@@ -28,7 +31,7 @@ export function RecoveryPage() {
   const { data: storages } = useQuery(storagesQuery(project));
   const { administrator } = useStanding();
   const [exporting, setExporting] = useOpened();
-  const { data: own } = useQuery({ ...ownBackupsQuery, enabled: administrator });
+  const { data: ownBackups } = useQuery({ ...ownBackupsQuery, enabled: administrator });
   return (
     <>
       <PageHead title="Recovery kit">
@@ -48,7 +51,7 @@ export function RecoveryPage() {
               <Sentence tone="good" banner>
                 The recovery key was exported. Keep it on another machine: if this machine is lost, you need the key to open the backups.
               </Sentence>
-            ) : own?.key_saved_at ? (
+            ) : ownBackups?.key_saved_at ? (
               <Sentence tone="warn" banner>
                 No recovery key exported. If this machine is lost, only the control-plane kit opens the backups.
               </Sentence>

@@ -18,7 +18,7 @@ import classes from './Recovery.module.css';
 /** Alerts link to the card by this fragment. */
 const FRAGMENT = 'rehearsals';
 
-/** Whether a recovery from the kit and the off-site storages works, as it was last tried. */
+/** The card of the recovery rehearsals, which test a recovery from the kit and the off-site storages. */
 export function Rehearsals() {
   const query = useQuery(rehearsalsQuery);
   const card = useRef<HTMLDivElement>(null);
@@ -31,13 +31,14 @@ export function Rehearsals() {
     <Card ref={card} withBorder padding="md" radius="md" component="section" aria-label="Recovery rehearsals" className={classes.linked}>
       <h2 className={classes.title}>Recovery rehearsals</h2>
       <Loaded query={query} things="the rehearsals">
-        {(standing) => <Inside standing={standing} />}
+        {(standing) => <CardBody standing={standing} />}
       </Loaded>
     </Card>
   );
 }
 
-function Inside({ standing }: { standing: Standing }) {
+/** The running rehearsal, the last report, the schedule and earlier reports. `standing` is the server's state of all of these. */
+function CardBody({ standing }: { standing: Standing }) {
   const start = useStartRehearsal();
   const [scheduling, setScheduling] = useState(false);
   const [last, ...earlier] = standing.items;

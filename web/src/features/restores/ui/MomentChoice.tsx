@@ -18,18 +18,19 @@ interface Props {
 
 const zone = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** Any second of the window, typed or from the line. */
+/** Lets the user choose a second of the PITR window, in a text field or on a time line. */
 export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
   useNow(60_000);
   const clock = useClock();
   const now = serverNow();
-  // What stands in the field is kept as it was typed, until another moment comes from elsewhere: the address follows a
-  // little later, a half-typed day is none, and the browser leaves out seconds that are zero.
+  // The field keeps the text as it was typed, because `at` comes back through the URL with a delay, a half-typed date has no time, and the
+  // browser omits seconds that are zero. `typed.at` is the time of the text, and `typed.before` the value of `at` before the edit.
   const [typed, setTyped] = useState<{ text: string; at?: number; before?: number }>();
-  const mine = typed && (typed.at === undefined || at === typed.at || at === typed.before) ? typed : undefined;
-  const other = at === undefined ? undefined : twin(at);
-  const read = mine?.text ?? (at === undefined ? '' : inputValue(at));
-  const fault = momentFault(w, mine && mine.at === undefined ? undefined : at, now, clock);
+  // A valid text is dropped when `at` becomes a time that did not come from this edit.
+  const pendingInput = typed && (typed.at === undefined || at === typed.at || at === typed.before) ? typed : undefined;
+  const twinTime = at === undefined ? undefined : twin(at);
+  const fieldValue = pendingInput?.text ?? (at === undefined ? '' : inputValue(at));
+  const fault = momentFault(w, pendingInput && pendingInput.at === undefined ? undefined : at, now, clock);
   return (
     <>
       <Group gap="sm" align="flex-end">
@@ -37,7 +38,7 @@ export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
           label={`Date and time, ${zone}`}
           type="datetime-local"
           step={1}
-          value={read}
+          value={fieldValue}
           min={inputValue(w.from)}
           max={inputValue(w.to)}
           onChange={(event) => {
@@ -53,12 +54,12 @@ export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
         {at === undefined ? null : (
           <span className={classes.utc}>
             = {exact(at)}
-            {other === undefined ? null : (
+            {twinTime === undefined ? null : (
               <>
                 {' '}
                 (this hour occurs twice; the other time is{' '}
-                <Anchor component="button" type="button" size="sm" onClick={() => onChoose(other)}>
-                  {exact(other).slice(11)}
+                <Anchor component="button" type="button" size="sm" onClick={() => onChoose(twinTime)}>
+                  {exact(twinTime).slice(11)}
                 </Anchor>
                 )
               </>

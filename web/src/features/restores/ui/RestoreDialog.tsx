@@ -30,20 +30,24 @@ import classes from './Restores.module.css';
 interface Props {
   project: string;
   cluster: Cluster;
-  /** What the address says of the dialog: all of it can be sent to somebody. */
+  /** The choices that are kept in the URL, so that the dialog can be shared as a link. */
   asked: RestoreSearch;
   onChange: (asked: RestoreSearch) => void;
   onClose: () => void;
 }
 
-/** When, where, and what comes of it. A wide window has the plan beside the choices. */
+/**
+ * The dialog that restores a cluster: the user chooses a backup or a time and a target, and confirms the server's plan. This component
+ * loads the data for the form.
+ */
 export function RestoreDialog({ project, cluster, ...rest }: Props) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   const query = useInfiniteQuery(backupsOfQuery(project, cluster.name));
   const backups = useOlderBackups(query, (loaded) => lacksBackup(loaded, rest.asked.restore));
   const clusters = useQuery(clustersQuery(project));
   const moments = useQuery(momentsQuery(project, cluster.name)).data ?? cluster.point_in_time ?? undefined;
-  // The preselection ends with the first choice, because the address does not record the choice of a backup and a new cluster.
+  // For a cluster that is down, the newest time and the cluster itself are preselected. That ends with the user's first choice, because the
+  // URL looks the same for "newest backup into a new cluster" as for no choice.
   const [isPreselected, setPreselected] = useState(() => isDown(cluster));
   const asked = isPreselected ? withNewestMoment(rest.asked, windowOf(moments), backups) : rest.asked;
   const change = (next: RestoreSearch) => {
@@ -55,7 +59,7 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
       <Loaded query={query} things="the backups">
         {() => (
           <Loaded query={clusters} things="the clusters">
-            {({ items }) => <Inside asked={asked} onChange={change} onClose={rest.onClose} project={project} cluster={cluster} backups={backups} hasMore={query.hasNextPage} clusters={items} moments={moments} />}
+            {({ items }) => <RestoreForm asked={asked} onChange={change} onClose={rest.onClose} project={project} cluster={cluster} backups={backups} hasMore={query.hasNextPage} clusters={items} moments={moments} />}
           </Loaded>
         )}
       </Loaded>
@@ -63,7 +67,8 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
   );
 }
 
-function Inside({ project, cluster, asked, onChange, onClose, backups, hasMore, clusters, moments }: Props & { backups: readonly Backup[]; hasMore: boolean; clusters: readonly Cluster[]; moments?: PointInTime }) {
+/** The form of the dialog. It asks the server for a new plan whenever the choices change. */
+function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasMore, clusters, moments }: Props & { backups: readonly Backup[]; hasMore: boolean; clusters: readonly Cluster[]; moments?: PointInTime }) {
   const admin = useMay('admin');
   const where = (admin ? asked.to : undefined) ?? 'new';
   const taken = clusters.map((c) => c.name);
@@ -74,19 +79,20 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, hasMore, 
   const [method, setMethod] = useState<Method>('beside');
   const [storage, setStorage] = useState<string>();
   const run = useRestore(project);
-  const able = backups.some(restorable);
+  const hasRestorable = backups.some(restorable);
   const window = windowOf(moments);
   const at = window ? parse(asked.at) : undefined;
   const chosen = asked.restore === 'newest' ? newestGood(backups) : backups.find((b) => b.id === asked.restore);
   const fault = where === 'new' ? nameFault(name, taken, project) : undefined;
-  const when = window && at !== undefined ? (momentFault(window, at, serverNow()) ? {} : { until: written(at) }) : { backup: chosen, storage };
-  const wish = where === 'tables' ? undefined : requestOf({ ...when, where, name, shards, other, method, cluster: cluster.name }, fault);
-  const { settled, current } = useSettled(wish);
+  // A chosen time replaces the backup. An invalid time gives neither, and so no request.
+  const source = window && at !== undefined ? (momentFault(window, at, serverNow()) ? {} : { until: written(at) }) : { backup: chosen, storage };
+  const request = where === 'tables' ? undefined : requestOf({ ...source, where, name, shards, other, method, cluster: cluster.name }, fault);
+  const { settled, current } = useSettled(request);
   const plan = useQuery(restorePlanQuery(project, settled));
-  // Another plan is another order; the same one sent twice is one.
+  // Each plan gets its own idempotency key, so that sending the same plan twice starts one restore.
   const hash = plan.data?.hash;
   const key = useMemo(() => (hash ? newKey() : ''), [hash]);
-  if (!able) {
+  if (!hasRestorable) {
     return (
       <EmptyState action={<Button variant="default" onClick={onClose}>View backups</Button>}>
         {hasMore ? `None of the latest ${backups.length} backups of ${cluster.name} is complete. Older backups are not loaded yet.` : `Nothing to restore: no backup of ${cluster.name} is complete.`}
@@ -94,12 +100,12 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, hasMore, 
     );
   }
   const target = where === 'new' ? undefined : where === 'this' ? cluster.name : other;
-  const shown = wish && current ? plan.data : undefined;
-  const waiting = wish !== undefined && (!current || plan.isFetching);
+  const currentPlan = request && current ? plan.data : undefined;
+  const waiting = request !== undefined && (!current || plan.isFetching);
   const restore = () => {
     if (!plan.data || !settled) return;
     const body = target ? { ...settled, confirm: target } : settled;
-    // 412: what was read is no longer what would happen; the new plan is shown, to be read and confirmed.
+    // 412 means that the plan has changed. The new plan is loaded, and the user confirms again.
     run.mutate({ key, hash: plan.data.hash, body }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && plan.refetch()) });
   };
   return (
@@ -134,12 +140,12 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, hasMore, 
             )}
           </section>
         </Stack>
-        {where === 'tables' ? null : <RestorePlanPart plan={shown} backup={backups.find((b) => b.id === shown?.backup)} error={wish ? plan.error : undefined} waiting={waiting} />}
+        {where === 'tables' ? null : <RestorePlanPart plan={currentPlan} backup={backups.find((b) => b.id === currentPlan?.backup)} error={request ? plan.error : undefined} waiting={waiting} />}
       </div>
       {where === 'tables' ? (
-        <RestoreTables project={project} cluster={cluster} backup={when.backup?.id} until={when.until} onClose={onClose} />
+        <RestoreTables project={project} cluster={cluster} backup={source.backup?.id} until={source.until} onClose={onClose} />
       ) : (
-        <RestoreConfirm key={`${where} ${target} ${method}`} planned={shown !== undefined && !waiting} target={target} where={where} sent={run} onClose={onClose} onRestore={restore} />
+        <RestoreConfirm key={`${where} ${target} ${method}`} planned={currentPlan !== undefined && !waiting} target={target} where={where} sent={run} onClose={onClose} onRestore={restore} />
       )}
     </Stack>
   );

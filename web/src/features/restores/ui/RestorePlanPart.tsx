@@ -27,7 +27,7 @@ interface Props {
 const KEPT = 'The current credentials are kept.';
 const CREDENTIALS: EnumTable<RestorePlan['action'], string> = { new_cluster: 'The new cluster gets its own credentials.', in_place: KEPT, other_cluster: KEPT };
 
-/** The plan as the server made it. */
+/** The third part of the restore dialog: the server's plan, or why there is none yet. */
 export function RestorePlanPart({ plan, backup, error, waiting }: Props) {
   return (
     <section aria-label="Plan" aria-live="polite" className={classes.plan}>
@@ -39,12 +39,15 @@ export function RestorePlanPart({ plan, backup, error, waiting }: Props) {
   );
 }
 
+/** Says which data the target gets, followed by the warnings, what is lost, notes and steps. Warnings about newer data come first. */
 function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
   useNow(60_000);
   const clock = useClock();
   const point = parse(plan.recovery_point);
   const until = parse(plan.until);
-  const old = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
+  // The age of the restored data, in whole minutes.
+  const dataAge = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
+  const ageText = dataAge && dataAge !== '0 s' ? `, ${dataAge} old` : '';
   const warnings = withActions(plan.warnings, plan.warning_messages);
   const otherWarnings = warnings.filter((warning) => !isAboutNewerData(warning));
   const space = plan.space_needed_bytes > 0 ? `${bytes(plan.space_needed_bytes)} of disk space` : 'no additional disk space';
@@ -54,11 +57,11 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
         {until === undefined ? (
           <>
             {plan.target} gets the data as of <Time at={plan.recovery_point} />
-            {old && old !== '0 s' ? `, ${old} old` : ''}, read from {plan.storage}.
+            {ageText}, read from {plan.storage}.
           </>
         ) : (
           <>
-            {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} ({exact(until)}){old && old !== '0 s' ? `, ${old} old` : ''}: {backup ? `the backup ${nameOf(backup, serverNow(), clock)}` : 'an earlier backup'} from{' '}
+            {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} ({exact(until)}){ageText}: {backup ? `the backup ${nameOf(backup, serverNow(), clock)}` : 'an earlier backup'} from{' '}
             {plan.storage}, and the WAL archive after it.
           </>
         )}{' '}

@@ -28,7 +28,7 @@ import { TableRestores } from './TableRestores';
 import { UndoDialog } from './UndoDialog';
 import classes from './Restores.module.css';
 
-/** What was brought back, and can I undo it? */
+/** The page that lists the restores into a cluster, with buttons to undo them, and the restores of single tables. */
 export function RestoresPage() {
   const { project, cluster } = useParams({ from: '/shell/p/$project/clusters/$cluster/restores' });
   const open = useDialog();
@@ -39,13 +39,13 @@ export function RestoresPage() {
   const { data: backups } = useInfiniteQuery(backupsOfQuery(project, cluster));
   const tables = useQuery(tableRestoresQuery(project, cluster));
   const [undoing, setUndoing] = useState<Restore>();
-  const known = backups?.pages.flatMap((p) => p.items) ?? [];
-  const button = c?.status === 'deleted' ? null : (
+  const loadedBackups = backups?.pages.flatMap((p) => p.items) ?? [];
+  const restoreButton = c?.status === 'deleted' ? null : (
     <ActButton needs="operator" variant="default" onClick={() => open({ what: 'restore', backup: 'newest' })}>
       Restore…
     </ActButton>
   );
-  const undo = (r: Restore) =>
+  const undoButton = (r: Restore) =>
     undoable(r) ? (
       <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => setUndoing(r)}>
         {r.status === 'undone' ? 'Redo restore…' : 'Undo restore…'}
@@ -57,17 +57,17 @@ export function RestoresPage() {
         const rows = pages.flatMap((p) => p.items);
         if (tables.isPending) return <Waiting />;
         return rows.length === 0 && tables.data?.length === 0 ? (
-          <NoRestores project={project} testable={c?.attached || !button ? undefined : newestGood(known)} restore={button} />
+          <NoRestores project={project} testable={c?.attached || !restoreButton ? undefined : newestGood(loadedBackups)} restore={restoreButton} />
         ) : (
           <Stack gap="md">
-            <Group justify="flex-end">{button}</Group>
+            <Group justify="flex-end">{restoreButton}</Group>
             {rows.length === 0 ? null : (
               <DataTable
                 caption={`Restores into ${name}`}
                 table="restores"
                 rows={rows}
                 partial={query.hasNextPage}
-                columns={columns(known, undo)}
+                columns={columns(loadedBackups, undoButton)}
                 id={(r) => r.id}
                 name={(r) => localTimes(`the restore of ${r.started_at}`)}
                 flashOn={(r) => r.status}
@@ -78,7 +78,7 @@ export function RestoresPage() {
                       <StatusBadge noun="restore" status={statusOf(r)} />
                     </Group>
                     <Text size="sm" c="dimmed" component="div">
-                      {errorOf(r) ?? <>Old data: <OldData restore={r} /></>} {undo(r)}
+                      {errorOf(r) ?? <>Old data: <OldData restore={r} /></>} {undoButton(r)}
                     </Text>
                   </>
                 )}
@@ -100,6 +100,7 @@ export function RestoresPage() {
   );
 }
 
+/** The empty state. It offers a restore test of the backup `testable`, if there is one. */
 function NoRestores({ project, testable, restore }: { project: string; testable?: Backup; restore: ReactNode }) {
   const [testing, setTesting] = useState<Backup>();
   const actions = (
@@ -120,6 +121,7 @@ function NoRestores({ project, testable, restore }: { project: string; testable?
   );
 }
 
+/** Says what has become of the data that a restore replaced. */
 function OldData({ restore: r }: { restore: Restore }) {
   if (r.status === 'undone' && !undoable(r)) return <>back in use</>;
   if (!r.previous_data_until) return <Unknown why="There was no previous data, or it was deleted" />;
@@ -134,6 +136,7 @@ function OldData({ restore: r }: { restore: Restore }) {
   );
 }
 
+/** Names the backup or the time that was restored. */
 function From({ restore: r, backups }: { restore: Restore; backups: readonly Backup[] }) {
   const clock = useClock();
   const found = backups.find((b) => b.id === r.backup);
@@ -148,7 +151,7 @@ function From({ restore: r, backups }: { restore: Restore; backups: readonly Bac
   );
 }
 
-function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): Column<Restore>[] {
+function columns(backups: readonly Backup[], undoButton: (r: Restore) => ReactNode): Column<Restore>[] {
   return [
     { id: 'started', head: 'Started', width: 130, sort: (r) => parse(r.started_at), cell: (r) => <Time at={r.started_at} /> },
     {
@@ -168,6 +171,6 @@ function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): C
     { id: 'into', head: 'Target', name: true, cell: (r) => r.target_cluster },
     { id: 'took', head: 'Duration', number: true, sort: (r) => between(r.started_at, r.finished_at), cell: (r) => <Elapsed from={r.started_at} to={r.finished_at} /> },
     { id: 'old', head: 'Old data', cell: (r) => <OldData restore={r} /> },
-    { id: 'undo', head: 'Actions', cell: undo },
+    { id: 'undo', head: 'Actions', cell: undoButton },
   ];
 }

@@ -10,26 +10,30 @@ import classes from './Restores.module.css';
 
 interface Props {
   label: string;
+  /** The slider's range, current value and its text, for screen readers. */
   value: { least: number; most: number; now: number; text: string };
-  /** Where the line begins; it ends now. */
+  /** The time at which the line begins. It ends now. */
   from: number;
-  /** Places are shares of the line, 0 to 1. */
+  /** The backups, each with its position on the line from 0 to 1. */
   marks: readonly { backup: Backup; place: number }[];
+  /** The ID of the chosen backup, whose mark is drawn above the others. */
   chosen?: string;
+  /** The position of the pointer, from 0 to 1. */
   pointer?: number;
-  /** False where the key is none of its own. */
+  /** Returns whether it handled the key. */
   onKey: (key: string, shift: boolean) => boolean;
+  /** Gets the position of a click, from 0 to 1. */
   onPoint: (place: number) => void;
-  /** What lies on the rail, under the marks. */
+  /** Drawn on the line, below the marks. */
   children?: ReactNode;
 }
 
-/** Time on a line with the backups on it: a slider for keys, and for a finger. */
+/** A slider that shows backups on a time line. It is operated with the keyboard or by clicking. */
 export function TimeLine({ label, value, from, marks, chosen, pointer, onKey, onPoint, children }: Props) {
   useNow(60_000);
   const clock = useClock();
   const now = serverNow();
-  const keys = (event: KeyboardEvent) => {
+  const handleKey = (event: KeyboardEvent) => {
     if (onKey(event.key, event.shiftKey)) event.preventDefault();
   };
   return (
@@ -43,7 +47,7 @@ export function TimeLine({ label, value, from, marks, chosen, pointer, onKey, on
         aria-valuemax={value.most}
         aria-valuenow={Math.min(value.most, Math.max(value.least, value.now))}
         aria-valuetext={value.text}
-        onKeyDown={keys}
+        onKeyDown={handleKey}
         onClick={(event) => {
           const box = event.currentTarget.getBoundingClientRect();
           onPoint((event.clientX - box.left) / box.width);

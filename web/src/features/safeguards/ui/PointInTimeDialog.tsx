@@ -17,21 +17,24 @@ import { keepingPlanQuery, useSetKeeping } from '../queries';
 interface Props {
   project: string;
   cluster: string;
+  /** The saved state of point-in-time recovery. */
   kept: PointInTime;
   /** The cluster's storages. */
   usual: readonly string[];
+  /** The ETag of `kept`. */
   tag?: string;
+  /** Called if somebody else has changed the state, so that the caller loads it again. */
   onStale: () => void;
   onClose: () => void;
 }
 
-/** On, off, how far back, and where to. */
+/** Enables or disables point-in-time recovery, and sets how long and in which storages the WAL archive is kept. */
 export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale, onClose }: Props) {
   const [draft, setDraft] = useState(() => keepingDraft(kept, usual));
   const { data: storages } = useQuery(storageNamesQuery(project));
   const set = useSetKeeping(project, cluster);
-  const wrong = draft.on ? keepingFaults(draft) : {};
-  const ready = Object.keys(wrong).length === 0;
+  const fieldErrors = draft.on ? keepingFaults(draft) : {};
+  const ready = Object.keys(fieldErrors).length === 0;
   const body = keepingBody(draft, kept, usual);
   const { settled, current } = useSettled(body);
   const { data: plan, error, isFetching } = useQuery(keepingPlanQuery(project, cluster, settled, ready && current));
@@ -62,8 +65,8 @@ export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale,
         )}
         {draft.on ? (
           <>
-            <DaysInput label="Keep at least" value={draft.days} onChange={(days) => setDraft({ ...draft, days })} error={wrong.days} maw={200} />
-            <MultiSelect label="Storages" data={storages ?? []} value={[...draft.storages]} onChange={(next) => setDraft({ ...draft, storages: next })} error={wrong.storages} />
+            <DaysInput label="Keep at least" value={draft.days} onChange={(days) => setDraft({ ...draft, days })} error={fieldErrors.days} maw={200} />
+            <MultiSelect label="Storages" data={storages ?? []} value={[...draft.storages]} onChange={(next) => setDraft({ ...draft, storages: next })} error={fieldErrors.storages} />
             <NoOffsiteWarning project={project} chosen={draft.storages} />
           </>
         ) : (

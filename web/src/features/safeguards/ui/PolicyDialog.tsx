@@ -19,11 +19,15 @@ interface Props {
   fixedSource: boolean;
   policy: BackupPolicy;
   tag?: string;
+  /** Called if somebody else has changed the rules, so that the caller loads them again. */
   onStale: () => void;
   onClose: () => void;
 }
 
-/** What a change would delete is listed before it is saved; where it deletes, the name is typed. */
+/**
+ * Edits the backup rules of a cluster. If the change deletes backups, the dialog lists them, and the user confirms by typing the cluster's
+ * name.
+ */
 export function PolicyDialog({ project, cluster, fixedSource, policy, tag: currentTag, onStale, onClose }: Props) {
   const set = useSetPolicy(project, cluster);
   const { draft, setDraft, tag } = useTaggedDraft(policyDraft(policy), currentTag, set.error);
@@ -31,13 +35,13 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
     setDraft((before) => ({ ...before, ...part }));
     set.reset();
   };
-  const wrong = policyFaults(draft);
-  const ready = Object.keys(wrong).length === 0;
+  const fieldErrors = policyFaults(draft);
+  const ready = Object.keys(fieldErrors).length === 0;
   const body = policyBody(draft);
   const { settled, current } = useSettled(body);
   const { data: plan, error, isFetching } = useQuery(policyPlanQuery(project, cluster, settled, ready && current));
-  // The first sentence counts; each after it is a backup that goes, or a single copy of one that stays.
-  const goes = (plan?.summary.length ?? 0) > 1;
+  // The first line of the plan gives the counts. Each further line names a backup or a copy that would be deleted.
+  const deletesBackups = (plan?.summary.length ?? 0) > 1;
   const blocked = !ready ? 'Correct the marked field.' : error ? error.message : plan && current ? undefined : 'Checking what will change…';
   return (
     <ConfirmDialog
@@ -45,12 +49,12 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
       onClose={onClose}
       title={`Backup rules for ${cluster}`}
       action="Save rules"
-      typed={goes && current ? cluster : undefined}
-      danger={goes}
+      typed={deletesBackups && current ? cluster : undefined}
+      danger={deletesBackups}
       busy={set.isPending}
       error={set.error}
       blocked={blocked}
-      onConfirm={() => set.mutate({ body: goes ? { ...body, confirm: cluster } : body, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
+      onConfirm={() => set.mutate({ body: deletesBackups ? { ...body, confirm: cluster } : body, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
     >
       <Stack gap="md">
         {fixedSource ? null : (
@@ -61,7 +65,7 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
             </Stack>
           </Radio.Group>
         )}
-        <NumberInput label="Good backups to always keep" min={1} max={1000} allowDecimal={false} value={draft.minKeep} onChange={(minKeep) => change({ minKeep })} error={wrong.minKeep} maw={360} />
+        <NumberInput label="Good backups to always keep" min={1} max={1000} allowDecimal={false} value={draft.minKeep} onChange={(minKeep) => change({ minKeep })} error={fieldErrors.minKeep} maw={360} />
         <NumberInput
           label="Manual backups to keep"
           description="Leave empty to keep them 7 days. Backups with their own retention are not affected."
@@ -69,11 +73,11 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
           allowDecimal={false}
           value={draft.keepLast}
           onChange={(keepLast) => change({ keepLast })}
-          error={wrong.keepLast}
+          error={fieldErrors.keepLast}
           maw={360}
         />
         <Checkbox label="At most one manual backup an hour" checked={draft.limit} onChange={(e) => change({ limit: e.currentTarget.checked })} />
-        {!ready ? null : plan && current ? goes ? <PlanText plan={plan} /> : <Sentence tone="good">No backups will be deleted.</Sentence> : isFetching || !current ? <Waiting /> : <ActError error={error} />}
+        {!ready ? null : plan && current ? deletesBackups ? <PlanText plan={plan} /> : <Sentence tone="good">No backups will be deleted.</Sentence> : isFetching || !current ? <Waiting /> : <ActError error={error} />}
       </Stack>
     </ConfirmDialog>
   );

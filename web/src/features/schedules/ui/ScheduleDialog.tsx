@@ -23,41 +23,47 @@ import classes from './Schedules.module.css';
 
 interface Props {
   project: string;
+  /** The cluster or the group that the schedule belongs to. */
   of: Of;
   /** The names of the clusters that the schedule backs up. */
   members: readonly string[];
+  /** Its existing schedules, whose names are taken. */
   all: readonly Schedule[];
-  /** Absent for a new one. */
+  /** The schedule to edit. Absent for a new one. */
   schedule?: Schedule;
   onClose: () => void;
 }
 
-const here = Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC';
-const zones = () => [...new Set([here, 'UTC', ...Intl.supportedValuesOf('timeZone')])];
+const browserZone = Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC';
+const zones = () => [...new Set([browserZone, 'UTC', ...Intl.supportedValuesOf('timeZone')])];
 
-/** Days, hours, how long and where to; below, what comes of it, before it is saved. */
+/** Adds or edits a backup schedule. It renders the form once the storages and the clusters are loaded. */
 export function ScheduleDialog(props: Props) {
   const { data: storages } = useQuery(storageNamesQuery(props.project));
   const { data: clusters } = useQuery(clustersQuery(props.project));
   const owner = props.of.kind === 'clusters' ? clusters?.items.find((c) => props.members.includes(c.name)) : undefined;
   const engine = useEngine(props.project, { engine: owner?.engine ?? '' });
   if (!storages || !clusters) return null;
-  return <Inside {...props} mayStop={engine?.capabilities?.includes('stopped_backups') ?? false} storages={storages} usual={sharedStorages(clusters.items.filter((c) => props.members.includes(c.name)))} />;
+  return <ScheduleForm {...props} mayStop={engine?.capabilities?.includes('stopped_backups') ?? false} storages={storages} usual={sharedStorages(clusters.items.filter((c) => props.members.includes(c.name)))} />;
 }
 
-function Inside({ project, of, all, schedule, onClose, storages, usual, mayStop }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
-  const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, here, usual));
+/**
+ * The form. `usual` are the default storages of a new schedule, and `mayStop` says whether the engine can be backed up with its nodes
+ * stopped.
+ */
+function ScheduleForm({ project, of, all, schedule, onClose, storages, usual, mayStop }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
+  const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, browserZone, usual));
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
   const set = useSetSchedule(project, of);
   const change = (part: Partial<Draft>) => setDraft((before) => ({ ...before, ...part }));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
-  const copies = copiesWrong(draft, schedule, snapshots);
-  const wrong = faults(draft, schedule ? [] : all.map((s) => s.name), copies, schedule);
-  const shown = tried ? wrong : {};
+  const copyErrors = copiesWrong(draft, schedule, snapshots);
+  const fieldErrors = faults(draft, schedule ? [] : all.map((s) => s.name), copyErrors, schedule);
+  const shownErrors = tried ? fieldErrors : {};
   const save = () => {
     setTried(true);
-    if (Object.keys(wrong).length === 0) set.mutate({ key, body: bodyOf(draft, schedule, usual) }, { onSuccess: onClose });
+    if (Object.keys(fieldErrors).length === 0) set.mutate({ key, body: bodyOf(draft, schedule, usual) }, { onSuccess: onClose });
   };
   const refused = draft.storages.length > 1 && isProblem(set.error, 422) && set.error.field === 'copy_retention' ? set.error.detail : undefined;
   const title = schedule ? `Edit the schedule ${schedule.name}` : `Add a schedule to ${of.name}`;
@@ -65,9 +71,9 @@ function Inside({ project, of, all, schedule, onClose, storages, usual, mayStop 
     <ConfirmDialog opened onClose={onClose} title={title} action="Save schedule" size={800} busy={set.isPending} error={refused ? undefined : set.error} focus="action" onConfirm={save}>
       <Stack gap="md">
         {schedule ? null : (
-          <TextInput label="Name" placeholder="nightly" value={draft.name} onChange={(e) => change({ name: e.currentTarget.value })} error={shown.name} autoComplete="off" data-autofocus />
+          <TextInput label="Name" placeholder="nightly" value={draft.name} onChange={(e) => change({ name: e.currentTarget.value })} error={shownErrors.name} autoComplete="off" data-autofocus />
         )}
-        <WhenFields draft={draft} change={change} faults={shown} />
+        <WhenFields draft={draft} change={change} faults={shownErrors} />
         <WeekGrid
           when={draft}
           label="Backup times by day and hour"
@@ -75,14 +81,14 @@ function Inside({ project, of, all, schedule, onClose, storages, usual, mayStop 
           onHour={(hour) => change(toggledHour(draft, hour))}
         />
         <Group grow align="flex-start">
-          <Select label="Time zone" data={zones()} value={draft.timeZone} onChange={(zone) => change({ timeZone: zone ?? '' })} searchable limit={50} allowDeselect={false} error={shown.timeZone} />
-          <MultiSelect label="Storages" data={[...storages]} value={draft.storages} onChange={(next) => change({ storages: next })} error={shown.storages} />
+          <Select label="Time zone" data={zones()} value={draft.timeZone} onChange={(zone) => change({ timeZone: zone ?? '' })} searchable limit={50} allowDeselect={false} error={shownErrors.timeZone} />
+          <MultiSelect label="Storages" data={[...storages]} value={draft.storages} onChange={(next) => change({ storages: next })} error={shownErrors.storages} />
         </Group>
         <Group grow align="flex-start">
-          <DaysInput label="Keep for" value={draft.keepDays} onChange={(keepDays) => change({ keepDays })} error={shown.retention} />
+          <DaysInput label="Keep for" value={draft.keepDays} onChange={(keepDays) => change({ keepDays })} error={shownErrors.retention} />
           <NumberInput label="Latest backups to keep" placeholder="Not set" min={1} max={100_000} allowDecimal={false} value={draft.keepLast} onChange={(keepLast) => change({ keepLast })} />
         </Group>
-        <CopyDays places={draft.storages} days={draft.copyDays} onChange={(copyDays) => change({ copyDays })} faults={copies} refused={refused} />
+        <CopyDays places={draft.storages} days={draft.copyDays} onChange={(copyDays) => change({ copyDays })} faults={copyErrors} refused={refused} />
         <Radio.Group label="If the previous backup is still running" value={draft.overlap} onChange={(overlap) => change({ overlap: overlap as Overlap })}>
           <Stack gap="sm" mt={4}>
             <Radio value="skip" label="Skip this run" />
@@ -90,12 +96,13 @@ function Inside({ project, of, all, schedule, onClose, storages, usual, mayStop 
           </Stack>
         </Radio.Group>
         {mayStop ? <Checkbox label="Stop all nodes to back up messages" description="Without this, backups have definitions only." checked={draft.stopNodes ?? false} onChange={(e) => change({ stopNodes: e.currentTarget.checked })} /> : null}
-        <Preview project={project} of={of} draft={draft} schedule={schedule} ready={Object.keys(wrong).filter((f) => f !== 'name').length === 0} />
+        <Preview project={project} of={of} draft={draft} schedule={schedule} ready={Object.keys(fieldErrors).filter((f) => f !== 'name').length === 0} />
       </Stack>
     </ConfirmDialog>
   );
 }
 
+/** Shows the next runs of the draft, and about how many backups it keeps. `ready` says whether the draft is valid, apart from its name. */
 function Preview({ project, of, draft, schedule, ready }: { project: string; of: Of; draft: Draft; schedule?: Schedule; ready: boolean }) {
   const [settled] = useDebouncedValue(draft, 300);
   const body = bodyOf({ ...settled, name: 'preview' }, schedule);
@@ -112,7 +119,7 @@ function Preview({ project, of, draft, schedule, ready }: { project: string; of:
           {data.next_runs.map((at, n) => (
             <li key={at}>
               {data.on_the_wall[n]}
-              {draft.timeZone === here ? null : (
+              {draft.timeZone === browserZone ? null : (
                 <>
                   {' '}
                   · your time: <Time at={at} />

@@ -18,7 +18,7 @@ import { schedulesOf, usePause, useRemoveSchedule } from '../queries';
 import { ScheduleDialog } from './ScheduleDialog';
 import classes from './Schedules.module.css';
 
-const here = Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC';
+const browserZone = Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC';
 
 interface Props {
   project: string;
@@ -27,7 +27,7 @@ interface Props {
   onOpen: (name: string | undefined) => void;
 }
 
-/** When backups of a cluster are made by themselves: a line for each schedule. */
+/** Lists the backup schedules of a cluster. */
 export function Schedules({ cluster, ...props }: Props & { cluster: string }) {
   return (
     <section aria-label="Schedules">
@@ -36,7 +36,7 @@ export function Schedules({ cluster, ...props }: Props & { cluster: string }) {
   );
 }
 
-/** When a group is backed up by itself, inside its card. */
+/** Lists the backup schedules of a group, inside the group's card. */
 export function GroupSchedules({ group, ...props }: Props & { group: Grouped }) {
   return (
     <section aria-label={`Schedules of ${group.name}`}>
@@ -62,7 +62,7 @@ function List({ project, of, members, opened, onOpen }: Props & { of: Of; member
                   key={s.id}
                   project={project}
                   schedule={s}
-                  named={items.length > 1 || s.name !== 'default'}
+                  showsName={items.length > 1 || s.name !== 'default'}
                   name={grouped ? `the schedule ${s.name} of ${of.name}` : `the schedule ${s.name}`}
                   onEdit={() => onOpen(s.name)}
                   onRemove={() => setRemoving(s)}
@@ -84,14 +84,15 @@ function List({ project, of, members, opened, onOpen }: Props & { of: Of; member
 interface RowProps {
   project: string;
   schedule: Schedule;
-  /** Whether its name says anything. */
-  named: boolean;
+  /** Whether the schedule's name is shown. It is not for a single schedule named `default`. */
+  showsName: boolean;
+  /** How the labels for screen readers call the schedule. */
   name: string;
   onEdit: () => void;
   onRemove: () => void;
 }
 
-function Row({ project, schedule: s, named, name, onEdit, onRemove }: RowProps) {
+function Row({ project, schedule: s, showsName, name, onEdit, onRemove }: RowProps) {
   const admin = useMay('admin');
   const offline = useOffline();
   const pause = usePause(project);
@@ -104,8 +105,8 @@ function Row({ project, schedule: s, named, name, onEdit, onRemove }: RowProps) 
     <li className={classes.row}>
       {s.enabled ? <IconCalendarRepeat size={16} stroke={1.75} aria-hidden className={classes.icon} /> : <Badge look={{ word: 'Paused', tone: 'idle', icon: IconPlayerPause }} />}
       <div className={classes.what}>
-        {named ? <strong className={classes.name}>{s.name}: </strong> : null}
-        {lineOf(s, here)}
+        {showsName ? <strong className={classes.name}>{s.name}: </strong> : null}
+        {lineOf(s, browserZone)}
         {s.next_runs[0] ? (
           <>
             , next <Time at={s.next_runs[0]} as="age" />

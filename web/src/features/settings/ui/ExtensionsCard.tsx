@@ -12,7 +12,10 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { extensionsQuery, useSetExtension } from '../queries';
 import classes from './SettingsPage.module.css';
 
-/** Only for engines that have extensions. The primary is asked, so the cluster must run. */
+/**
+ * Lists, adds and removes the extensions of a database, for engines that have extensions. The list comes from the primary, so the cluster
+ * must run. An extension's `created` is its version in the database, or `null` if it is not added.
+ */
 export function ExtensionsCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const supported = useEngine(project, c)?.capabilities.includes('extensions') ?? false;
   const serving = c.status === 'running' || c.status === 'degraded';

@@ -22,11 +22,12 @@ const MODES: { value: Mode; label: string; description: string }[] = [
 ];
 const DEFAULT_SIZE = 20;
 
-/** Only for engines that have a pooler. */
+/** Sets the mode and the size of connection pooling. It renders nothing for an engine without a pooler. */
 export function PoolingCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
   const client = useQueryClient();
   const admin = useMay('admin');
+  // Holds only the edited fields; the others follow the saved state. A request without a mode turns pooling off.
   const [draft, setDraft] = useState<{ mode?: Mode; size?: number | string }>({});
   const set = useMutation({
     mutationFn: (body: SetPooling) => ask(api.PUT('/api/v1/clusters/{id}/pooling', { params: { path: { id: c.name }, query: { project } }, body })),

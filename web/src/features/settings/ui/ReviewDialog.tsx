@@ -11,13 +11,15 @@ interface Props {
   project: string;
   cluster: string;
   changes: readonly Changed[];
+  /** The ETag of the settings that were edited. */
   tag?: string;
   onClose: () => void;
   onDone: () => void;
+  /** Called if somebody else has changed the settings, so that the caller loads them again. */
   onStale: () => void;
 }
 
-/** Old, new and what it takes, before anything is set. */
+/** Shows the old and the new value of each changed setting and whether it needs a restart, and applies the changes. */
 export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, onStale }: Props) {
   const settings = Object.fromEntries(changes.map((c) => [c.parameter.name, c.reset ? null : c.to]));
   const { data: plan, error } = useQuery(settingsPlanQuery(project, cluster, settings));

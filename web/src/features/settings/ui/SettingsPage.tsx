@@ -28,12 +28,12 @@ import { ReplicationCard } from './ReplicationCard';
 import { ReviewDialog } from './ReviewDialog';
 import classes from './SettingsPage.module.css';
 
-/** How is the engine tuned? */
+/** The page with a cluster's engine parameters, followed by the cards for extensions, replication, pooling, maintenance and safeguards. */
 export function SettingsPage() {
   const { project, cluster } = useParams({ from: '/shell/p/$project/clusters/$cluster/settings' });
   useTitle(cluster, 'Settings');
   const query = useQuery(settingsQuery(project, cluster));
-  const { data: it } = useQuery(clusterQuery(project, cluster));
+  const { data: loadedCluster } = useQuery(clusterQuery(project, cluster));
   if (query.isPending) return <Waiting />;
   if (!query.data) return <ErrorCard error={query.error} things="the settings" retry={() => void query.refetch()} />;
   return (
@@ -44,11 +44,11 @@ export function SettingsPage() {
         </Sentence>
       ))}
       <Editor project={project} cluster={cluster} {...query.data} reload={() => void query.refetch()} />
-      {it ? <ExtensionsCard key={`extensions ${it.id}`} project={project} cluster={it} /> : null}
-      {it ? <ReplicationCard key={it.id} project={project} cluster={it} /> : null}
-      {it ? <PoolingCard key={`pooling ${it.id}`} project={project} cluster={it} /> : null}
-      {it ? <MaintenanceCard key={`maintenance ${it.id}`} project={project} cluster={it} /> : null}
-      {it ? <SafeguardsCard project={project} cluster={it} /> : null}
+      {loadedCluster ? <ExtensionsCard key={`extensions ${loadedCluster.id}`} project={project} cluster={loadedCluster} /> : null}
+      {loadedCluster ? <ReplicationCard key={loadedCluster.id} project={project} cluster={loadedCluster} /> : null}
+      {loadedCluster ? <PoolingCard key={`pooling ${loadedCluster.id}`} project={project} cluster={loadedCluster} /> : null}
+      {loadedCluster ? <MaintenanceCard key={`maintenance ${loadedCluster.id}`} project={project} cluster={loadedCluster} /> : null}
+      {loadedCluster ? <SafeguardsCard project={project} cluster={loadedCluster} /> : null}
     </Stack>
   );
 }
@@ -62,13 +62,17 @@ interface Props {
   reload: () => void;
 }
 
-/** So many parameters are shown without a click. */
-const FEW = 12;
+/** With at most this many parameters, all groups start expanded. */
+const MAX_EXPANDED = 12;
 
+/**
+ * The searchable list of the parameters, in groups. Edits collect in a draft, in which `null` resets a parameter, until they are reviewed
+ * and applied.
+ */
 function Editor({ project, cluster, parameters, settings, tag, reload }: Props) {
   const [draft, setDraft] = useState<Readonly<Record<string, string | null>>>({});
   // A new filter forgets which groups were opened or closed.
-  const [{ text = '', only = false, toggled }, setView] = useState<{ text?: string; only?: boolean; toggled?: Record<string, boolean> }>({});
+  const [{ text = '', changedOnly = false, toggled }, setView] = useState<{ text?: string; changedOnly?: boolean; toggled?: Record<string, boolean> }>({});
   const [reviewing, setReviewing] = useState(false);
   const admin = useMay('admin');
   const changes = changed(parameters, settings, draft);
@@ -76,10 +80,11 @@ function Editor({ project, cluster, parameters, settings, tag, reload }: Props) 
   const restarts = changes.filter((c) => c.parameter.needs_restart).length;
   const guard = useLeaveGuard(reviewing ? 0 : changes.length);
   const isChanged = (p: Parameter) => p.name in settings || changes.some((c) => c.parameter === p);
-  const shown = parameters.filter((p) => matches(p, text) && (!only || isChanged(p)));
+  const shown = parameters.filter((p) => matches(p, text) && (!changedOnly || isChanged(p)));
   const groups = grouped(shown);
-  const isOpen = (title: string) => toggled?.[title] ?? (text.trim() !== '' || only || groups.length === 1 || parameters.length <= FEW);
+  const isOpen = (title: string) => toggled?.[title] ?? (text.trim() !== '' || changedOnly || groups.length === 1 || parameters.length <= MAX_EXPANDED);
   const summary = faults.length > 0 ? `${count(faults.length, 'field')} ${faults.length === 1 ? 'is' : 'are'} invalid` : `${count(changes.length, 'change')}${restarts > 0 ? `, ${restarts} ${restarts === 1 ? 'needs' : 'need'} a restart` : ''}`;
+  // Opens the review dialog, or else reveals and focuses the first invalid field. `flushSync` renders that field before it is focused.
   const review = () => {
     const [first] = faults;
     if (!first) return setReviewing(true);
@@ -91,8 +96,8 @@ function Editor({ project, cluster, parameters, settings, tag, reload }: Props) 
     <Stack gap="md">
       <Group justify="space-between" gap="sm" className={classes.bar}>
         <Group gap="sm">
-          <TextInput aria-label="Search parameters" placeholder="Search parameters" value={text} onChange={(e) => setView({ text: e.currentTarget.value, only })} w={240} />
-          <Switch label="Changed only" checked={only} onChange={(e) => setView({ text, only: e.currentTarget.checked })} />
+          <TextInput aria-label="Search parameters" placeholder="Search parameters" value={text} onChange={(e) => setView({ text: e.currentTarget.value, changedOnly })} w={240} />
+          <Switch label="Changed only" checked={changedOnly} onChange={(e) => setView({ text, changedOnly: e.currentTarget.checked })} />
         </Group>
         {changes.length > 0 ? (
           <Group gap="sm">
@@ -126,7 +131,7 @@ function Editor({ project, cluster, parameters, settings, tag, reload }: Props) 
             return (
               <div key={title}>
                 <h2 className={classes.title}>
-                  <UnstyledButton className={classes.group} aria-expanded={isOpen(title)} onClick={() => setView({ text, only, toggled: { ...toggled, [title]: !isOpen(title) } })}>
+                  <UnstyledButton className={classes.group} aria-expanded={isOpen(title)} onClick={() => setView({ text, changedOnly, toggled: { ...toggled, [title]: !isOpen(title) } })}>
                     <Chevron size={16} stroke={1.75} aria-hidden />
                     {title}
                     <span className={classes.dim}>

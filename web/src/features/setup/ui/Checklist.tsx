@@ -12,40 +12,41 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { isOpen, stepsOf, type Step } from '../model';
 import classes from './Checklist.module.css';
 
-/** What is left to set up, for who may do all of it. */
+/** The list of steps to set up a project. Only owners see it, because only they may do all steps. */
 export function Checklist({ project }: { project: string }) {
   return useMay('owner') ? <Steps project={project} /> : null;
 }
 
 function Steps({ project }: { project: string }) {
-  const hidden = usePreference('ready');
+  const hiddenInProjects = usePreference('ready');
   const clusters = useQuery(clustersQuery(project)).data?.items;
   const storages = useQuery(storagesQuery(project)).data?.items;
   const notifiers = useQuery(notifiersQuery(project)).data?.items;
   const { data } = useQuery(projectQuery(project));
   const steps = stepsOf({ clusters, storages, notifiers, project: data });
-  // Without a cluster it is the way to the first one, and cannot be hidden.
-  const first = clusters?.length === 0;
-  if (!isOpen(steps) || (hidden.includes(project) && !first)) return null;
+  // Without a cluster the list cannot be hidden, because it has the button that creates the first one.
+  const hasNoCluster = clusters?.length === 0;
+  if (!isOpen(steps) || (hiddenInProjects.includes(project) && !hasNoCluster)) return null;
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Set up" className={classes.card}>
       <Group justify="space-between" gap="sm">
         <h2 className={classes.title}>Set up</h2>
-        {first ? null : (
-          <Button variant="subtle" size="compact-sm" onClick={() => prefer({ ready: [...hidden, project] })}>
+        {hasNoCluster ? null : (
+          <Button variant="subtle" size="compact-sm" onClick={() => prefer({ ready: [...hiddenInProjects, project] })}>
             Hide
           </Button>
         )}
       </Group>
       <ol className={classes.steps}>
         {steps.map((s, n) => (
-          <Row key={s.title} project={project} step={s} number={n + 1} filled={first && n === 0} />
+          <Row key={s.title} project={project} step={s} number={n + 1} filled={hasNoCluster && n === 0} />
         ))}
       </ol>
     </Card>
   );
 }
 
+/** One step. `done` is undefined while its data loads, and the step then has no button. `filled` highlights the button. */
 function Row({ project, step: s, number, filled }: { project: string; step: Step; number: number; filled: boolean }) {
   const navigate = useNavigate();
   const go = () => void navigate({ to: `/p/$project/${s.path}`, params: { project }, search: s.path === 'clusters/new' ? {} : { open: true } });

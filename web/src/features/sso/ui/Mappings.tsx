@@ -19,6 +19,7 @@ const columns: Column<SsoMapping>[] = [
   { id: 'role', head: 'Role', cell: (m) => m.role ?? 'administrator' },
 ];
 
+/** Lists and edits which group of the identity provider gets which role in which project. */
 export function Mappings({ mappings, projects }: { mappings: SsoMapping[]; projects: string[] }) {
   const [adding, setAdding] = useState(false);
   const [removing, setRemoving] = useState<SsoMapping>();

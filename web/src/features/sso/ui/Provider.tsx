@@ -9,6 +9,7 @@ import { useRemoveProvider, useRequire } from '../queries';
 import { ProviderDialog } from './ProviderDialog';
 import { Section } from './Section';
 
+/** Shows the OpenID Connect provider, with buttons to edit it, remove it, and require single sign-on. */
 export function Provider({ sso }: { sso: Sso }) {
   const { provider, required } = sso;
   const [dialog, setDialog] = useState<'edit' | 'require' | 'remove'>();
@@ -57,7 +58,7 @@ export function Provider({ sso }: { sso: Sso }) {
 }
 
 function RequireDialog(props: { required: boolean; onClose: () => void }) {
-  // The settings are loaded again before the dialog closes, which must not turn its question around.
+  // Keeps the first value: the settings reload before the dialog closes, and the dialog would then ask the opposite question.
   const [required] = useState(props.required);
   const act = useRequire();
   const action = required ? 'Require single sign-on' : 'Accept passwords';
@@ -74,6 +75,7 @@ function RequireDialog(props: { required: boolean; onClose: () => void }) {
 
 function RemoveDialog({ name, onClose }: { name: string; onClose: () => void }) {
   const act = useRemoveProvider();
+  // The reload unmounts this dialog, after which callbacks of `mutate` do not run, so the promise closes it. `act.error` shows a failure.
   const remove = () => void act.mutateAsync(name).then(onClose, () => undefined);
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${name}`} action="Remove provider" typed={name} danger busy={act.isPending} error={act.error} onConfirm={remove}>

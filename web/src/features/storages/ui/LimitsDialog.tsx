@@ -8,13 +8,13 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { limitsBody, limitsDraft, limitsFaults, READ_BUDGET_HELP, takesBandwidth } from '../limits';
 import { useSetStorage } from '../queries';
 
-/** How much of a storage backups may take, so that others have the rest. */
+/** Sets the limits of a storage: its bandwidth, its concurrent backups and its read budget. */
 export function LimitsDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
   const [draft, setDraft] = useState(() => limitsDraft(storage));
   const act = useSetStorage(project, storage.name);
-  const wrong = limitsFaults(draft);
+  const fieldErrors = limitsFaults(draft);
   const problem = isProblem(act.error, 422) ? act.error : undefined;
-  const named = (field: string) => (problem?.field === field ? problem.detail : undefined);
+  const serverError = (field: string) => (problem?.field === field ? problem.detail : undefined);
   return (
     <ConfirmDialog
       opened
@@ -23,7 +23,7 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
       action="Set limits"
       busy={act.isPending}
       error={problem?.field && problem.field in draft ? undefined : act.error}
-      blocked={Object.keys(wrong).length > 0 ? 'Correct the marked field.' : undefined}
+      blocked={Object.keys(fieldErrors).length > 0 ? 'Correct the marked field.' : undefined}
       focus="action"
       onConfirm={() => act.mutate(limitsBody(draft, takesBandwidth(storage)), { onSuccess: onClose })}
     >
@@ -35,7 +35,7 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
           format={(rate) => `${Number(rate.toFixed(3))} MB/s`}
           value={draft.bandwidth}
           onChange={(bandwidth) => setDraft({ ...draft, bandwidth })}
-          error={wrong.bandwidth ?? named('bandwidth')}
+          error={fieldErrors.bandwidth ?? serverError('bandwidth')}
         />
       ) : null}
       <NumberInput
@@ -45,7 +45,7 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
         allowDecimal={false}
         value={draft.parallel}
         onChange={(parallel) => setDraft({ ...draft, parallel })}
-        error={wrong.parallel ?? named('parallel')}
+        error={fieldErrors.parallel ?? serverError('parallel')}
       />
       <NumberInput
         label="Read budget"
@@ -54,7 +54,7 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
         allowDecimal={false}
         value={draft.read_budget}
         onChange={(read_budget) => setDraft({ ...draft, read_budget })}
-        error={wrong.read_budget ?? named('read_budget')}
+        error={fieldErrors.read_budget ?? serverError('read_budget')}
       />
     </ConfirmDialog>
   );

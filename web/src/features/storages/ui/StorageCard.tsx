@@ -19,7 +19,7 @@ import { Traffic } from './Traffic';
 import { UnusedBy } from './UseForAll';
 import classes from './Storages.module.css';
 
-/** What is asked of a storage in a dialog of its own. */
+/** The actions in a storage's card for which the page opens a dialog or a form. */
 export type StorageAsk = 'use' | 'use-for-all' | 'limits' | 'offsite' | 'login' | 'rekey' | 'repair' | 'remove' | 'retire';
 
 const REKEYED = 'The encryption key was changed. New backups go to the storage that replaced this one; existing backups stay here until they expire.';
@@ -27,13 +27,14 @@ const REKEYED = 'The encryption key was changed. New backups go to the storage t
 interface Props {
   project: string;
   storage: Storage;
+  /** Whether to warn if this storage is not off-site. If no storage is, the page shows one warning instead. */
   warn: boolean;
   /** Whether the page already offers the storage to the clusters, above the cards. */
   isOffered: boolean;
   onAsk: (what: StorageAsk) => void;
 }
 
-/** One place, and what was found when it was looked at. */
+/** The card of a storage: its location, health, limits, space and traffic, and its actions. */
 export function StorageCard({ project, storage: s, warn, isOffered, onAsk }: Props) {
   const check = useCheckStorage(project, s.name);
   const admin = useMay('admin');
@@ -88,13 +89,14 @@ export function StorageCard({ project, storage: s, warn, isOffered, onAsk }: Pro
         {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? <Space free={space.free_bytes} total={space.total_bytes} /> : null}
         {s.last_check?.rows.some((row) => row.name === 'data') ? null : <Stored project={project} storage={s.name} />}
         <Traffic project={project} storage={s} />
-        {s.last_check ? <Doctor rows={s.last_check.rows} /> : null}
+        {s.last_check ? <CheckResults rows={s.last_check.rows} /> : null}
         <ActError error={check.error} />
       </Stack>
     </Card>
   );
 }
 
+/** Says whether the last health check passed, or names its first failure. */
 function Verdict({ storage: s }: { storage: Storage }) {
   const { last_check: last } = s;
   if (!last) return <Sentence tone="unknown">Not checked yet.</Sentence>;
@@ -113,7 +115,7 @@ function Verdict({ storage: s }: { storage: Storage }) {
   );
 }
 
-/** What lies in it, and the way to it. */
+/** Says how many backups the storage holds, with a link to them. */
 function Stored({ project, storage }: { project: string; storage: string }) {
   const { data } = useQuery(storedQuery(project));
   if (!data) return null;
@@ -131,10 +133,10 @@ function Stored({ project, storage }: { project: string; storage: string }) {
   );
 }
 
-/** What backups may take of it, where that is not all. */
+/** Shows the limits of bandwidth and concurrent backups, if any are set. */
 function Limits({ storage: s }: { storage: Storage }) {
-  const said = [s.bandwidth ? `${bytes(s.bandwidth)}/s` : null, s.parallel ? `${count(s.parallel, 'backup')} at a time` : null].filter((t) => t !== null);
-  return said.length > 0 ? <Text size="sm">At most {said.join(', ')}</Text> : null;
+  const limits = [s.bandwidth ? `${bytes(s.bandwidth)}/s` : null, s.parallel ? `${count(s.parallel, 'backup')} at a time` : null].filter((t) => t !== null);
+  return limits.length > 0 ? <Text size="sm">At most {limits.join(', ')}</Text> : null;
 }
 
 function Space({ free, total }: { free: number; total: number }) {
@@ -149,10 +151,10 @@ function Space({ free, total }: { free: number; total: number }) {
   );
 }
 
-/** Each check with its own result; what is only advice is told apart from trouble. */
-function Doctor({ rows }: { rows: readonly Check[] }) {
+/** Lists the results of the health check: failures, then warnings of optional checks, then the checks that passed. */
+function CheckResults({ rows }: { rows: readonly Check[] }) {
   const { failed, lacks } = weaknesses(rows);
-  const well = rows.filter((r) => r.ok);
+  const passed = rows.filter((r) => r.ok);
   return (
     <>
       <ul className={classes.doctor} aria-label="Failed checks">
@@ -161,9 +163,9 @@ function Doctor({ rows }: { rows: readonly Check[] }) {
         ))}
       </ul>
       <details open={failed.length > 0}>
-        <summary>{count(well.length, 'check')} passed</summary>
+        <summary>{count(passed.length, 'check')} passed</summary>
         <ul className={classes.doctor} aria-label="Checks that passed">
-          {well.map((row) => (
+          {passed.map((row) => (
             <Row key={row.name + row.detail} row={row} />
           ))}
         </ul>
@@ -173,7 +175,7 @@ function Doctor({ rows }: { rows: readonly Check[] }) {
 }
 
 function Row({ row }: { row: Check }) {
-  const way = row.ok || row.optional ? undefined : wayOut(row);
+  const advice = row.ok || row.optional ? undefined : wayOut(row);
   const Icon = row.ok ? IconCircleCheck : row.optional ? IconAlertTriangle : IconCircleX;
   const [ink, word] = row.ok ? ['good', 'Passed'] : row.optional ? ['warn', 'Warning'] : ['bad-text', 'Failed'];
   return (
@@ -182,7 +184,7 @@ function Row({ row }: { row: Check }) {
       <Group gap={4} style={{ minWidth: 0, flex: 1 }}>
         <span>
           {checkName(row.name)} <span className={classes.detail}><WithCommands text={row.detail} actions={row.actions} /></span>
-          {way ? <span className={classes.way}>{way}</span> : null}
+          {advice ? <span className={classes.way}>{advice}</span> : null}
         </span>
       </Group>
     </li>

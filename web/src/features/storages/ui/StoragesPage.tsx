@@ -36,18 +36,18 @@ const fields: Field<Storage>[] = [
   { id: 'location', head: 'Location', text: (s) => s.location },
 ];
 
-/** Will the places hold? */
+/** The page that lists the backup storages of a project. After a storage is added, it offers to use it for backups. */
 export function StoragesPage() {
   const { project } = useParams({ from: '/shell/p/$project/storages' });
   useTitle('Backup storage', project);
   const query = useQuery(storagesQuery(project));
   const [adding, setAdding] = useOpened();
-  const [asked, setAsked] = useState<{ what: StorageAsk; storage: Storage }>();
+  const [dialog, setDialog] = useState<{ what: StorageAsk; storage: Storage }>();
   /** The storage that is offered to schedules. */
   const [offered, setOffered] = useState<string>();
   /** The off-site storage that was just added. Its card may be below the fold. */
   const [newOffsite, setNewOffsite] = useState<Storage>();
-  const close = () => setAsked(undefined);
+  const close = () => setDialog(undefined);
   const added = (storage: Storage) => {
     setAdding(false);
     setNewOffsite(storage.offsite ? storage : undefined);
@@ -67,7 +67,7 @@ export function StoragesPage() {
             <EmptyState action={add}>No storages in {project}. Backups are saved in a storage. Add one to start making backups.</EmptyState>
           ) : (
             <Stack gap="md">
-              {newOffsite ? <UnusedBy project={project} storage={newOffsite.name} onUse={() => setAsked({ what: 'use-for-all', storage: newOffsite })} /> : null}
+              {newOffsite ? <UnusedBy project={project} storage={newOffsite.name} onUse={() => setDialog({ what: 'use-for-all', storage: newOffsite })} /> : null}
               {offered ? <UseStorage key={offered} project={project} storage={offered} onClose={() => setOffered(undefined)} /> : null}
               {items.every(isHere) ? (
                 <Sentence tone="warn" banner>
@@ -78,7 +78,7 @@ export function StoragesPage() {
                 {(shown) => (
                   <div className={classes.cards}>
                     {shown.map((s) => (
-                      <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} isOffered={s.id === newOffsite?.id} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setAsked({ what, storage: s }))} />
+                      <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} isOffered={s.id === newOffsite?.id} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setDialog({ what, storage: s }))} />
                     ))}
                   </div>
                 )}
@@ -88,14 +88,14 @@ export function StoragesPage() {
         }
       </Loaded>
       {adding ? <AddStorageDialog project={project} onClose={() => setAdding(false)} onAdded={added} /> : null}
-      {asked?.what === 'limits' ? <LimitsDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'offsite' ? <OffsiteDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'login' ? <LoginDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'repair' ? <RepairDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'rekey' ? <RekeyDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'remove' ? <RemoveStorageDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'retire' ? <RetireStorageDialog project={project} storage={asked.storage} onClose={close} /> : null}
-      {asked?.what === 'use-for-all' ? <UseForAllDialog project={project} storage={asked.storage.name} onClose={close} /> : null}
+      {dialog?.what === 'limits' ? <LimitsDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'offsite' ? <OffsiteDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'login' ? <LoginDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'repair' ? <RepairDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'rekey' ? <RekeyDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'remove' ? <RemoveStorageDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'retire' ? <RetireStorageDialog project={project} storage={dialog.storage} onClose={close} /> : null}
+      {dialog?.what === 'use-for-all' ? <UseForAllDialog project={project} storage={dialog.storage.name} onClose={close} /> : null}
     </>
   );
 }

@@ -17,7 +17,10 @@ interface Props {
   storage: string;
 }
 
-/** Existing clusters start no uploads by themselves, so an off-site storage names those that do not use it. */
+/**
+ * Names the clusters that do not use an off-site storage, with a button to change that. Existing clusters do not start using a new storage
+ * by themselves.
+ */
 export function UnusedBy({ project, storage, onUse }: Props & { onUse: () => void }) {
   const { data: clusters } = useQuery(clustersQuery(project));
   const { data: offsite } = useQuery(offsiteStoragesQuery(project));
@@ -38,6 +41,7 @@ export function UnusedBy({ project, storage, onUse }: Props & { onUse: () => voi
   );
 }
 
+/** Adds a storage to the chosen clusters and starts a backup of each. It then shows for which clusters that worked. */
 export function UseForAllDialog({ project, storage, onClose }: Props & { onClose: () => void }) {
   const query = useQuery(clustersQuery(project));
   const [skipped, setSkipped] = useState<readonly string[]>([]);

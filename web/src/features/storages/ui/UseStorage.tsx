@@ -12,23 +12,26 @@ import classes from './Storages.module.css';
 
 const idOf = (u: User) => `${u.kind} ${u.name}`;
 
-/** A storage does nothing until schedules use it: those that do not are offered here, with the backups there are. */
+/**
+ * Offers to add a storage to the schedules that do not use it, and to copy existing backups there. A `User` here is a cluster or a group
+ * with such schedules.
+ */
 export function UseStorage({ project, storage, onClose }: { project: string; storage: string; onClose: () => void }) {
   const { data: schedules, error: schedulesError } = useQuery(projectSchedulesQuery(project));
   const { data: stored, error: storedError } = useQuery(storedQuery(project));
-  const [left, setLeft] = useState<readonly string[]>([]);
-  const [copies, setCopies] = useState(true);
-  const use = useUseStorage(project, storage);
+  const [deselected, setDeselected] = useState<readonly string[]>([]);
+  const [copiesExisting, setCopiesExisting] = useState(true);
+  const act = useUseStorage(project, storage);
   const users = usersOf(storage, schedules?.items ?? []);
-  const chosen = users.filter((u) => !left.includes(idOf(u)));
+  const chosen = users.filter((u) => !deselected.includes(idOf(u)));
   const clusters = chosen.filter((u) => u.kind === 'clusters').map((u) => u.name);
   const missing = copyable(storage, clusters, stored?.backups ?? []);
   const existing = missing.slice(0, MOST_COPIES);
-  const limit = missing.length > existing.length || !stored?.whole ? `Only the newest ${existing.length} are copied. Older backups stay where they are; copy those that you need one by one.` : undefined;
+  const limitNote = missing.length > existing.length || !stored?.whole ? `Only the newest ${existing.length} are copied. Older backups stay where they are; copy those that you need one by one.` : undefined;
   if (!schedules || !stored) return <ActError error={schedulesError ?? storedError} />;
   // Without any schedule there is nothing to say.
   if (schedules.items.length === 0) return null;
-  if (users.length === 0 && !use.data) {
+  if (users.length === 0 && !act.data) {
     return (
       <Sentence tone="good" banner action={<Close onClose={onClose}>Close</Close>}>
         Every schedule already uses {storage}.
@@ -37,16 +40,16 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
   }
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label={`Use ${storage} for backups`}>
-      {use.data ? (
+      {act.data ? (
         <Sentence tone="good" action={<Close onClose={onClose}>Close</Close>}>
-          New backups of {use.data.names.join(', ')} also go to {storage}.{' '}
-          {use.data.copies > 0 ? (
+          New backups of {act.data.names.join(', ')} also go to {storage}.{' '}
+          {act.data.copies > 0 ? (
             <>
-              {count(use.data.copies, 'existing backup')} {use.data.copies === 1 ? 'is' : 'are'} being copied: see{' '}
+              {count(act.data.copies, 'existing backup')} {act.data.copies === 1 ? 'is' : 'are'} being copied: see{' '}
               <Link to="/p/$project/operations" params={{ project }}>
                 Operations
               </Link>
-              .{use.variables.isPartial ? ' Older backups are not copied.' : null}
+              .{act.variables.isPartial ? ' Older backups are not copied.' : null}
             </>
           ) : null}
         </Sentence>
@@ -58,15 +61,15 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
               <Checkbox
                 key={idOf(u)}
                 label={u.kind === 'groups' ? `${u.name} (group)` : u.name}
-                checked={!left.includes(idOf(u))}
-                onChange={(e) => setLeft(e.currentTarget.checked ? left.filter((id) => id !== idOf(u)) : [...left, idOf(u)])}
+                checked={!deselected.includes(idOf(u))}
+                onChange={(e) => setDeselected(e.currentTarget.checked ? deselected.filter((id) => id !== idOf(u)) : [...deselected, idOf(u)])}
               />
             ))}
           </Group>
-          {existing.length > 0 ? <Checkbox label={`Copy existing backups too (${existing.length})`} description={limit} checked={copies} onChange={(e) => setCopies(e.currentTarget.checked)} /> : null}
-          <ActError error={use.error} />
+          {existing.length > 0 ? <Checkbox label={`Copy existing backups too (${existing.length})`} description={limitNote} checked={copiesExisting} onChange={(e) => setCopiesExisting(e.currentTarget.checked)} /> : null}
+          <ActError error={act.error} />
           <Group gap="sm">
-            <ActButton needs="admin" blocked={chosen.length === 0 && 'Choose at least one cluster or group.'} loading={use.isPending} onClick={() => use.mutate({ users: chosen, backups: copies ? existing : [], isPartial: Boolean(limit) })}>
+            <ActButton needs="admin" blocked={chosen.length === 0 && 'Choose at least one cluster or group.'} loading={act.isPending} onClick={() => act.mutate({ users: chosen, backups: copiesExisting ? existing : [], isPartial: Boolean(limitNote) })}>
               Use {storage}
             </ActButton>
             <Close onClose={onClose}>Not now</Close>

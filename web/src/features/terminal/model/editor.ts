@@ -1,11 +1,16 @@
 import { clean, widthOf } from './width';
 
-/** What came of keys. */
+/** What the typed keys ask the caller to do: send a line, cancel the statement, end the session or clear the screen. */
 export type Asked = { type: 'line'; text: string } | { type: 'cancel' } | { type: 'end' } | { type: 'clear' };
 
+/** How many lines the history keeps. */
 const HISTORY = 500;
 
-/** Keys that are more than one character, as terminals send them. */
+const CTRL_C = '\u0003';
+const CTRL_D = '\u0004';
+const CTRL_L = '\u000c';
+
+/** The editing keys by what a terminal sends for them: escape sequences, and control characters as in Emacs, such as Ctrl+A. */
 const KEYS: Record<string, Move> = {
   '\u001b[A': 'up',
   '\u001bOA': 'up',
@@ -43,25 +48,30 @@ const KEYS: Record<string, Move> = {
 
 type Move = 'up' | 'down' | 'left' | 'right' | 'wordLeft' | 'wordRight' | 'home' | 'end' | 'delete' | 'back' | 'killWord' | 'killLine' | 'killRest';
 
-/** An escape: a control sequence, a shifted one, or one with a single character. */
+/** Matches an escape sequence at the start of a text: `ESC [ …`, `ESC O` with a character, or `ESC` with at most one character. */
 // oxlint-disable-next-line no-control-regex
 const ESCAPE = /^\u001b(?:\[[0-9;?]*[ -/]*[@-~]|O.|.)?/u;
 
 /**
- * The line that is typed. It knows nothing of a screen: keys go in as a terminal sends them, and `draw`
- * says how the line looks by now. What was typed before is kept here, and gone with the page.
+ * Edits the input line of the console, like readline. It does not touch the screen: it takes keys as a terminal sends them, and `draw`
+ * returns the text to write. Its history is kept only in memory.
  */
 export class LineEditor {
+  /** The line, as code points. */
   private text: string[] = [];
+  /** The index of the cursor in `text`. */
   private at = 0;
   private prompt = '';
   /** The row of the cursor below the prompt's first one, as it was drawn last. */
   private row = 0;
   private readonly history: string[] = [];
+  /** How many lines back in the history the user is; 0 is the new line. */
   private back = 0;
+  /** The new line, saved while the user looks through the history. */
   private draft = '';
+  /** True while there is no prompt: before the first one, and while a statement runs. */
   private busy = true;
-  /** Typed while a statement runs; it is taken when it has ended. It has no limit, as a script must not lose a part. */
+  /** Input that arrived while busy, which is processed at the next prompt. It has no size limit, so that a pasted script loses nothing. */
   private ahead = '';
 
   get isBusy(): boolean {
@@ -76,9 +86,9 @@ export class LineEditor {
     return this.text.join('');
   }
 
-  /** A line may be typed. What was typed ahead of it is taken now. */
+  /** Starts a line with the server's prompt, and processes the input that was typed ahead. */
   ask(prompt: string): Asked[] {
-    // One that comes while somebody types already changes nothing of that.
+    // A prompt that arrives while the user is typing keeps the line.
     if (this.busy) this.reset();
     this.prompt = clean(prompt);
     this.busy = false;
@@ -87,20 +97,23 @@ export class LineEditor {
     return ahead === '' ? [] : this.keys(ahead);
   }
 
-  /** What was typed ahead is forgotten: what it built on went wrong. How many lines those were. */
+  /** Discards the input that was typed ahead, for example after an error, and returns how many complete lines it had. */
   forget(): number {
     const lines = this.ahead.split(/\r\n|\r|\n/).length - 1;
     this.ahead = '';
     return lines;
   }
 
-  /** Keys, or what was pasted. */
+  /**
+   * Processes typed or pasted input. While busy, input is saved for the next prompt, unless it contains Ctrl+C, which discards it and
+   * cancels.
+   */
   keys(data: string): Asked[] {
     const asked: Asked[] = [];
     let rest = data;
     while (rest !== '') {
       if (this.busy) {
-        if (rest.includes('\u0003')) {
+        if (rest.includes(CTRL_C)) {
           this.ahead = '';
           asked.push({ type: 'cancel' });
         } else {
@@ -108,13 +121,14 @@ export class LineEditor {
         }
         return asked;
       }
-      const [taken, came] = this.key(rest);
-      rest = rest.slice(taken);
-      if (came) asked.push(came);
+      const [consumed, request] = this.key(rest);
+      rest = rest.slice(consumed);
+      if (request) asked.push(request);
     }
     return asked;
   }
 
+  /** Processes the first key of `rest`. Returns how many UTF-16 units it consumed, and what it asks for, if anything. */
   private key(rest: string): [number, Asked?] {
     const escape = ESCAPE.exec(rest)?.[0];
     if (escape !== undefined) {
@@ -132,16 +146,16 @@ export class LineEditor {
       case '\r':
       case '\n':
         return [rest.startsWith('\r\n') ? 2 : 1, this.enter()];
-      case '\u0003':
+      case CTRL_C:
         this.text = [];
         this.at = 0;
         this.busy = true;
         return [1, { type: 'cancel' }];
-      case '\u0004':
+      case CTRL_D:
         if (this.text.length === 0) return [1, { type: 'end' }];
         this.move('delete');
         return [1];
-      case '\u000c':
+      case CTRL_L:
         return [1, { type: 'clear' }];
       default:
         // Tabs and direction marks can be part of a value, so they are sent as they came.
@@ -218,7 +232,7 @@ export class LineEditor {
     return at;
   }
 
-  /** One line further back, or forward again to what was being typed. */
+  /** Shows the next older (1) or newer (-1) line of the history. After the newest comes the line that was being typed. */
   private recall(by: 1 | -1) {
     const to = this.back + by;
     if (to < 0 || to > this.history.length) return;
@@ -234,24 +248,24 @@ export class LineEditor {
     this.draft = '';
   }
 
-  /** One character on the screen for each of the line. */
+  /** Returns the prompt and the line as they are displayed, with exactly one character for each character of the line. */
   private shown(): string[] {
     return [...this.prompt, ...this.text.map((character) => (character === '\t' ? ' ' : clean(character)))];
   }
 
-  /** Draws the line anew from its first row on; the cursor ends where the next character goes. */
+  /** Returns the terminal output that redraws the line from its first row and places the cursor. */
   draw(columns: number): string {
     const shown = this.shown();
     const end = placeOf(shown, columns);
     const cursor = placeOf(shown.slice(0, this.prompt.length === 0 ? this.at : [...this.prompt].length + this.at), columns);
     // At the edge a terminal waits for one more character before it goes on to the next row.
-    const over = end.column === 0 && end.row > 0 ? '\r\n' : '';
-    const out = `${up(this.row)}\r\u001b[J${shown.join('')}${over}${up(end.row - cursor.row)}\r${right(cursor.column)}`;
+    const wrap = end.column === 0 && end.row > 0 ? '\r\n' : '';
+    const out = `${up(this.row)}\r\u001b[J${shown.join('')}${wrap}${up(end.row - cursor.row)}\r${right(cursor.column)}`;
     this.row = cursor.row;
     return out;
   }
 
-  /** Goes to where output may begin: below the line, however many rows it has. */
+  /** Returns the terminal output that moves the cursor below the line, where a statement's output begins. */
   leave(columns: number): string {
     const end = placeOf(this.shown(), columns);
     const out = `${down(end.row - this.row)}\r\n`;
@@ -264,7 +278,7 @@ const up = (rows: number) => (rows > 0 ? `\u001b[${rows}A` : '');
 const down = (rows: number) => (rows > 0 ? `\u001b[${rows}B` : '');
 const right = (columns: number) => (columns > 0 ? `\u001b[${columns}C` : '');
 
-/** Where the next character goes after these. */
+/** Returns the position after these characters, in a terminal that is `columns` wide. */
 function placeOf(characters: readonly string[], columns: number): { row: number; column: number } {
   let [row, column] = [0, 0];
   for (const character of characters) {

@@ -5,17 +5,20 @@ import type { Ended } from './words';
 
 const PROTOCOL = 'mainstay.terminal.v1';
 
+/** The node and the database that a console connects to. */
 export interface Place {
   project: string;
   cluster: string;
   node: string;
-  /** Without it, the one in the cluster's connection URL. */
+  /** Without it, the console uses the database in the cluster's connection URL. */
   database?: string;
 }
 
-interface Ears {
+/** The callbacks of a connection. */
+interface Listeners {
+  /** Called for each message of the server, except the one that ends the session. */
   said: (said: ConsoleSaid) => void;
-  /** Once, whatever way it ended. */
+  /** Called exactly once, however the session ends. */
   ended: (ended: Ended) => void;
 }
 
@@ -24,7 +27,10 @@ function address({ project, cluster, node, database }: Place): string {
   return `${location.origin.replace(/^http/, 'ws')}${path}?project=${encodeURIComponent(project)}&confirm=true${database ? `&database=${encodeURIComponent(database)}` : ''}`;
 }
 
-/** A browser does not say why a WebSocket was refused. The same address, asked plainly, does. */
+/**
+ * Finds out why the WebSocket was refused, which a browser does not tell, by requesting the same address over plain HTTP. The error
+ * `not_a_websocket` means that the server has no other objection.
+ */
 async function reasonOf({ project, cluster, node, database }: Place): Promise<Ended> {
   try {
     await api.GET('/api/v1/clusters/{id}/nodes/{node}/terminal', { params: { path: { id: cluster, node }, query: { project, database } } });
@@ -35,25 +41,27 @@ async function reasonOf({ project, cluster, node, database }: Place): Promise<En
   return { code: 'lost', reason: 'Could not open the console. Try again.' };
 }
 
-/** One terminal over one WebSocket. */
+/** The WebSocket connection of one console session. */
 export class Link {
   private readonly socket: WebSocket;
-  private over = false;
+  private hasEnded = false;
+  /** Whether the server has sent a message. A socket that closes before that was refused. */
   private opened = false;
 
-  private readonly ears: Ears;
+  private readonly listeners: Listeners;
 
-  constructor(place: Place, ears: Ears) {
-    this.ears = ears;
+  constructor(place: Place, listeners: Listeners) {
+    this.listeners = listeners;
     this.socket = new WebSocket(address(place), PROTOCOL);
-    this.socket.addEventListener('message', (event) => this.heard(String(event.data)));
+    this.socket.addEventListener('message', (event) => this.receive(String(event.data)));
     this.socket.addEventListener('close', () => {
-      if (this.over) return;
+      if (this.hasEnded) return;
       if (this.opened) this.end({ code: 'lost', reason: 'The connection to Mainstay was lost. The result of a statement that was still running is unknown. An open transaction was rolled back.' });
       else void reasonOf(place).then((ended) => this.end(ended));
     });
   }
 
+  /** Sends a message, or drops it if the socket is not open. */
   tell(asked: ConsoleAsked) {
     if (this.socket.readyState === WebSocket.OPEN) this.socket.send(JSON.stringify(asked));
   }
@@ -62,17 +70,17 @@ export class Link {
     this.end({ code: 'closed', reason: 'Session ended.' });
   }
 
-  private heard(data: string) {
+  private receive(data: string) {
     const said = JSON.parse(data) as ConsoleSaid;
     this.opened = true;
     if (said.type === 'ended') this.end(said);
-    else if (!this.over) this.ears.said(said);
+    else if (!this.hasEnded) this.listeners.said(said);
   }
 
   private end(ended: Ended) {
-    if (this.over) return;
-    this.over = true;
-    this.ears.ended(ended);
+    if (this.hasEnded) return;
+    this.hasEnded = true;
+    this.listeners.ended(ended);
     this.socket.close();
   }
 }

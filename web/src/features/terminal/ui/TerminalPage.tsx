@@ -22,9 +22,10 @@ import { useConsole, type State } from './useConsole';
 import classes from './TerminalPage.module.css';
 
 const ROUTE = '/shell/p/$project/clusters/$cluster/terminal';
+/** The font sizes to choose from, in px. */
 const SIZES = [11, 12, 13, 14, 16, 18, 20];
 
-/** Talk to the engine. */
+/** The page with a database console for one node of a cluster. It needs the admin role. */
 export function TerminalPage() {
   const { project, cluster: name } = useParams({ from: ROUTE });
   useTitle(name, 'Terminal');
@@ -33,31 +34,33 @@ export function TerminalPage() {
   const admin = useMay('admin');
   if (!cluster) return <Waiting />;
   if (!admin) return <EmptyState>The terminal requires the admin role. Your role is {role}.</EmptyState>;
-  return <Desk project={project} cluster={cluster} />;
+  return <ConsolePanel project={project} cluster={cluster} />;
 }
 
-function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
+/** The console with its toolbar. The node and the database are kept in the URL, and cannot be changed during a session. */
+function ConsolePanel({ project, cluster }: { project: string; cluster: Cluster }) {
   const search = useSearch({ from: ROUTE });
   const navigate = useNavigate();
   const [size, setSize] = useState(13);
-  const last = useRef<HTMLDivElement>(null);
-  const leave = useCallback(() => last.current?.querySelector('button')?.focus(), []);
+  const sessionButton = useRef<HTMLDivElement>(null);
+  // Moves the focus out of the terminal, to the button that opens or ends the session.
+  const focusSessionButton = useCallback(() => sessionButton.current?.querySelector('button')?.focus(), []);
   const host = useRef<HTMLDivElement>(null);
-  const shell = useConsole(host, size, leave);
+  const shell = useConsole(host, size, focusSessionButton);
   const { state } = shell;
   const guard = useLeaveQuestion(shell.hasUnsentLines, 'Some of the pasted lines have not run yet. If you leave, they will not run.');
   // A promotion changes the default node, but not that of an open session.
   const node = nodeOf(cluster, state.is === 'open' ? state.opened.node : search.node);
   const open = () => node && shell.open({ project, cluster: cluster.name, node: node.name, database: search.database });
   const isOpen = state.is === 'open' || state.is === 'opening';
-  // Who ended it by hand goes on where it is opened again.
+  // If the focus is lost when the session ends, it goes to the button that opens the console again.
   useEffect(() => {
-    if (state.is === 'ended' && document.activeElement === document.body) leave();
-  }, [state.is, leave]);
+    if (state.is === 'ended' && document.activeElement === document.body) focusSessionButton();
+  }, [state.is, focusSessionButton]);
   const choose = (part: TerminalSearch) => void navigate({ to: '.', search: { ...search, ...part }, replace: true });
   const hasDatabases = useEngine(project, cluster)?.capabilities.includes('databases') ?? false;
   const { data: databases = [] } = useQuery({ ...databasesQuery(project, cluster.name), enabled: hasDatabases && ['running', 'degraded'].includes(cluster.status), staleTime: 'static' });
-  const names = [...new Set([...databases.map((d) => d.name), ...(search.database ? [search.database] : [])])];
+  const databaseNames = [...new Set([...databases.map((d) => d.name), ...(search.database ? [search.database] : [])])];
   return (
     <Stack gap="sm">
       <div className={classes.bar}>
@@ -68,15 +71,15 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
           data={cluster.nodes.map((n) => ({ value: n.name, label: `${n.name} · ${n.role === 'primary' ? 'primary, read-write' : n.role}` }))}
           onChange={(e) => choose({ node: e.currentTarget.value })}
         />
-        {names.length > 1 || search.database ? (
-          <NativeSelect aria-label="Database" maw="100%" value={search.database ?? databases.find((d) => d.default)?.name} disabled={isOpen} data={names} onChange={(e) => choose({ database: e.currentTarget.value })} />
+        {databaseNames.length > 1 || search.database ? (
+          <NativeSelect aria-label="Database" maw="100%" value={search.database ?? databases.find((d) => d.default)?.name} disabled={isOpen} data={databaseNames} onChange={(e) => choose({ database: e.currentTarget.value })} />
         ) : null}
         <div className={classes.state}>
-          <Standing state={state} />
+          <SessionStatus state={state} />
         </div>
         {state.is === 'closed' ? null : (
           <>
-            <Size size={size} to={setSize} />
+            <FontSizeButtons size={size} to={setSize} />
             <Button variant="default" onClick={shell.copy}>
               Copy all
             </Button>
@@ -85,7 +88,7 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
             </Button>
           </>
         )}
-        <div ref={last}>
+        <div ref={sessionButton}>
           {isOpen ? (
             <Button variant="default" onClick={shell.close}>
               End session
@@ -97,7 +100,7 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
           )}
         </div>
       </div>
-      <News state={state} node={node?.name} />
+      <EndNotice state={state} node={node?.name} />
       <div ref={host} className={classes.screen} data-empty={state.is === 'closed' || undefined} data-testid="terminal-screen" />
       {state.is === 'open' ? <TouchKeys press={shell.keys} /> : null}
       <Footer state={state} />
@@ -106,7 +109,7 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
   );
 }
 
-function Size({ size, to }: { size: number; to: (size: number) => void }) {
+function FontSizeButtons({ size, to }: { size: number; to: (size: number) => void }) {
   const at = SIZES.indexOf(size);
   const icon = { size: 16, stroke: 1.75 };
   const step = (by: number) => to(SIZES[at + by] ?? size);
@@ -122,7 +125,8 @@ function Size({ size, to }: { size: number; to: (size: number) => void }) {
   );
 }
 
-function Standing({ state }: { state: State }) {
+/** Says to which node the session is connected, and whether it is read-only or in a transaction. */
+function SessionStatus({ state }: { state: State }) {
   if (state.is === 'opening') return <>Opening…</>;
   if (state.is !== 'open') return null;
   return (
@@ -134,13 +138,13 @@ function Standing({ state }: { state: State }) {
   );
 }
 
-/** How it ended; and, where the server was gone, that it is there again. */
-function News({ state, node }: { state: State; node: string | undefined }) {
+/** Says why the session has ended, and after a lost connection whether the console can be opened again. */
+function EndNotice({ state, node }: { state: State; node: string | undefined }) {
   const { link } = useConnection();
   if (state.is !== 'ended') return null;
-  const away = ['lost', 'server_stops'].includes(state.ended.code);
-  if (away && link === 'offline') return <Sentence tone="unknown">{endSentence(state.ended)} You can open the console again when Mainstay responds.</Sentence>;
-  if (away) return <Sentence tone="warn">{endSentence(state.ended)} Open the console again to continue{node ? ` on ${node}` : ''}.</Sentence>;
+  const lostServer = ['lost', 'server_stops'].includes(state.ended.code);
+  if (lostServer && link === 'offline') return <Sentence tone="unknown">{endSentence(state.ended)} You can open the console again when Mainstay responds.</Sentence>;
+  if (lostServer) return <Sentence tone="warn">{endSentence(state.ended)} Open the console again to continue{node ? ` on ${node}` : ''}.</Sentence>;
   const tone = state.ended.code === 'closed' || state.ended.code === 'idle' ? 'idle' : 'warn';
   return <Sentence tone={tone}>{endSentence(state.ended)}</Sentence>;
 }

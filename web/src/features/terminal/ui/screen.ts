@@ -2,16 +2,17 @@ import { FitAddon } from '@xterm/addon-fit';
 import { Terminal, type ITheme } from '@xterm/xterm';
 import '@xterm/xterm/css/xterm.css';
 
-/** What of a console is kept to be scrolled back to. */
+/** How many lines the terminal keeps for scrolling back. */
 const SCROLLBACK = 5000;
 
 export interface Looks {
   fontSize: number;
   screenReader: boolean;
+  /** The user prefers reduced motion, so the cursor does not blink. */
   still: boolean;
 }
 
-/** Colours of the page, by the variables it has now. */
+/** Builds the terminal's colours from the current CSS variables of the page. */
 function themeOf(): ITheme {
   const style = getComputedStyle(document.documentElement);
   const of = (name: string) => style.getPropertyValue(`--ms-${name}`).trim();
@@ -35,13 +36,14 @@ function themeOf(): ITheme {
   };
 }
 
-/** The terminal that is seen. It is loaded when one is opened, not with the page. */
+/** Wraps the xterm.js terminal. This module is loaded only when a console is opened. */
 export class Screen {
   private readonly term: Terminal;
   private readonly fitting = new FitAddon();
   private readonly watcher: ResizeObserver;
 
-  constructor(host: HTMLElement, name: string, looks: Looks, keys: (data: string) => void, leave: () => void) {
+  /** `name` is the label for screen readers. `onInput` gets typed and pasted text, and `onLeave` is called for the F6 key. */
+  constructor(host: HTMLElement, name: string, looks: Looks, onInput: (data: string) => void, onLeave: () => void) {
     this.term = new Terminal({
       convertEol: false,
       cursorBlink: !looks.still,
@@ -57,12 +59,12 @@ export class Screen {
     this.term.loadAddon(this.fitting);
     this.term.open(host);
     this.name(name);
-    this.term.onData(keys);
+    this.term.onData(onInput);
     this.term.attachCustomKeyEventHandler((event) => {
       if (event.key !== 'F6') return true;
       if (event.type === 'keydown') {
         event.preventDefault();
-        leave();
+        onLeave();
       }
       return false;
     });
@@ -75,6 +77,7 @@ export class Screen {
     return this.term.cols;
   }
 
+  /** Sets the label for screen readers. */
   name(name: string) {
     this.term.textarea?.setAttribute('aria-label', name);
   }
@@ -87,7 +90,7 @@ export class Screen {
     if (lines.length > 0) this.term.write(`${lines.join('\r\n')}\r\n`);
   }
 
-  /** All but the line that is typed. */
+  /** Clears everything except the line that is being typed. */
   clear() {
     this.term.clear();
   }
@@ -96,6 +99,7 @@ export class Screen {
     this.term.focus();
   }
 
+  /** Returns all text, including the scrollback. This clears the user's selection. */
   text(): string {
     this.term.selectAll();
     const all = this.term.getSelection();
@@ -103,6 +107,7 @@ export class Screen {
     return all.trimEnd();
   }
 
+  /** Applies new appearance settings and the current colours of the page. */
   look(looks: Looks) {
     this.term.options.theme = themeOf();
     this.term.options.fontSize = looks.fontSize;

@@ -22,34 +22,40 @@ export interface Console {
   close: () => void;
   clear: () => void;
   copy: () => void;
+  /** Processes input as if it was typed into the terminal. */
   keys: (data: string) => void;
   /** Whether pasted lines still wait for their turn. */
   hasUnsentLines: () => boolean;
 }
 
-/** One console at a time, and the screen that shows it. The screen stays when the console has ended. */
+/**
+ * Runs one console session at a time in the element `host`. It connects four parts: the `Screen` (xterm.js), the `LineEditor` (input), the
+ * `Link` (WebSocket) and the `Paper` (output renderer). `leave` is called when the user presses F6. The screen keeps its text after the
+ * session has ended.
+ */
 export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: number, leave: () => void): Console {
   const [state, setState] = useState<State>({ is: 'closed' });
   const parts = useRef<{ screen?: Screen; link?: Link; editor: LineEditor; paper: Paper }>({ editor: new LineEditor(), paper: new Paper() });
-  const leaving = useRef(leave);
+  // The screen outlives renders, so it gets the latest callback and appearance through refs.
+  const latestLeave = useRef(leave);
   const looks = useLooks(fontSize);
-  const looking = useRef(looks);
+  const latestLooks = useRef(looks);
 
   useEffect(() => {
-    leaving.current = leave;
+    latestLeave.current = leave;
   });
   useEffect(() => {
-    looking.current = looks;
-    // The page's variables change with the next frame.
+    latestLooks.current = looks;
+    // The page's CSS variables get their new colours only in the next frame.
     const frame = requestAnimationFrame(() => parts.current.screen?.look(looks));
     return () => cancelAnimationFrame(frame);
   }, [looks]);
   useEffect(() => {
-    const all = parts.current;
+    const session = parts.current;
     return () => {
-      all.link?.close();
-      all.screen?.dispose();
-      all.link = all.screen = undefined;
+      session.link?.close();
+      session.screen?.dispose();
+      session.link = session.screen = undefined;
     };
   }, []);
 
@@ -58,17 +64,18 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
     if (screen && !editor.isBusy) screen.write(editor.draw(screen.columns));
   }, []);
 
-  const ask = useCallback(
-    (asked: readonly Asked[]) => {
+  // Carries out what the editor asks for, and then redraws the input line.
+  const perform = useCallback(
+    (requests: readonly Asked[]) => {
       const { screen, link, editor } = parts.current;
       if (!screen || !link) return;
-      for (const one of asked) {
-        if (one.type === 'line') link.tell({ type: 'line', text: one.text });
-        else if (one.type === 'cancel') link.tell({ type: 'cancel' });
-        else if (one.type === 'clear') screen.clear();
+      for (const request of requests) {
+        if (request.type === 'line') link.tell({ type: 'line', text: request.text });
+        else if (request.type === 'cancel') link.tell({ type: 'cancel' });
+        else if (request.type === 'clear') screen.clear();
         else link.close();
-        if (one.type === 'line') screen.write(editor.leave(screen.columns));
-        if (one.type === 'cancel') screen.write('^C\r\n');
+        if (request.type === 'line') screen.write(editor.leave(screen.columns));
+        if (request.type === 'cancel') screen.write('^C\r\n');
       }
       draw();
     },
@@ -79,66 +86,68 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
     (data: string) => {
       const { screen, editor, link } = parts.current;
       if (!screen || !link) return;
-      // The line is drawn as it was typed, before it goes.
-      const before = editor.isBusy;
-      const asked = editor.keys(data);
-      if (!before && editor.isBusy && asked.some((a) => a.type === 'line')) screen.write(editor.draw(screen.columns));
-      ask(asked);
+      // A line that ends in this input, such as a pasted one, is drawn before it is sent.
+      const wasBusy = editor.isBusy;
+      const requests = editor.keys(data);
+      if (!wasBusy && editor.isBusy && requests.some((a) => a.type === 'line')) screen.write(editor.draw(screen.columns));
+      perform(requests);
     },
-    [ask],
+    [perform],
   );
 
-  const said = useCallback(
-    (place: Place, one: ConsoleSaid) => {
+  // Handles a message of the server.
+  const handleMessage = useCallback(
+    (place: Place, message: ConsoleSaid) => {
       const { screen, editor, paper } = parts.current;
       if (!screen) return;
-      if (one.type === 'opened') {
+      if (message.type === 'opened') {
         screen.name(`Console of ${place.node}. Press F6 to leave the console.`);
-        screen.lines(greeting(one));
-        setState({ is: 'open', opened: one, since: Date.now(), inTransaction: false });
+        screen.lines(greeting(message));
+        setState({ is: 'open', opened: message, since: Date.now(), inTransaction: false });
         say(`The console of ${place.node} is open`);
         screen.focus();
         return;
       }
-      if (one.type === 'prompt') {
-        const { in_transaction: inTransaction } = one;
+      if (message.type === 'prompt') {
+        const { in_transaction: inTransaction } = message;
         setState((now) => (now.is === 'open' && now.inTransaction !== inTransaction ? { ...now, inTransaction } : now));
-        const ahead = editor.ask(one.text);
+        const ahead = editor.ask(message.text);
         if (ahead.some((a) => a.type === 'line')) screen.write(editor.draw(screen.columns));
-        ask(ahead);
+        perform(ahead);
         return;
       }
-      screen.lines(paper.of(one));
-      if (one.type === 'error') reportUnsent(editor, screen);
+      screen.lines(paper.of(message));
+      if (message.type === 'error') reportUnsent(editor, screen);
     },
-    [ask],
+    [perform],
   );
 
+  // Loads the terminal's code, replaces all parts of an earlier session, and connects.
   const open = useCallback(
     (place: Place) => {
       setState({ is: 'opening' });
       const lost = () => setState({ is: 'ended', ended: { code: 'lost', reason: 'Mainstay is not responding. Databases keep running.' } });
       import('./screen').then(({ Screen }) => {
-        const all = parts.current;
+        const session = parts.current;
         if (!host.current) return;
-        all.link?.close();
-        all.screen?.dispose();
-        all.editor = new LineEditor();
-        all.paper = new Paper();
-        all.screen = new Screen(host.current, `Console of ${place.node}`, looking.current, keys, () => leaving.current());
-        all.link = new Link(place, {
-          said: (one) => said(place, one),
+        session.link?.close();
+        session.screen?.dispose();
+        session.editor = new LineEditor();
+        session.paper = new Paper();
+        session.screen = new Screen(host.current, `Console of ${place.node}`, latestLooks.current, keys, () => latestLeave.current());
+        session.link = new Link(place, {
+          said: (message) => handleMessage(place, message),
           ended: (ended) => {
-            all.link = undefined;
-            all.screen?.write('\r\n');
-            reportUnsent(all.editor, all.screen);
+            session.link = undefined;
+            session.screen?.write('\r\n');
+            reportUnsent(session.editor, session.screen);
             setState({ is: 'ended', ended });
             say(endSentence(ended), 'assertive');
           },
         });
       }, lost);
     },
-    [host, keys, said],
+    [host, keys, handleMessage],
   );
 
   const close = useCallback(() => parts.current.link?.close(), []);
@@ -158,11 +167,13 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
   return { state, open, close, clear, copy, keys, hasUnsentLines };
 }
 
+/** Discards the lines that were typed ahead, and says on the screen how many there were. */
 function reportUnsent(editor: LineEditor, screen: Screen | undefined) {
   const forgotten = editor.forget();
   if (forgotten > 0) screen?.lines([`${forgotten} more ${forgotten === 1 ? 'line was' : 'lines were'} not sent.`]);
 }
 
+/** Returns the appearance settings as an object that stays the same until one of them, or the colour scheme, changes. */
 function useLooks(fontSize: number): Looks {
   const scheme = useComputedColorScheme('light');
   const screenReader = usePreference('screenReader');

@@ -20,7 +20,10 @@ import { tokensQuery, useRevokeToken } from '../queries';
 import { CreateTokenDialog } from './CreateTokenDialog';
 import { LimitsDialog } from './LimitsDialog';
 
-/** What programs sign in with. */
+/**
+ * The page that lists, creates and revokes the API tokens of a project. A token with `copies` works only on masked copies of one cluster,
+ * within those limits.
+ */
 export function TokensPage() {
   const { project } = useParams({ from: '/shell/p/$project/tokens' });
   useTitle('Tokens', project);
@@ -28,14 +31,14 @@ export function TokensPage() {
   const query = useQuery(tokensQuery(project));
   const [creating, setCreating] = useState(false);
   const [revoking, setRevoking] = useState<Token>();
-  const [shown, setShown] = useState<Token>();
+  const [showingLimits, setShowingLimits] = useState<Token>();
   const create = (
     <ActButton needs="owner" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setCreating(true)}>
       Create token
     </ActButton>
   );
   const menu = (t: Token): MenuItem[] => [
-    ...(t.copies ? [{ label: 'Show limits', onClick: () => setShown(t) }] : []),
+    ...(t.copies ? [{ label: 'Show limits', onClick: () => setShowingLimits(t) }] : []),
     { label: 'Revoke…', danger: true, blocked: t.revoked_at ? 'This token is already revoked.' : undefined, onClick: () => setRevoking(t) },
   ];
   return (
@@ -70,7 +73,7 @@ export function TokensPage() {
         }
       </Loaded>
       {creating ? <CreateTokenDialog project={project} onClose={() => setCreating(false)} /> : null}
-      {shown?.copies ? <LimitsDialog name={shown.name} limits={shown.copies} onClose={() => setShown(undefined)} /> : null}
+      {showingLimits?.copies ? <LimitsDialog name={showingLimits.name} limits={showingLimits.copies} onClose={() => setShowingLimits(undefined)} /> : null}
       {revoking ? <RevokeDialog project={project} token={revoking} onClose={() => setRevoking(undefined)} /> : null}
     </>
   );

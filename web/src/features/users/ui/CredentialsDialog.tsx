@@ -17,6 +17,7 @@ interface Props extends Place {
   onClose: () => void;
 }
 
+/** Shows the connection URLs and the password of a database user. */
 export function CredentialsDialog({ project, cluster, user, after, onClose }: Props) {
   const open = useDialog();
   // A short operation can end before its first state is in the cache, and then no event follows.
@@ -59,7 +60,17 @@ function Credentials({ project, cluster, user }: Place & { user: string }) {
     <Loaded query={query} things="the credentials">
       {(login) => (
         <>
-          {Object.entries({ URL: login.url, 'Pooled URL': login.pooled_url, [`URL of the ${login.extra?.title ?? 'extra endpoint'}`]: login.extra?.url, 'URL with TLS': login.tls_url === login.url ? undefined : login.tls_url, 'URL with all hosts': login.all_hosts_url, Host: login.host, Port: String(login.port), User: login.user, Password: login.password }).map(([label, value]) =>
+          {Object.entries({
+            URL: login.url,
+            'Pooled URL': login.pooled_url,
+            [`URL of the ${login.extra?.title ?? 'extra endpoint'}`]: login.extra?.url,
+            'URL with TLS': login.tls_url === login.url ? undefined : login.tls_url,
+            'URL with all hosts': login.all_hosts_url,
+            Host: login.host,
+            Port: String(login.port),
+            User: login.user,
+            Password: login.password,
+          }).map(([label, value]) =>
             value ? (
               <div key={label}>
                 <Text size="sm" fw={500} mb={4}>

@@ -63,7 +63,7 @@ function Databases(place: Place) {
 
 function Slots(place: Place) {
   const query = useQuery(slotsQuery(place.project, place.cluster));
-  const [deleted, setDeleted] = useState<string>();
+  const [slotToDelete, setSlotToDelete] = useState<string>();
   const admin = useMay('admin');
   return (
     <Part title="Replication slots">
@@ -85,13 +85,13 @@ function Slots(place: Place) {
               ]}
               id={nameOf}
               name={(s) => `slot ${s.name}`}
-              menu={admin ? (s) => [{ label: 'Delete…', danger: true, onClick: () => setDeleted(s.name) }] : undefined}
+              menu={admin ? (s) => [{ label: 'Delete…', danger: true, onClick: () => setSlotToDelete(s.name) }] : undefined}
               card={(s) => card(s.name, `${slotDatabase(s)} · ${slotState(s)} · Retained WAL: ${retainedText(s)}`)}
             />
           )
         }
       </Loaded>
-      {deleted === undefined ? null : <DeleteSlotDialog {...place} slot={deleted} onClose={() => setDeleted(undefined)} />}
+      {slotToDelete === undefined ? null : <DeleteSlotDialog {...place} slot={slotToDelete} onClose={() => setSlotToDelete(undefined)} />}
     </Part>
   );
 }

@@ -9,6 +9,7 @@ import { accessTitle, type UserForm } from '../model';
 import { databasesQuery, type Place } from '../queries';
 import type { Scope } from '../scopes';
 
+/** Props that turn off the browser's completion and correction in a text field. */
 export const plain = { autoComplete: 'off', autoCapitalize: 'off', spellCheck: false };
 
 interface Props extends Place {
@@ -17,7 +18,10 @@ interface Props extends Place {
   onChange: (form: UserForm) => void;
 }
 
-/** The rights and limits of a user. */
+/**
+ * The fields for a database user's rights and limits. Depending on the engine's `scope`, the user is limited by key patterns, by checkboxes
+ * for the databases, or by typed names. A replication user cannot be limited in this way.
+ */
 export function UserFields({ project, cluster, scope, form, onChange }: Props) {
   const engine = useQuery(clusterQuery(project, cluster)).data?.engine ?? '';
   const listsDatabases = useEngine(project, { engine })?.capabilities.includes('databases') ?? false;

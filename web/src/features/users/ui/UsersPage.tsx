@@ -19,7 +19,7 @@ import { ChangeDialog } from './dialogs';
 import { EditUserDialog } from './EditUserDialog';
 import { card, nameOf, Part } from './parts';
 
-/** Who can log in, and to which databases. */
+/** The page that lists and manages the database users of a cluster. */
 export function UsersPage() {
   return <EngineTab title="Users" needs="users" page={Users} />;
 }

@@ -22,7 +22,7 @@ const words: Record<Change['verb'], { title: string; action: string }> = {
   'delete-database': { title: 'Delete database', action: 'Delete database' },
 };
 
-/** A change of a user or database, with what the server would do. */
+/** Shows the server's plan for a change of a user or a database, and applies it. After a password rotation it shows the new credentials. */
 export function ChangeDialog({ project, cluster, change: asked, onClose }: Props & { change: Change }) {
   const [overlap, setOverlap] = useState(0);
   const change = overlap > 0 ? { ...asked, overlap } : asked;

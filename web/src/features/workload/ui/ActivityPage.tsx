@@ -14,10 +14,10 @@ import { Largest } from './Largest';
 import { Sessions } from './Sessions';
 import { TopQueries } from './TopQueries';
 
-/** It brings the library for charts. */
+/** Loaded on demand, because it needs the chart library. */
 const QueryDetail = lazy(async () => ({ default: (await import('./QueryDetail')).QueryDetail }));
 
-/** Why is it slow? */
+/** The page for finding out why a cluster is slow. Its views are sessions, top queries, index advice, and the largest tables or keys. */
 export function ActivityPage() {
   return <EngineTab title="Activity" needs="workload" page={Views} />;
 }
@@ -31,13 +31,13 @@ function Views({ project, cluster, has }: TabProps) {
   const seesQueries = useMay('operator');
   const hasKeys = !has('databases');
   const hasPlans = has('query_plans');
-  const all = [
+  const allViews = [
     [undefined, 'Sessions'],
     ['queries', hasKeys ? 'Top commands' : 'Top queries'],
     ['indexes', 'Indexes'],
     ['largest', hasKeys ? 'Largest keys' : 'Largest tables'],
   ] as const;
-  const views = all.filter(([view]) => hasPlans || view !== 'indexes');
+  const views = allViews.filter(([view]) => hasPlans || view !== 'indexes');
   return (
     <Stack gap="md">
       <ViewTabs label="Views" views={views} value={search.view} onChange={(view) => change({ view, query: undefined })} />

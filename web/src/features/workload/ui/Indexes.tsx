@@ -69,7 +69,7 @@ function Finding({ finding, onOpen }: { finding: IndexFinding; onOpen: (query: s
   );
 }
 
-/** Which indexes are missing, and which only cost? */
+/** Shows the index advice: large tables that are scanned, and invalid, duplicate or unused indexes. */
 export function Indexes({ project, cluster, onOpen }: { project: string; cluster: string; onOpen: (query: string) => void }) {
   const query = useQuery(indexAdviceQuery(project, cluster));
   return (

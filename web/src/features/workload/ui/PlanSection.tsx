@@ -14,11 +14,14 @@ import classes from './Activity.module.css';
 /** Deeper steps are indented no further, or a phone would have no room for their text. */
 const MAX_INDENT = 10;
 
-/** A plan takes locks for a moment and is recorded in the audit log, so it is made only on request. */
+/**
+ * Shows the execution plan of the recorded query `id`. Planning takes locks for a moment and is recorded in the audit log, so it runs only
+ * on request.
+ */
 export function PlanSection({ project, cluster, id }: { project: string; cluster: string; id: string }) {
   const explain = useExplain(project, cluster, id);
   const mayGiveValues = useMay('admin');
-  // These outlast a refusal, so that a wrong value can be corrected.
+  // The query's placeholders, from the last plan. They are kept after a failed request, so that a wrong value can be corrected.
   const [parameters, setParameters] = useState<readonly QueryParameter[]>([]);
   const [values, setValues] = useState<Readonly<Record<number, string>>>({});
   const [statement, setStatement] = useState('');
@@ -26,6 +29,7 @@ export function PlanSection({ project, cluster, id }: { project: string; cluster
   const needsValues = plan?.needs_values ?? false;
   const submit = () => {
     const typed = parameters.map((_, n) => values[n] ?? '');
+    // If all fields are empty, no values are sent, unless the engine needs values and the user may give them.
     const body = { values: typed.some(Boolean) || (needsValues && mayGiveValues) ? typed : [], statement: statement.trim() || undefined };
     explain.mutate(body, { onSuccess: (found) => setParameters(found.parameters) });
   };

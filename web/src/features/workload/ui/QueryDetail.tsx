@@ -24,7 +24,7 @@ interface Props {
   onChange: (part: ActivitySearch) => void;
 }
 
-/** Since when is this query slow, and why? */
+/** Shows one recorded query: its text, the trend of its calls and mean time, and its execution plan. */
 export function QueryDetail({ project, cluster, id, hasPlans, search, onChange }: Props) {
   const period = { ...search, range: search.range ?? '1h' };
   const trend = useQuery(trendQuery(project, cluster, id, useSettled(periodQuery(period)).settled));
@@ -65,11 +65,14 @@ export function QueryDetail({ project, cluster, id, hasPlans, search, onChange }
 
 const rate = (value: number) => Number(value.toPrecision(3)).toLocaleString('en');
 
+/** The charts of the mean time and the call rate, with a line for each node. `sync` is the key by which they share their cursor. */
 function Charts({ nodes, calls, sync }: { nodes: readonly NodeTrend[]; calls: number; sync: string }) {
   const lines = nodes.map(({ node }, index) => ({ label: node, index }));
   const changes = nodes.flatMap((trend) => {
     const means = firstAndLast(trend);
-    return means ? `Mean time on ${trend.node}: first ${queryTime(means[0])}, last ${queryTime(means[1])}.` : [];
+    if (!means) return [];
+    const [first, last] = means;
+    return `Mean time on ${trend.node}: first ${queryTime(first)}, last ${queryTime(last)}.`;
   });
   const total = `${count(calls, 'call')} in this period.`;
   return (

@@ -25,8 +25,10 @@ import classes from './Activity.module.css';
 /** The server lists at most so many sessions of each node. */
 const MAX_SESSIONS = 500;
 
-/** Of blockers, and of those that wait for each. The table has all. */
-const SHOWN = 5;
+/**
+ * How many prepared transactions, blocking sessions, and waiting sessions of each are shown above the table. The table has all sessions.
+ */
+const MAX_HIGHLIGHTED = 5;
 
 const waitsFor = (s: DbSession) => [...s.blocked_by, ...(s.blocked_by_prepared ? ['a prepared transaction'] : [])].join(', ');
 const state = (s: DbSession) => (waitsFor(s) ? `Blocked by ${waitsFor(s)}` : wordOf(stateTitles, s.state));
@@ -78,6 +80,10 @@ const columns: Column<DbSession>[] = [
   { id: 'query', head: 'Current or last query', width: 280, text: (s) => s.query, cell: (s) => <QueryText text={s.query} /> },
 ];
 
+/**
+ * Lists the client sessions of a cluster, with those that block others above the table. Operators can cancel a query or terminate a
+ * session.
+ */
 export function Sessions({ project, cluster }: { project: string; cluster: Cluster }) {
   const query = useQuery(sessionsQuery(project, cluster.name));
   const [sort, setSort] = useState<Sort>();
@@ -97,14 +103,14 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
             </Sentence>
           ) : null}
           <Warnings warnings={warnings} />
-          {prepared.slice(0, SHOWN).map((p) => (
+          {prepared.slice(0, MAX_HIGHLIGHTED).map((p) => (
             <Sentence key={`${p.node} ${p.name}`} tone="idle">
               Transaction {p.name} on {p.node} is prepared{typeof p.seconds === 'number' ? ` for ${duration(p.seconds)}` : ''} and keeps its locks. To roll it back, run <code>{p.rollback}</code>
               {p.database ? ` in database ${p.database}` : ''}.
             </Sentence>
           ))}
           {blockers(sessions)
-            .slice(0, SHOWN)
+            .slice(0, MAX_HIGHLIGHTED)
             .map((blocker) => (
               <Blocking key={sessionKey(blocker)} blocker={blocker} onTerminate={(session) => setEnding({ session, verb: 'terminate' })} />
             ))}
@@ -147,6 +153,7 @@ function Summary({ session: s }: { session: DbSession }) {
   );
 }
 
+/** The card of a session that blocks others, with the sessions that wait for it. */
 function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { blocker: Blocker; onTerminate: (session: DbSession) => void }) {
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label={`Blocked by session ${id} on ${node}`}>
@@ -166,12 +173,12 @@ function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { bl
         </Sentence>
         {session ? <Summary session={session} /> : <Text c="dimmed">It is not a client session. It may belong to a backup or to the database server.</Text>}
         <ul className={classes.waiting} aria-label="Waiting sessions">
-          {waiting.slice(0, SHOWN).map((s) => (
+          {waiting.slice(0, MAX_HIGHLIGHTED).map((s) => (
             <li key={s.id}>
               <Summary session={s} />
             </li>
           ))}
-          {waiting.length > SHOWN ? <li>and {waiting.length - SHOWN} more</li> : null}
+          {waiting.length > MAX_HIGHLIGHTED ? <li>and {waiting.length - MAX_HIGHLIGHTED} more</li> : null}
         </ul>
       </Stack>
     </Card>
@@ -183,6 +190,7 @@ const words = {
   terminate: { title: 'Terminate', action: 'Terminate session', says: 'The connection will be closed, and an open transaction will be rolled back.', done: 'Session terminated' },
 };
 
+/** Confirms cancelling a query or terminating a session, and says so if the session has ended meanwhile. */
 function EndDialog({ project, cluster, session, verb, onClose }: { project: string; cluster: string; session: DbSession; verb: Ending; onClose: () => void }) {
   const end = useEndSession(project, cluster, session, verb);
   const { title, action, says, done } = words[verb];

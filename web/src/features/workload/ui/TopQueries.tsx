@@ -40,6 +40,7 @@ interface Props {
   onOpen: (query: string) => void;
 }
 
+/** Lists the queries that took the most total time in a period. `onOpen` gets the ID of a query whose details are to be shown. */
 export function TopQueries({ project, cluster, period: asked, hasPlans, onChange, onOpen }: Props) {
   const period = { ...asked, range: asked.range ?? '1h' };
   const query = useQuery(topQueriesQuery(project, cluster, useSettled(periodQuery(period)).settled));
