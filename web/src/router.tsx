@@ -20,8 +20,8 @@ import { activitySearch } from './features/workload/search';
 import * as search from './search';
 
 /**
- * Every address of the page. A page is a file in `routes/`; all but the clusters' list and frame come when they
- * are asked for. What can be shared, filters and open drawers too, is in the address, and checked in `search.ts`.
+ * The root of all routes of the dashboard. Pages are loaded on demand, except the cluster list and the cluster frame. State that can be
+ * shared, such as filters and open drawers, is in the URL, and each route validates it with `validateSearch`.
  */
 const root = createRootRouteWithContext<{ queryClient: QueryClient }>()({
   component: Outlet,
@@ -44,7 +44,7 @@ const welcome = createRoute({
   component: lazyRouteComponent(() => import('./routes/Welcome'), 'Welcome'),
 });
 
-/** Everything behind the door. */
+/** The parent of all routes that need a signed-in user. It redirects anybody else to the sign-in page. */
 const shell = createRoute({
   getParentRoute: () => root,
   id: 'shell',
@@ -60,6 +60,7 @@ const shell = createRoute({
   errorComponent: PageError,
 });
 
+/** Redirects to the clusters of the project that was used last, or else of `default` or the user's first project. */
 const home = createRoute({
   getParentRoute: () => shell,
   path: '/',
@@ -207,7 +208,7 @@ const people = createRoute({ getParentRoute: () => shell, path: '/users', compon
 
 const cliLogin = createRoute({ getParentRoute: () => shell, path: '/cli-login', component: lazyRouteComponent(() => import('./routes/CliLogin'), 'CliLogin') });
 
-/** Pages of a cluster, and nouns of a project beside its clusters. */
+/** The pages of a cluster, and below them the other pages of a project. A new route must be added to one of these lists or to `tree`. */
 const tabs = [overview, nodes, backups, restores, metrics, activity, logs, topics, queues, indices, databases, data, terminal, users, access, settings, clusterAudit] as const;
 const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
 

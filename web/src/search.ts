@@ -1,9 +1,12 @@
+// The validators for the query parameters of the routes in `router.tsx`. A URL is untrusted input, so each drops what is invalid.
+
 import { MAX_SHARDS } from './shared/lib/shards';
 import type { Sort } from './shared/ui/DataTable';
 
-/** What addresses may hold, read without trust: what makes no sense is left out. */
+/** The query parameters as the router has parsed them. */
 type Raw = Record<string, unknown>;
 
+/** Returns a non-empty string of at most `most` characters. The router parses digits as a number, which is turned back. */
 const text = (value: unknown, most = 200): string | undefined => {
   const read = typeof value === 'number' ? String(value) : value;
   return typeof read === 'string' && read !== '' && read.length <= most ? read : undefined;
@@ -13,29 +16,30 @@ function oneOf<T extends string | number>(value: unknown, known: readonly T[]): 
   return known.find((k) => k === value);
 }
 
-function whole(value: unknown, least: number, most: number): number | undefined {
+/** Returns an integer from `least` to `most`. */
+function integer(value: unknown, least: number, most: number): number | undefined {
   const read = Number(text(value));
   return Number.isInteger(read) && read >= least && read <= most ? read : undefined;
 }
 
-/** Names of a list, where there are any. */
+/** Returns at most 40 names of a list, or `undefined` if it has none. */
 function names(value: unknown): string[] | undefined {
   const found = (Array.isArray(value) ? value : []).flatMap((n) => text(n, 60) ?? []).slice(0, 40);
   return found.length > 0 ? found : undefined;
 }
 
-/** Leaves out what is not there, so that addresses stay short. */
+/** Removes the properties that are `undefined`, so that URLs stay short. */
 function clean<T extends object>(found: T): T {
   return Object.fromEntries(Object.entries(found).filter(([, v]) => v !== undefined)) as T;
 }
 
-/** `name` or `-name`. */
+/** Parses a sort order: `name` is ascending, and `-name` descending. */
 export const sortOf = (value: string | undefined): Sort | undefined =>
   value ? { by: value.replace(/^-/, ''), down: value.startsWith('-') } : undefined;
 
 export const sortText = (sort: Sort): string => `${sort.down ? '-' : ''}${sort.by}`;
 
-/** Only a place of this page: nobody is sent elsewhere after signing in. */
+/** `next` is the page to open after signing in. It must be a path on this site, so that a link cannot redirect to another one. */
 export function signIn(raw: Raw): { next?: string } {
   const next = text(raw['next'], 2000);
   return clean({ next: next?.startsWith('/') && !next.startsWith('//') && !next.includes('\\') ? next : undefined });
@@ -59,9 +63,10 @@ export function clusters(raw: Raw): ClustersSearch {
   });
 }
 
+/** The choices of the create wizard. */
 export interface CreateSearch {
   step?: 2 | 3;
-  /** What of the catalogue is shown. */
+  /** `q` and `category` filter the catalogue of engines. */
   q?: string;
   category?: string;
   engine?: string;
@@ -79,10 +84,10 @@ export interface CreateSearch {
   replicas?: number;
   name?: string;
   protect?: true;
-  /** Of its daily backup, by the reader's clock. */
+  /** The hour of the daily backup, in the browser's time zone. */
   hour?: number;
   storages?: string[];
-  /** On where it is not said, for services that can. */
+  /** Turns off point-in-time recovery, which is on by default for engines that have it. */
   pitr?: false;
 }
 
@@ -102,11 +107,11 @@ export function create(raw: Raw): CreateSearch {
     region: text(raw['region']),
     machine: text(raw['machine']),
     mode: text(raw['mode'], 40),
-    shards: whole(raw['shards'], 1, MAX_SHARDS),
-    replicas: whole(raw['replicas'], 0, 20),
+    shards: integer(raw['shards'], 1, MAX_SHARDS),
+    replicas: integer(raw['replicas'], 0, 20),
     name: text(raw['name'], 60),
     protect: raw['protect'] === true ? (true as const) : undefined,
-    hour: whole(raw['hour'], 0, 23),
+    hour: integer(raw['hour'], 0, 23),
     storages,
     pitr: raw['pitr'] === false ? (false as const) : undefined,
   });
@@ -172,7 +177,7 @@ export interface RecentPeriod extends Moments {
 export const period = (raw: Raw): RecentPeriod => ({ ...moments(raw), range: oneOf(raw['range'], recent) });
 
 export interface MetricsSearch extends Moments {
-  /** The last hour where it is not said. */
+  /** Absent for the default, the last hour. */
   range?: (typeof ranges)[number];
   /** Nodes that are left out. */
   without?: string[];
@@ -182,7 +187,7 @@ export function metrics(raw: Raw): MetricsSearch {
   return clean({ ...moments(raw), range: oneOf(raw['range'], ranges), without: names(raw['without']) });
 }
 
-/** A page whose dialog other pages lead to. */
+/** `open` lets a link open the main dialog of a page, such as "Add storage". */
 export const opening = (raw: Raw): { open?: true } => clean({ open: raw['open'] === true ? (true as const) : undefined });
 
 /** `open` is the export of the project's key, and `kit` that of the control-plane kit. */

@@ -12,27 +12,29 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Door } from './Door';
 
-/** The token is in the fragment, which no server sees, and leaves the address at once. */
+/** Reads the token from the URL's fragment, which no server sees, and removes it from the URL. */
 function takeToken(): string | undefined {
   const token = new URLSearchParams(location.hash.slice(1)).get('token') ?? undefined;
   if (token) history.replaceState(history.state, '', location.pathname);
   return token;
 }
 
-let taken: string | undefined;
+/** Keeps the token for a second mount of the page, when it is no longer in the URL. */
+let rememberedToken: string | undefined;
 
+/** The page behind a one-time link, which sets up the first administrator, accepts an invitation or sets a new password. */
 export function Welcome() {
   useTitle('Welcome');
   const [token] = useState(() => {
-    taken = takeToken() ?? taken;
-    return taken;
+    rememberedToken = takeToken() ?? rememberedToken;
+    return rememberedToken;
   });
   const look = useLinkLook();
   const { mutate } = look;
   useEffect(() => {
     if (token) mutate(token);
   }, [token, mutate]);
-  if (!token || isProblem(look.error, 404) || isProblem(look.error, 401)) return <Spent />;
+  if (!token || isProblem(look.error, 404) || isProblem(look.error, 401)) return <InvalidLink />;
   const accept = look.data ? <Accept token={token} link={look.data} /> : look.error ? <ActError error={look.error} /> : <Waiting />;
   return (
     <Door title={look.data?.project ? `Welcome to ${look.data.project}` : 'Welcome to Mainstay'}>
@@ -41,7 +43,8 @@ export function Welcome() {
   );
 }
 
-function Spent() {
+/** The page for a link that is used, expired or incomplete. */
+function InvalidLink() {
   return (
     <Door title="This link does not work">
       <Stack gap="md">
@@ -60,24 +63,25 @@ function introduction(link: LinkShown): string {
   return `You are setting up the administrator of ${link.host}. This link works once.`;
 }
 
+/** The form that accepts a link. `link.known` means that the user already has an account, and so enters its current password. */
 function Accept({ token, link }: { token: string; link: LinkShown }) {
   const accept = useAcceptLink();
   const wait = useWait(accept.error);
   const navigate = useNavigate();
-  const first = link.kind === 'first';
-  const named = !link.known && link.kind !== 'password';
+  const isFirstAdministrator = link.kind === 'first';
+  const needsName = !link.known && link.kind !== 'password';
   const form = useForm({
     initialValues: { name: '', email: '', password: '' },
     validateInputOnBlur: true,
     validate: {
-      name: (v) => (named && v.trim() === '' ? 'Enter your name.' : null),
-      email: (v) => (first && !/^\S+@\S+$/.test(v) ? 'Enter an e-mail address, such as ann@example.org.' : null),
+      name: (v) => (needsName && v.trim() === '' ? 'Enter your name.' : null),
+      email: (v) => (isFirstAdministrator && !/^\S+@\S+$/.test(v) ? 'Enter an e-mail address, such as ann@example.org.' : null),
       password: (v) => (!link.known && v.length < 12 ? 'Use 12 characters or more.' : null),
     },
   });
   const send = form.onSubmit((v) => {
     accept.mutate(
-      { token, password: v.password, ...(named ? { name: v.name.trim() } : {}), ...(first ? { email: v.email.trim() } : {}) },
+      { token, password: v.password, ...(needsName ? { name: v.name.trim() } : {}), ...(isFirstAdministrator ? { email: v.email.trim() } : {}) },
       {
         onSuccess: (me) => me.session && void navigate({ to: '/' }),
         onError: (e) => isProblem(e, 422) && e.field && e.field in v && form.setFieldError(e.field, e.detail),
@@ -92,15 +96,16 @@ function Accept({ token, link }: { token: string; link: LinkShown }) {
       </Stack>
     );
   }
-  const button = first ? 'Create administrator' : link.kind === 'invitation' ? 'Join' : 'Set password';
-  const shown = isProblem(accept.error, 429) ? new Error(`Too many attempts. Try again in ${wait} s.`) : isProblem(accept.error, 422) && accept.error.field ? undefined : accept.error;
+  const button = isFirstAdministrator ? 'Create administrator' : link.kind === 'invitation' ? 'Join' : 'Set password';
+  // An error that names a field is shown at that field instead.
+  const formError = isProblem(accept.error, 429) ? new Error(`Too many attempts. Try again in ${wait} s.`) : isProblem(accept.error, 422) && accept.error.field ? undefined : accept.error;
   return (
     <form onSubmit={send} noValidate>
       <Stack gap="md">
         <Text>{introduction(link)}</Text>
-        {named ? <TextInput label="Name" autoComplete="name" {...form.getInputProps('name')} /> : null}
-        {first ? <TextInput label="E-mail" type="email" autoComplete="username" {...form.getInputProps('email')} /> : null}
-        {link.known && !first ? <Text c="dimmed">You already have an account as {link.email}. Enter your current password.</Text> : null}
+        {needsName ? <TextInput label="Name" autoComplete="name" {...form.getInputProps('name')} /> : null}
+        {isFirstAdministrator ? <TextInput label="E-mail" type="email" autoComplete="username" {...form.getInputProps('email')} /> : null}
+        {link.known && !isFirstAdministrator ? <Text c="dimmed">You already have an account as {link.email}. Enter your current password.</Text> : null}
         <PasswordInput
           label="Password"
           description={link.known ? undefined : '12 characters or more'}
@@ -108,7 +113,7 @@ function Accept({ token, link }: { token: string; link: LinkShown }) {
           visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
           {...form.getInputProps('password')}
         />
-        <ActError error={shown} />
+        <ActError error={formError} />
         <Button type="submit" loading={accept.isPending} fullWidth>
           {button}
         </Button>

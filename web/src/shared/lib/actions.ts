@@ -1,3 +1,6 @@
+// A message of the server can advise actions, each with a kind and a CLI command. This module maps an action to the control of the
+// dashboard that does the same, so that the message can link to it.
+
 import { entryOf, type EnumTable } from '~/api/enums';
 import type { Action, ActionKind, Role } from '~/api/schema';
 import type { LinkedDialog } from '~/search';
@@ -9,13 +12,14 @@ export interface Link {
   needs?: Role;
 }
 
-/** An action with the addresses of its project and, if that is known, of its cluster. */
+/** An action with the URL paths of its project and, if that is known, of its cluster. */
 interface Context {
   action: Action;
   project: string;
   cluster?: string;
 }
 
+/** Builds the link for an action. Returns `undefined` if the link needs a cluster and none is known. */
 type Place = (context: Context) => Link | undefined;
 
 interface Control {
@@ -27,7 +31,7 @@ interface Control {
   option?: string;
 }
 
-/** Without the parameters that have no value. */
+/** Drops the query parameters that have no value. */
 const given = (search: Record<string, string | null | undefined>) => Object.fromEntries(Object.entries(search).filter((entry): entry is [string, string] => Boolean(entry[1])));
 
 /** A page of the cluster. `parameter` selects the target there. */
@@ -49,6 +53,7 @@ function dialog(name: LinkedDialog, needs: Role, path = ''): Place {
   return ({ action, cluster }) => (cluster ? { to: `${cluster}${path}`, search: given({ dialog: name, subject: action.target }), needs } : undefined);
 }
 
+/** The restore dialog, with the target `to` preselected. Without a cluster, the link leads to the project's backups. */
 function restore(to?: 'this' | 'tables'): Place {
   return (context) => {
     const { action, cluster } = context;
@@ -227,17 +232,17 @@ export function controlOf(action: Action): Control | undefined {
   return { ...control, label };
 }
 
-/** Where the user does it. `cluster` is that of the page or of the message's owner, for an action that names none. */
+/** Returns the link to the control of an action. `cluster` is used if the action names no cluster itself. */
 export function linkOf(action: Action, project: string, cluster?: string | null): Link | undefined {
   const base = `/p/${encodeURIComponent(project)}`;
   const name = action.cluster ?? cluster;
   return controlOf(action)?.place?.({ action, project: base, cluster: name ? `${base}/clusters/${encodeURIComponent(name)}` : undefined });
 }
 
-/** What follows the label. */
+/** Returns the text after the label that names the option to choose, or an empty string. */
 export const optionText = ({ option }: Control): string => (option ? ` with “${option}”` : '');
 
-/** For places that cannot show a link. */
+/** Names an action in plain text, for places that cannot show a link. */
 export function actionText(action: Action): string {
   const control = controlOf(action);
   return control ? `“${control.label}”${optionText(control)}` : `“${action.command}”`;

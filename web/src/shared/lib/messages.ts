@@ -4,7 +4,10 @@ import { withoutIds } from './ids';
 import { serverNow } from './now';
 import { moment, type Clock } from './time';
 
-/** A text of the server with what it advises. Nothing reads its words: only commands, backticks, times and IDs are found in it. */
+/**
+ * A message of the server with the actions that it advises. The dashboard never depends on its wording: it only looks for commands,
+ * backticks, times and IDs in it.
+ */
 export interface ServerText {
   text: string;
   actions?: readonly Action[];
@@ -17,20 +20,23 @@ export type Piece = { kind: 'text' | 'code'; text: string } | { kind: 'action'; 
 /** Joins a list of texts, such as `warnings`, with the list of their actions, such as `warning_messages`. */
 export const withActions = (texts: readonly string[] = [], messages: readonly ServerText[] = []): ServerText[] => texts.map((text, n) => ({ text, actions: messages[n]?.actions }));
 
-/** For one of several texts that share a list of actions. */
+/** Returns the actions whose command occurs in the text. This is for texts that share one list of actions. */
 export const quotedIn = (text: string, actions: readonly Action[] = []): Action[] => actions.filter((action) => text.includes(action.command));
 
-/** The server writes moments in UTC into its sentences; the reader sees the own zone. */
+/** Replaces the UTC timestamps in a text of the server by times in the reader's zone. */
 export function localTimes(text: string, now = serverNow(), clock: Clock = {}): string {
   return text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g, (at) => moment(Date.parse(at), now, clock));
 }
 
-/** Whether code can be run as it is. */
+/** Whether code can be run as it is: a `mainstay` command, or a statement that begins with a word in capitals, such as SQL. */
 export const isCommand = (code: string): boolean => /^(mainstay|[A-Z]{2,}) /.test(code);
 
 const escaped = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
-/** Splits a text at code in backticks and at the commands of its actions. A command may be the start of a longer one, so the longest is tried first. */
+/**
+ * Returns a pattern that matches code in backticks and the commands of the actions. A command may be the start of a longer one, so the
+ * longest is tried first.
+ */
 function splitter(actions: readonly Action[]): RegExp {
   const commands = actions.map((action) => action.command).filter(Boolean).toSorted((a, b) => b.length - a.length);
   const bare = commands.map((command) => `(?<![\\w-])${escaped(command)}(?![\\w-])`);
@@ -39,6 +45,7 @@ function splitter(actions: readonly Action[]): RegExp {
 
 function split(text: string, actions: readonly Action[], now: number, clock: Clock): Piece[] {
   return text.split(splitter(actions)).map((part, n) => {
+    // The pattern has one capture group, so plain text is at the even indexes and the matches are at the odd ones.
     if (n % 2 === 0) return { kind: 'text', text: localTimes(withoutIds(part), now, clock) };
     const code = part.replaceAll('`', '');
     const action = actions.find((a) => a.command === code);
@@ -46,18 +53,21 @@ function split(text: string, actions: readonly Action[], now: number, clock: Clo
   });
 }
 
-/** An action whose command is not in the text follows it. */
+/** Appends the actions whose command does not occur in the text. */
 function withOtherActions(pieces: Piece[], actions: readonly Action[]): Piece[] {
   const others = actions.filter((action) => !pieces.some((piece) => piece.kind === 'action' && piece.action.command === action.command));
   return [...pieces, ...others.flatMap((action, n): Piece[] => [{ kind: 'text', text: n === 0 ? ' ' : ' · ' }, { kind: 'action', action }])];
 }
 
-/** A text as a part of a line: without a capital or a full stop. */
+/** Splits a message into text, code and actions, without adding a capital or a full stop. */
 export function piecesOf({ text, actions = [] }: ServerText, now = serverNow(), clock: Clock = {}): Piece[] {
   return withOtherActions(split(text, actions, now, clock), actions);
 }
 
-/** A text that stands by itself. A first word with other characters than lowercase letters is a name, and gets no capital. */
+/**
+ * Like `piecesOf`, but adds a capital and a full stop. A first word with characters other than lowercase letters is a name, and gets no
+ * capital.
+ */
 export function sentenceOf({ text, actions = [] }: ServerText, now = serverNow(), clock: Clock = {}): Piece[] {
   const trimmed = text.trim();
   const pieces = split(/(^|[.!?…])$/.test(trimmed) ? trimmed : `${trimmed}.`, actions, now, clock);

@@ -38,6 +38,7 @@ export interface Look {
 
 const look = (word: string, tone: Tone, icon: TablerIcon): Look => ({ word, tone, icon });
 
+/** The statuses of a backup, which are also those of its copy in each storage. */
 const copy: Record<string, Look> = {
   running: look('Running', 'busy', IconLoader2),
   completed: look('Completed', 'good', IconCircleCheck),
@@ -116,9 +117,10 @@ export function lookOf(noun: Noun, status: string): Look {
   return entryOf<Look>(statuses[noun], status) ?? unknownLook(status);
 }
 
-/** What needs a person comes first. */
+/** The tones from the most to the least urgent. */
 const order: Tone[] = ['bad', 'unknown', 'warn', 'busy', 'idle', 'good'];
 
+/** Returns the rank of a tone for sorting. A lower number is more urgent. */
 export function trouble(tone: Tone): number {
   return order.indexOf(tone);
 }

@@ -1,18 +1,19 @@
-/** How moments and spans read. All of it pure: who shows them passes `now`. */
+/** Formats times and durations. Times are in ms since 1970. No function reads the clock: the caller passes `now`. */
 
 const SECOND = 1000;
 const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
+/** The reader's preferences for times. The defaults are a 24-hour clock and the browser's time zone. */
 export interface Clock {
-  /** 12-hour clock where it is asked for. */
   hour12?: boolean;
   timeZone?: string;
 }
 
 const formats = new Map<string, Intl.DateTimeFormat>();
 
+/** Returns a cached formatter, because creating one is slow. */
 function format(locale: string, options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {
   const key = locale + JSON.stringify(options);
   let found = formats.get(key);
@@ -28,6 +29,7 @@ function day(at: number, clock: Clock): string {
   return format('en-CA', { timeZone: clock.timeZone, year: 'numeric', month: '2-digit', day: '2-digit' }).format(at);
 }
 
+/** Formats the time of day, such as 03:14. */
 export function wall(at: number, clock: Clock = {}, seconds = false): string {
   const options: Intl.DateTimeFormatOptions = { timeZone: clock.timeZone, hour: '2-digit', minute: '2-digit', hourCycle: clock.hour12 ? 'h12' : 'h23' };
   return format('en-GB', seconds ? { ...options, second: '2-digit' } : options).format(at);
@@ -41,26 +43,26 @@ function weekday(at: number, clock: Clock): string {
   return format('en-GB', { timeZone: clock.timeZone, weekday: 'short' }).format(at);
 }
 
-/** 03:14 today, 03:14 tomorrow, Tue 03:14, 20 Nov 2026, 03:14: where the moment matters. */
+/** Formats a time with its day: "03:14 today", "03:14 tomorrow", "Tue 03:14" within about a week, or else "20 Nov 2026, 03:14". */
 export function moment(at: number, now: number, clock: Clock = {}): string {
   const time = wall(at, clock);
-  const its = day(at, clock);
-  if (its === day(now, clock)) return `${time} today`;
-  if (its === day(now + DAY, clock)) return `${time} tomorrow`;
-  if (its === day(now - DAY, clock)) return `${time} yesterday`;
+  const dayOfTime = day(at, clock);
+  if (dayOfTime === day(now, clock)) return `${time} today`;
+  if (dayOfTime === day(now + DAY, clock)) return `${time} tomorrow`;
+  if (dayOfTime === day(now - DAY, clock)) return `${time} yesterday`;
   if (at < now && now - at < 7 * DAY) return `${weekday(at, clock)} ${time}`;
   if (at > now && at - now < 6 * DAY) return `${weekday(at, clock)} ${time}`;
   return `${date(at, clock)}, ${time}`;
 }
 
-/** 4 min ago, in 9 h; a date where it is longer ago than a week. */
+/** Formats a time relative to now, such as "4 min ago" or "in 9 h". From a week away it gives the date. */
 export function age(at: number, now: number, clock: Clock = {}): string {
-  const gone = now - at;
-  const span = Math.abs(gone);
+  const elapsed = now - at;
+  const span = Math.abs(elapsed);
   if (span >= 7 * DAY) return date(at, clock);
   if (span < 5 * SECOND) return 'now';
   const text = coarse(span);
-  return gone >= 0 ? `${text} ago` : `in ${text}`;
+  return elapsed >= 0 ? `${text} ago` : `in ${text}`;
 }
 
 /** One unit: 41 s, 4 min, 9 h, 2 d. */
@@ -78,12 +80,13 @@ export function duration(seconds: number): string {
   if (seconds < 9.95) return `${seconds.toFixed(1).replace(/\.0$/, '')} s`;
   const whole = Math.round(seconds);
   if (whole < 60) return `${whole} s`;
-  if (whole < 3600) return two(Math.floor(whole / 60), 'min', whole % 60, 's');
-  if (whole < 2 * 86_400) return two(Math.floor(whole / 3600), 'h', Math.floor((whole % 3600) / 60), 'min');
+  if (whole < 3600) return twoUnits(Math.floor(whole / 60), 'min', whole % 60, 's');
+  if (whole < 2 * 86_400) return twoUnits(Math.floor(whole / 3600), 'h', Math.floor((whole % 3600) / 60), 'min');
   return `${Math.floor(whole / 86_400)} d`;
 }
 
-function two(big: number, unit: string, small: number, smaller: string): string {
+/** Joins two amounts with their units, and leaves out the second if it is zero. */
+function twoUnits(big: number, unit: string, small: number, smaller: string): string {
   return small === 0 ? `${big} ${unit}` : `${big} ${unit} ${small} ${smaller}`;
 }
 
@@ -98,7 +101,7 @@ export function parse(text: string | null | undefined): number | undefined {
   return Number.isNaN(at) ? undefined : at;
 }
 
-/** For `datetime-local` inputs, in the browser's zone. */
+/** Formats a time for a `datetime-local` input, in the browser's time zone. */
 export function inputValue(at: number): string {
   const local = new Date(at - new Date(at).getTimezoneOffset() * MINUTE);
   return local.toISOString().slice(0, 19);

@@ -44,6 +44,7 @@ interface RowsProps {
   onSort?: (sort: Sort) => void;
 }
 
+/** Shows one page of the rows of a table, or the value of a key. */
 export function RowsTable({ columns, rows, empty = 'No rows.', sort, onSort }: RowsProps) {
   if (rows.length === 0) return <Text c="dimmed">{empty}</Text>;
   return (

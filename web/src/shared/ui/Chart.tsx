@@ -13,55 +13,58 @@ interface Props extends Omit<Drawing, 'peaks'> {
   /** Unix seconds, and the values of each line by its label; unknown is `null`. */
   data: { t: readonly number[]; series: Values; peaks?: Values };
   marks?: readonly Mark[];
-  /** What it shows, in words. */
+  /** Describes the chart for screen readers. */
   sentence: string;
 }
 
-/** The lines, and behind them their peaks where there are any. */
+/** Returns the data in uPlot's format: the times, the values of each line, and then the peaks of each line, if any. */
 function aligned({ data, lines }: Props): uPlot.AlignedData {
   const drawn = (values: Values) => lines.map((line) => values[line.label] ?? data.t.map(() => null));
   return [data.t, ...drawn(data.series), ...(data.peaks ? drawn(data.peaks) : [])] as unknown as uPlot.AlignedData;
 }
 
-/** Whether less is shown than there is: then new data leave the view as it was chosen. */
+/** Whether the user has zoomed in, so that less than the whole period is visible. Half a second allows for rounding. */
 function zoomed(u: uPlot): boolean {
   const times = u.data[0];
   const { min, max } = u.scales['x'] as { min?: number; max?: number };
   return min !== undefined && max !== undefined && times.length > 1 && max - min < (times.at(-1) as number) - (times[0] as number) - 0.5;
 }
 
-/** A chart whose cursor all charts of a cluster share; what it says stands in the line above, and in its name. */
+/** A line chart over time. Charts with the same `sync` share their cursor, and the values under the cursor replace the legend. */
 export function Chart(props: Props) {
   const { title, lines, sentence, sync, max, limit } = props;
   const peaks = props.data.peaks !== undefined;
   const minor = props.marks?.find((mark) => mark.minor);
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(undefined);
-  const current = useRef(props);
-  const [text, setText] = useState('');
+  // The plot outlives renders, so its callbacks read the latest props through this ref.
+  const latestProps = useRef(props);
+  const [cursorText, setCursorText] = useState('');
   const scheme = useComputedColorScheme();
+  // Changes whenever the plot has to be created anew for other lines or another scale.
   const shape = `${lines.map((l) => `${l.label} ${l.index}`).join()} ${max} ${limit}`;
   useEffect(() => {
-    current.current = props;
+    latestProps.current = props;
     const u = plot.current;
     if (!u) return;
-    const kept = zoomed(u);
-    u.setData(aligned(props), !kept);
-    if (kept) u.redraw();
+    // New data resets the scales, unless the user has zoomed in.
+    const isZoomed = zoomed(u);
+    u.setData(aligned(props), !isZoomed);
+    if (isZoomed) u.redraw();
   });
   useEffect(() => {
-    const box = place.current;
+    const box = container.current;
     if (!box) return;
-    const made = new uPlot(plotOptions({ ...current.current, peaks }, box.clientWidth || 300, setText, () => current.current.marks ?? []), aligned(current.current), box);
-    plot.current = made;
-    const watch = new ResizeObserver(() => made.setSize({ width: box.clientWidth || 300, height: HEIGHT }));
+    const created = new uPlot(plotOptions({ ...latestProps.current, peaks }, box.clientWidth || 300, setCursorText, () => latestProps.current.marks ?? []), aligned(latestProps.current), box);
+    plot.current = created;
+    const watch = new ResizeObserver(() => created.setSize({ width: box.clientWidth || 300, height: HEIGHT }));
     watch.observe(box);
     return () => {
       watch.disconnect();
-      made.destroy();
+      created.destroy();
       plot.current = undefined;
     };
-    // Drawn anew where its lines or the colours change; data alone goes in by `setData`.
+    // The plot is created anew only if its lines or colours change. The effect above passes new data.
   }, [shape, peaks, scheme, sync]);
   return (
     <figure className={classes.figure}>
@@ -69,7 +72,7 @@ export function Chart(props: Props) {
         {title} {limit === undefined ? null : <span className={classes.limit}>Limit {props.format(limit)}</span>}
       </figcaption>
       <div className={classes.read}>
-        {text || (
+        {cursorText || (
           <span className={classes.legend}>
             {lines.map((line) => (
               <span key={line.label} className={classes.entry}>
@@ -83,7 +86,7 @@ export function Chart(props: Props) {
       </div>
       {/* oxlint-disable-next-line jsx-a11y/no-noninteractive-element-interactions */}
       <div
-        ref={place}
+        ref={container}
         role="img"
         aria-label={sentence}
         className={classes.plot}

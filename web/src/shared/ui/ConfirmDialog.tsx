@@ -9,58 +9,59 @@ import { Sentence } from './Sentence';
 interface Props {
   opened: boolean;
   onClose: () => void;
-  /** Verb and name. */
+  /** The verb and the name of the object, such as "Delete orders-db". */
   title: string;
-  /** What is lost, what stays, what can be undone, in numbers. */
+  /** The fields of the form, or a text that says what is lost and what can be undone. */
   children: ReactNode;
-  /** The verb again, with what it is done to. */
+  /** The label of the confirming button, such as "Delete cluster". */
   action: string;
   /** Replaces Cancel where the action itself cancels something. */
   dismiss?: string;
-  /** The name to type, where something is lost. */
+  /** A name that the user must type before the button is enabled. It is for actions that lose something. */
   typed?: string;
   danger?: boolean;
   busy?: boolean;
   error?: unknown;
-  /** Why it cannot be done: the tooltip of the disabled button. A reason that the form does not make plain also belongs in the dialog's text. */
+  /** Disables the button and is its tooltip. A reason that is not obvious from the form also belongs in the dialog's text. */
   blocked?: string;
   onConfirm: () => void;
   size?: number;
-  /** Where the focus starts: on Cancel where something is lost. */
+  /** The button that has the focus at first. The default is Cancel, or the action if `result` is set. */
   focus?: 'cancel' | 'action';
-  /** It shows what was done: there is nothing to cancel. */
+  /** The dialog shows a result: it has no Cancel button, and works offline. */
   result?: boolean;
 }
 
-/** Mantine lets nobody choose the role. A question about loss is an alert; a form is a dialog. */
-const urgent = (dialog: HTMLElement | null) => {
+/** Marks a dangerous confirmation as an alert dialog. Mantine has no prop for the role, so it is set through a ref. */
+const markAsAlert = (dialog: HTMLElement | null) => {
   dialog?.setAttribute('role', 'alertdialog');
 };
 
-/** Says it, shows it, then asks; the button wakes when the name was typed. */
+/** The standard modal dialog: a form with a Cancel button and a confirming button. */
 export function ConfirmDialog(props: Props) {
   const { opened, onClose, title, busy, size = 520 } = props;
   const small = useMediaQuery('(max-width: 767px)') ?? false;
-  // While the server has not answered, closing would leave nobody to hear it.
+  // The dialog cannot be closed during a request, or the user would not see its answer.
   const close = () => {
     if (!busy) onClose();
   };
   return (
     <Modal.Root opened={opened} onClose={close} size={size} centered fullScreen={small} transitionProps={{ duration: 120 }} closeOnClickOutside={false}>
       <Modal.Overlay backgroundOpacity={0.4} />
-      <Modal.Content ref={props.danger || props.typed !== undefined ? urgent : undefined} data-modal-content>
+      <Modal.Content ref={props.danger || props.typed !== undefined ? markAsAlert : undefined} data-modal-content>
         <Modal.Header role="none">
           <Modal.Title>{title}</Modal.Title>
         </Modal.Header>
         <Modal.Body pt={0}>
-          <LeaveDialog value={close}>{opened ? <Inside {...props} onClose={close} /> : null}</LeaveDialog>
+          <LeaveDialog value={close}>{opened ? <DialogForm {...props} onClose={close} /> : null}</LeaveDialog>
         </Modal.Body>
       </Modal.Content>
     </Modal.Root>
   );
 }
 
-function Inside({ onClose, children, action, dismiss = 'Cancel', typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
+/** The form. It is mounted only while the dialog is open, so that the typed name is forgotten on closing. */
+function DialogForm({ onClose, children, action, dismiss = 'Cancel', typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
   const [text, setText] = useState('');
   const { link } = useConnection();
   const offline = link === 'offline' && !result;

@@ -13,7 +13,7 @@ async function copy(text: string): Promise<boolean> {
   }
 }
 
-/** Copies `value`, and says so. */
+/** A button that copies `value`, or else the result of `load`, and announces whether that worked. `what` names the value in its label. */
 export function CopyButton({ value, what, load }: { value?: string; what: string; load?: () => Promise<string> }) {
   const [state, setState] = useState<'idle' | 'copied' | 'refused'>('idle');
   const run = async () => {
@@ -35,7 +35,7 @@ export function CopyButton({ value, what, load }: { value?: string; what: string
 interface Props {
   value: string;
   what: string;
-  /** What is shown where it is not the value itself: dots for a secret. */
+  /** Shown in place of the value, such as dots for a secret. */
   shown?: string;
   /** A command: the `$` in front is not copied. */
   command?: boolean;
@@ -45,7 +45,7 @@ interface Props {
   children?: ReactNode;
 }
 
-/** One line in mono, chosen whole on focus, with its button. */
+/** A read-only field in a monospace font with a copy button. A single line is selected when it gets the focus. */
 export function CopyField({ value, what, shown, command, multiline, wraps, children }: Props) {
   return (
     <div className={classes.field} data-multiline={multiline || undefined}>

@@ -14,7 +14,7 @@ export type { Sort } from './table';
 
 export interface Column<T> extends Field<T> {
   cell: (row: T) => ReactNode;
-  /** A name: it is never broken at one of its hyphens. */
+  /** The cells hold names, which are not wrapped at their hyphens. */
   name?: boolean;
   /** Least width in px. */
   width?: number;
@@ -24,7 +24,7 @@ export interface MenuItem {
   label: string;
   icon?: ReactNode;
   onClick: () => void;
-  /** Why the state forbids it: shown, disabled, with the reason. */
+  /** Disables the item, and is shown as the reason. */
   blocked?: string;
   danger?: boolean;
   /** A line above it. */
@@ -32,25 +32,30 @@ export interface MenuItem {
 }
 
 interface Props<T> extends ListOptions<T> {
-  /** Names the table for who does not see it. */
+  /** The name of the table for screen readers. */
   caption: string;
   columns: readonly Column<T>[];
   id: (row: T) => string;
+  /** Names a row in the labels of its checkbox and its menu. */
   name: (row: T) => string;
-  /** The whole row opens it; the name inside is the link or button. */
+  /** Called for a click on a row outside its controls, and for the Enter key. */
   onOpen?: (row: T) => void;
   menu?: (row: T) => MenuItem[];
-  /** Two lines, for a narrow screen. */
+  /** Renders a row on a narrow screen, where cards replace the table. */
   card: (row: T) => ReactNode;
-  /** A change of this makes the row flash. */
+  /** A row flashes when this value changes. */
   flashOn?: (row: T) => string;
-  /** Rows to act on together. */
+  /** The IDs of the selected rows. Rows have checkboxes if `onChoose` is given. */
   chosen?: ReadonlySet<string>;
   onChoose?: (ids: ReadonlySet<string>) => void;
-  /** Key under which left-out columns are kept. */
+  /** The key under which the user's preferences list the hidden columns of this table. */
   table: string;
 }
 
+/**
+ * A table with filtering, sorting, keyboard navigation and row menus. Rows keep their order while the pointer or the focus is inside. Of a
+ * long list, only the rows near the viewport are rendered.
+ */
 export function DataTable<T>(props: Props<T>) {
   const { id, columns } = props;
   const small = useMediaQuery('(max-width: 767px)') ?? false;
@@ -61,7 +66,7 @@ export function DataTable<T>(props: Props<T>) {
   const place = useRef<HTMLDivElement>(null);
   const keys = useRowKeys(place, (key) => {
     const row = shown.find((r) => id(r) === key);
-    return row ? { open: () => props.onOpen?.(row), choose: () => choose(props, row) } : undefined;
+    return row ? { open: () => props.onOpen?.(row), choose: () => toggleChosen(props, row) } : undefined;
   });
   return (
     // The keys walk the rows, which take the focus one by one.
@@ -88,37 +93,39 @@ export function DataTable<T>(props: Props<T>) {
   );
 }
 
-function choose<T>({ chosen, onChoose, id }: Props<T>, row: T) {
+/** Selects a row, or deselects it if it is selected. */
+function toggleChosen<T>({ chosen, onChoose, id }: Props<T>, row: T) {
   if (!onChoose) return;
   const next = new Set(chosen);
   if (!next.delete(id(row))) next.add(id(row));
   onChoose(next);
 }
 
-/** What rows do is asked for when it is done: a row is drawn anew when it changes, not when its table is. */
-function useActs<T>(props: Props<T>): RefObject<Props<T>> {
-  const acts = useRef(props);
+/** Keeps the latest props in a ref. Rows read their callbacks from it, so that new callbacks do not render every memoized row again. */
+function useLatestProps<T>(props: Props<T>): RefObject<Props<T>> {
+  const latestProps = useRef(props);
   useEffect(() => {
-    acts.current = props;
+    latestProps.current = props;
   });
-  return acts;
+  return latestProps;
 }
 
+/** The table for wide screens. Each piece of the list is one `tbody`. */
 function Rows<T>(props: Props<T> & { flashing: ReadonlySet<string> }) {
   const { caption, columns, rows, id, menu, onOpen, chosen, onChoose, table, flashing } = props;
   const hidden = usePreference('hidden')[table];
   const compact = usePreference('compact');
-  const acts = useActs(props);
+  const latestProps = useLatestProps(props);
   const shown = useMemo(() => columns.filter((c) => !hidden?.includes(c.id)), [columns, hidden]);
-  const cut = useMemo(() => pieces(rows), [rows]);
-  const head = useSteadyWidths(cut.length > 1, `${shown.map((c) => c.id).join(' ')} ${compact}`);
+  const rowPieces = useMemo(() => pieces(rows), [rows]);
+  const head = useSteadyWidths(rowPieces.length > 1, `${shown.map((c) => c.id).join(' ')} ${compact}`);
   const span = shown.length + Number(Boolean(menu)) + Number(Boolean(onChoose));
   return (
     <div className={classes.scroll} role="region" aria-label={caption} tabIndex={0}>
-      <table className={classes.table} data-compact={compact || undefined} aria-rowcount={cut.length > 1 ? rows.length + 1 : undefined}>
+      <table className={classes.table} data-compact={compact || undefined} aria-rowcount={rowPieces.length > 1 ? rows.length + 1 : undefined}>
         <caption className="ms-visually-hidden">{caption}</caption>
         <thead>
-          <tr ref={head} aria-rowindex={cut.length > 1 ? 1 : undefined}>
+          <tr ref={head} aria-rowindex={rowPieces.length > 1 ? 1 : undefined}>
             {onChoose ? (
               <th className={classes.choose}>
                 <span className="ms-visually-hidden">Selected</span>
@@ -134,22 +141,22 @@ function Rows<T>(props: Props<T> & { flashing: ReadonlySet<string> }) {
             ) : null}
           </tr>
         </thead>
-        {cut.map((piece) => (
-          <Body key={piece.start} piece={piece} whole={cut.length === 1} row={compact ? 33 : 41} span={span}>
+        {rowPieces.map((piece) => (
+          <TablePiece key={piece.start} piece={piece} whole={rowPieces.length === 1} rowHeight={compact ? 33 : 41} span={span}>
             {(row, place) => (
               <Row
                 key={id(row)}
                 row={row}
-                place={cut.length > 1 ? place + 2 : undefined}
+                place={rowPieces.length > 1 ? place + 2 : undefined}
                 columns={shown}
-                acts={acts}
+                latestProps={latestProps}
                 opens={Boolean(onOpen)}
                 menu={Boolean(menu)}
                 chosen={onChoose ? (chosen?.has(id(row)) ?? false) : undefined}
                 flash={flashing.has(id(row))}
               />
             )}
-          </Body>
+          </TablePiece>
         ))}
       </table>
     </div>
@@ -158,21 +165,23 @@ function Rows<T>(props: Props<T> & { flashing: ReadonlySet<string> }) {
 
 interface PieceProps<T> {
   piece: Piece<T>;
+  /** Whether the piece is the whole list, which is always rendered. */
   whole: boolean;
-  /** How high a row is, where it was not drawn yet. */
-  row: number;
+  /** The estimated height of a row in px, for a piece that was never rendered. */
+  rowHeight: number;
   children: (row: T, place: number) => ReactNode;
 }
 
-function Body<T>({ piece, whole, row, span, children }: PieceProps<T> & { span: number }) {
-  const { place, drawn, height } = usePiece<HTMLTableSectionElement>(piece.first, whole, piece.rows.length * row);
+/** One piece of the table: its rows, or an empty row of the same height while it is far from the viewport. */
+function TablePiece<T>({ piece, whole, rowHeight, span, children }: PieceProps<T> & { span: number }) {
+  const { place, drawn, height } = usePiece<HTMLTableSectionElement>(piece.first, whole, piece.rows.length * rowHeight);
   return (
     <tbody ref={place} aria-hidden={drawn ? undefined : true}>
       {drawn ? (
         piece.rows.map((r, n) => children(r, piece.start + n))
       ) : (
         <tr className={classes.far}>
-          {/* Room for rows, and nothing that could be named. */}
+          {/* This cell only takes up space, so it has no label. */}
           {/* oxlint-disable-next-line jsx-a11y/control-has-associated-label */}
           <td colSpan={span} style={{ height }} />
         </tr>
@@ -181,12 +190,15 @@ function Body<T>({ piece, whole, row, span, children }: PieceProps<T> & { span: 
   );
 }
 
-/** Of a long list other rows are drawn from time to time: its columns keep the widths they began with, where what is in them fits. */
-function useSteadyWidths(long: boolean, reason: string) {
+/**
+ * Fixes the column widths of a long list, which would otherwise jump as other rows are rendered. They are measured again when `layoutKey`
+ * changes. Returns the ref for the header row.
+ */
+function useSteadyWidths(long: boolean, layoutKey: string) {
   const head = useRef<HTMLTableRowElement>(null);
   useLayoutEffect(() => {
     const cells = [...(head.current?.cells ?? [])];
-    if (!long || !reason) return;
+    if (!long || !layoutKey) return;
     const widths = cells.map((cell) => cell.offsetWidth);
     cells.forEach((cell, n) => {
       cell.style.width = `${widths[n]}px`;
@@ -194,25 +206,25 @@ function useSteadyWidths(long: boolean, reason: string) {
     return () => {
       for (const cell of cells) cell.style.width = '';
     };
-  }, [long, reason]);
+  }, [long, layoutKey]);
   return head;
 }
 
 interface RowProps<T> {
   row: T;
-  /** Where it stands, where not all are drawn. */
+  /** The `aria-rowindex`, which counts from 1 and includes the header. Set only if not all rows are rendered. */
   place?: number;
   columns: readonly Column<T>[];
-  acts: RefObject<Props<T>>;
+  latestProps: RefObject<Props<T>>;
   opens: boolean;
   menu: boolean;
-  /** Undefined where none can be. */
+  /** Whether the row is selected. Undefined if rows cannot be selected. */
   chosen?: boolean;
   flash: boolean;
 }
 
-const Row = memo(function Row<T>({ row, place, columns, acts, opens, menu, chosen, flash }: RowProps<T>) {
-  const { id, name } = acts.current;
+const Row = memo(function Row<T>({ row, place, columns, latestProps, opens, menu, chosen, flash }: RowProps<T>) {
+  const { id, name } = latestProps.current;
   return (
     <tr
       data-row={id(row)}
@@ -220,11 +232,11 @@ const Row = memo(function Row<T>({ row, place, columns, acts, opens, menu, chose
       tabIndex={-1}
       data-flash={flash || undefined}
       data-open={opens || undefined}
-      onClick={(event) => !isControl(event.target) && acts.current.onOpen?.(row)}
+      onClick={(event) => !isControl(event.target) && latestProps.current.onOpen?.(row)}
     >
       {chosen === undefined ? null : (
         <td className={classes.choose}>
-          <input type="checkbox" aria-label={`Select ${name(row)}`} checked={chosen} onChange={() => choose(acts.current, row)} />
+          <input type="checkbox" aria-label={`Select ${name(row)}`} checked={chosen} onChange={() => toggleChosen(latestProps.current, row)} />
         </td>
       )}
       {columns.map((column, n) => {
@@ -237,14 +249,14 @@ const Row = memo(function Row<T>({ row, place, columns, acts, opens, menu, chose
       })}
       {menu ? (
         <td className={classes.menu}>
-          <RowMenu name={name(row)} items={() => acts.current.menu?.(row) ?? []} />
+          <RowMenu name={name(row)} items={() => latestProps.current.menu?.(row) ?? []} />
         </td>
       ) : null}
     </tr>
   );
 }) as <T>(props: RowProps<T>) => ReactNode;
 
-/** A click on a control inside the row is that control's. */
+/** Whether a click hit a control inside a row, in which case it does not open the row. */
 function isControl(target: EventTarget): boolean {
   return target instanceof Element && target.closest('a, button, input, select, label, [role="menu"], [role="menuitem"]') !== null;
 }
@@ -257,13 +269,14 @@ function Head<T>({ column, rows, sort, onSort }: Props<T> & { column: Column<T> 
   );
 }
 
+/** The list of cards that replaces the table on narrow screens. */
 function Cards<T>({ caption, rows, id, name, menu, onOpen, card }: Props<T>) {
-  const cut = useMemo(() => pieces(rows), [rows]);
-  const whole = cut.length === 1;
+  const rowPieces = useMemo(() => pieces(rows), [rows]);
+  const whole = rowPieces.length === 1;
   return (
     <div role="list" className={classes.cards} aria-label={caption}>
-      {cut.map((piece) => (
-        <Pile key={piece.start} piece={piece} whole={whole} row={78}>
+      {rowPieces.map((piece) => (
+        <CardPiece key={piece.start} piece={piece} whole={whole} rowHeight={78}>
           {(row, place) => (
             // The name inside is the link; the click on the rest is a convenience for fingers.
             // oxlint-disable-next-line jsx-a11y/click-events-have-key-events, jsx-a11y/no-noninteractive-element-interactions
@@ -280,14 +293,15 @@ function Cards<T>({ caption, rows, id, name, menu, onOpen, card }: Props<T>) {
               {menu ? <RowMenu name={name(row)} items={() => menu(row)} /> : null}
             </div>
           )}
-        </Pile>
+        </CardPiece>
       ))}
     </div>
   );
 }
 
-function Pile<T>({ piece, whole, row, children }: PieceProps<T>) {
-  const { place, drawn, height } = usePiece<HTMLDivElement>(piece.first, whole, piece.rows.length * row);
+/** One piece of the card list: its cards, or an empty space of the same height while it is far from the viewport. */
+function CardPiece<T>({ piece, whole, rowHeight, children }: PieceProps<T>) {
+  const { place, drawn, height } = usePiece<HTMLDivElement>(piece.first, whole, piece.rows.length * rowHeight);
   return (
     <div ref={place} role="presentation" className={classes.pile} style={drawn ? undefined : { height }}>
       {drawn ? piece.rows.map((r, n) => children(r, piece.start + n)) : null}
@@ -295,6 +309,7 @@ function Pile<T>({ piece, whole, row, children }: PieceProps<T>) {
   );
 }
 
+/** The "More actions" menu of a row or a card. `items` is called only while the menu is open. */
 export function RowMenu({ name, items }: { name: string; items: () => MenuItem[] }) {
   const [opened, setOpened] = useState(false);
   return (
@@ -309,6 +324,7 @@ export function RowMenu({ name, items }: { name: string; items: () => MenuItem[]
   );
 }
 
+/** One item of a menu. A blocked item can still get the focus, and shows its reason. */
 export function Item({ item }: { item: MenuItem }) {
   const entry = (
     <Menu.Item

@@ -14,7 +14,10 @@ interface Props {
   children: ReactNode;
 }
 
-/** The end of a dialog, which stays in sight however long the dialog is. It points to the warnings that it covers, and repeats an error that is out of view. */
+/**
+ * The sticky footer of a dialog, with its buttons and its error. It offers to scroll to warnings that are hidden below it, and repeats an
+ * error of the form that is out of view.
+ */
 export function DialogFooter({ confirmation, error, children }: Props) {
   const footer = useRef<HTMLDivElement>(null);
   const [covered, setCovered] = useState(0);
@@ -71,7 +74,10 @@ export function DialogFooter({ confirmation, error, children }: Props) {
   );
 }
 
-/** The style sheet draws the text, so that screen readers and the browser's search meet the error only once. */
+/**
+ * Repeats an error that is out of view. CSS draws the text from an attribute, so that screen readers and the browser's search find the
+ * error only once.
+ */
 function RepeatedError({ text, onShow }: { text: string; onShow: () => void }) {
   const show = (
     <Button variant="default" size="compact-sm" onClick={onShow}>
@@ -88,6 +94,7 @@ function RepeatedError({ text, onShow }: { text: string; onShow: () => void }) {
 const BODY = '.mantine-Modal-body';
 const WARNINGS = 'div[data-tone="warn"], div[data-tone="bad"]';
 
+/** Returns the warnings of the dialog that are at least partly behind or below the footer. Errors (alerts) are handled separately. */
 function coveredWarnings(footer: HTMLElement | null): Element[] {
   if (!footer) return [];
   const fold = footer.getBoundingClientRect().top;

@@ -14,7 +14,7 @@ interface Props {
   retry?: () => void;
 }
 
-/** A part of a page that could not be had says so in its own place, with what to do. */
+/** Takes the place of a part of a page that could not be loaded, and shows why. With `project`, a 404 gets a link to its clusters. */
 export function ErrorCard({ error, things, project, retry }: Props) {
   const problem = isProblem(error) ? error : undefined;
   return (
@@ -44,7 +44,9 @@ export function ErrorCard({ error, things, project, retry }: Props) {
   );
 }
 
-/** Below the buttons of a dialog or form: why the server said no. */
+/**
+ * Shows why an action of a dialog or a form failed, or nothing without an error. If an engine version is missing, it offers to install it.
+ */
 export function ActError({ error }: { error: unknown }) {
   if (!error) return null;
   const problem = isProblem(error) ? error : undefined;

@@ -2,7 +2,7 @@ import { useMemo, useState, type ReactNode } from 'react';
 import { Group, NativeSelect, Text, TextInput } from '@mantine/core';
 import { isSortable, matching, sorted, type Field, type Sort } from './table';
 
-/** A shorter list is read at a glance, and controls would only push it down. */
+/** A list with fewer rows gets no filter field and no sort menu. */
 const MIN_ROWS = 5;
 
 export interface ListOptions<T> {
@@ -10,7 +10,7 @@ export interface ListOptions<T> {
   /** With `onSort`, the page keeps the order, for example in its address. Otherwise the list does. */
   sort?: Sort;
   onSort?: (sort: Sort) => void;
-  /** The order where nothing was chosen. */
+  /** The default order, used until the user chooses one. */
   order?: (a: T, b: T) => number;
   /** The page has filters, so the list shows no field of its own. */
   ownFilters?: boolean;
@@ -18,7 +18,10 @@ export interface ListOptions<T> {
   partial?: boolean;
 }
 
-/** Filters and sorts loaded rows. A list without column heads needs the menu for sorting. */
+/**
+ * Filters and sorts the loaded rows. Returns the resulting rows as `wanted`, and the `controls` to render above them. `hasMenu` adds a sort
+ * menu, for lists without column headers.
+ */
 export function useListView<T>(options: ListOptions<T>, fields: readonly Field<T>[], hasMenu: boolean) {
   const { rows, order, ownFilters, partial } = options;
   const [text, setText] = useState('');

@@ -14,7 +14,7 @@ export function Message(message: ServerText) {
   return <Pieces pieces={sentenceOf(message)} cluster={message.cluster} />;
 }
 
-/** The same without a capital or a full stop. */
+/** Like `Message`, but adds no capital and no full stop, for use inside a line. */
 export function WithCommands(message: ServerText) {
   return <Pieces pieces={piecesOf(message)} cluster={message.cluster} />;
 }
@@ -49,6 +49,7 @@ function ActionLink({ action, cluster }: { action: Action; cluster: ServerText['
   const control = controlOf(action);
   const link = linkOf(action, project, cluster ?? clusterOfPage);
   const mayOpen = useMay(link?.needs ?? 'viewer');
+  // A control without a place is a field of the dialog that shows this message, so it is only named.
   if (control && !control.place) return actionText(action);
   if (!control || !link) return <Code text={action.command} />;
   return (

@@ -9,13 +9,13 @@ import { StatusIcon } from './StatusBadge';
 import { Elapsed } from './Duration';
 import classes from './OperationBar.module.css';
 
-/** With a status that this build does not know, an operation is active until it has an end time. */
+/** Whether an operation has not ended. With a status that this build does not know, it is active until it has an end time. */
 export const active = (o: Operation) => ['queued', 'running', 'unwinding', 'stuck'].includes(o.status) || (lookOf('operation', o.status).tone === 'unknown' && !o.finished_at);
 
-/** Without those that were not needed from the beginning. A step that a user skipped has an end time. */
+/** Returns the steps without those that were unnecessary from the start. A step that a user skipped has an end time, and stays. */
 export const neededSteps = (o: Operation) => o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
 
-/** By the steps that are over. */
+/** Returns the number of the current step and the number of all steps, or `undefined` if the operation has ended or has no steps. */
 function position(o: Operation): [step: number, total: number] | undefined {
   const total = neededSteps(o).length;
   return total === 0 || !active(o) ? undefined : [Math.min(o.steps.filter((s) => s.finished_at).length + 1, total), total];
@@ -33,13 +33,14 @@ export function currentStep(o: Operation): string {
   return step?.title ?? o.step ?? '';
 }
 
+/** Announces to screen readers each quarter of an operation's progress, and each change of its status. */
 function useAnnounced(o: Operation, title: string) {
-  const told = useRef('');
+  const lastAnnounced = useRef('');
   useEffect(() => {
     const quarter = active(o) ? Math.floor(o.percent / 25) * 25 : 100;
-    const now = `${o.id} ${o.status} ${quarter}`;
-    if (told.current === now) return;
-    told.current = now;
+    const state = `${o.id} ${o.status} ${quarter}`;
+    if (lastAnnounced.current === state) return;
+    lastAnnounced.current = state;
     const word = lookOf('operation', o.status).word;
     say(active(o) ? `${title}: ${quarter} percent` : `${title}: ${word}`, o.status === 'failed' || o.status === 'stuck' ? 'assertive' : 'polite');
   }, [o, title]);
@@ -55,7 +56,7 @@ interface Props {
   actions?: ReactNode;
 }
 
-/** What is being done to the object of this page, in one line. */
+/** A one-line bar with the progress of an operation, or with its result after it has ended. */
 export function OperationBar({ operation, title, doing, result, actions }: Props) {
   const o = operation;
   useAnnounced(o, title);

@@ -6,17 +6,18 @@ import { inputValue, parse } from '~/shared/lib/time';
 
 const MINUTE = 60_000;
 
-/** Where a custom period starts out: the last hour. */
+/** Returns the initial custom period: from an hour ago until now. `Period<never>` is a period without a preset range. */
 export const lastHour = (): Period<never> => ({ range: undefined, since: new Date((Math.floor(serverNow() / MINUTE) - 60) * MINUTE).toISOString(), until: undefined });
 
-function shown(moment: string | undefined): string {
+/** Formats a timestamp for a `datetime-local` input, to the minute. */
+function inputText(moment: string | undefined): string {
   const at = parse(moment);
   return at === undefined ? '' : inputValue(at).slice(0, 16);
 }
 
-/** From and to, in the reader's zone. Only a valid period is passed on. */
+/** The fields for the start and the end of a custom period, in the reader's time zone. Only a valid period is passed on. */
 export function PeriodFields({ period, onChange }: { period: Period; onChange: (period: Period<never>) => void }) {
-  const [texts, setTexts] = useState({ from: shown(period.since), to: shown(period.until) });
+  const [texts, setTexts] = useState({ from: inputText(period.since), to: inputText(period.until) });
   const read = readPeriod(texts.from, texts.to, serverNow());
   const field = (name: 'from' | 'to', label: string) => (
     <TextInput
@@ -46,11 +47,12 @@ type Range = keyof typeof labels;
 
 interface Props {
   period: Period<Range>;
-  /** Offers no limit too, under this label. */
+  /** The label of an additional option for an unlimited period. */
   all?: string;
   onChange: (period: Period<Range>) => void;
 }
 
+/** A select with the preset periods, followed by the fields of a custom period if that is chosen. */
 export function PeriodSelect({ period, all, onChange }: Props) {
   const data = [...(all ? [{ value: '', label: all }] : []), ...Object.entries(labels).map(([value, label]) => ({ value, label })), { value: 'custom', label: 'Custom' }];
   const choose = (value: string) => onChange(value === 'custom' ? lastHour() : { range: (value as Range) || undefined, since: undefined, until: undefined });

@@ -5,16 +5,17 @@ import { CopyField } from './CopyField';
 import { ActButton } from './RoleGate';
 
 interface Props {
+  /** Names the secret in the labels, such as "password". */
   what: string;
-  /** Fetches it; the look is in the audit log. */
+  /** Fetches the secret. The server records that in the audit log. */
   load: () => Promise<string>;
-  /** Told while it is shown, so that what is made of it can use it. */
+  /** Gets the secret when it is revealed, and `undefined` when it is hidden again. */
   onShown?: (value: string | undefined) => void;
 }
 
 const SHOWN_MS = 60_000;
 
-/** Shown on request, gone after a minute; never kept anywhere but in this component. */
+/** A button that loads and reveals a secret, and hides it again after a minute. The secret is not cached. */
 export function Secret({ what, load, onShown }: Props) {
   const [value, setValue] = useState<string>();
   const [busy, setBusy] = useState(false);

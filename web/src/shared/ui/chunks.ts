@@ -1,45 +1,47 @@
+// Virtual scrolling: a long list is split into pieces, and only the pieces near the viewport are rendered.
+
 import { useEffect, useRef, useState } from 'react';
 
-/** So many rows are drawn together, or not at all. */
+/** The number of rows in a piece. */
 export const CHUNK = 20;
-/** A list that is no longer is drawn whole; of a longer one, what is near. */
-const WHOLE = 60;
-/** Chunks that are drawn before anybody has looked where the list stands. */
-const FIRST = 2;
-/** How far from what is seen, in px, rows are drawn already: further than a key walks in one step. */
-const NEAR = 800;
+/** A list with at most this many rows is not split. */
+const MAX_UNSPLIT_ROWS = 60;
+/** How many pieces are rendered at first, before their positions are known. */
+const INITIAL_PIECES = 2;
+/** Pieces within this many px of the viewport are rendered. That is further than one key press moves the focus. */
+const NEAR_PX = 800;
 
 export interface Piece<T> {
   rows: readonly T[];
-  /** The place of its first row in the list. */
+  /** The index of its first row in the list. */
   start: number;
-  /** Drawn before it is known whether it is near. */
+  /** Whether it is rendered at first, before its position is known. */
   first: boolean;
 }
 
-/** A list in pieces; a short one is one piece, always drawn. */
+/** Splits a list into pieces. A short list is a single piece. */
 export function pieces<T>(rows: readonly T[]): Piece<T>[] {
-  if (rows.length <= WHOLE) return [{ rows, start: 0, first: true }];
-  return Array.from({ length: Math.ceil(rows.length / CHUNK) }, (_, n) => ({ rows: rows.slice(n * CHUNK, (n + 1) * CHUNK), start: n * CHUNK, first: n < FIRST }));
+  if (rows.length <= MAX_UNSPLIT_ROWS) return [{ rows, start: 0, first: true }];
+  return Array.from({ length: Math.ceil(rows.length / CHUNK) }, (_, n) => ({ rows: rows.slice(n * CHUNK, (n + 1) * CHUNK), start: n * CHUNK, first: n < INITIAL_PIECES }));
 }
 
-/** One observer for all pieces of all lists. */
-const told = new WeakMap<Element, (near: boolean) => void>();
-let watch: IntersectionObserver | undefined;
+/** The callback of each observed element. All pieces of all lists share one observer. */
+const callbacks = new WeakMap<Element, (near: boolean) => void>();
+let sharedObserver: IntersectionObserver | undefined;
 
 function observer(): IntersectionObserver {
-  watch ??= new IntersectionObserver(
+  sharedObserver ??= new IntersectionObserver(
     (entries) => {
-      for (const entry of entries) told.get(entry.target)?.(entry.isIntersecting);
+      for (const entry of entries) callbacks.get(entry.target)?.(entry.isIntersecting);
     },
-    { rootMargin: `${NEAR}px 0px` },
+    { rootMargin: `${NEAR_PX}px 0px` },
   );
-  return watch;
+  return sharedObserver;
 }
 
 /**
- * Whether a piece of a list is drawn: near to what is seen, or with the focus inside. One that is not keeps the
- * height it had, or one that is guessed.
+ * Decides whether a piece is rendered (`drawn`): if it is the `whole` list, is near the viewport, or holds the focus. The caller puts the
+ * ref `place` on its element. A piece that is not rendered takes up `height`: its last measured height, or else `guess`.
  */
 export function usePiece<E extends HTMLElement>(first: boolean, whole: boolean, guess: number) {
   const place = useRef<E>(null);
@@ -48,15 +50,15 @@ export function usePiece<E extends HTMLElement>(first: boolean, whole: boolean, 
   useEffect(() => {
     const element = place.current;
     if (whole || !element) return;
-    told.set(element, (now) => {
-      if (!now && element.contains(document.activeElement)) return;
-      if (!now) setHeight(element.offsetHeight);
-      setNear(now);
+    callbacks.set(element, (isNear) => {
+      if (!isNear && element.contains(document.activeElement)) return;
+      if (!isNear) setHeight(element.offsetHeight);
+      setNear(isNear);
     });
     observer().observe(element);
     return () => {
       observer().unobserve(element);
-      told.delete(element);
+      callbacks.delete(element);
     };
   }, [whole]);
   return { place, drawn: whole || near, height: height ?? guess };

@@ -8,7 +8,7 @@ const POWERS_OF_TWO = Array.from({ length: 50 }, (_, n) => 2 ** n);
 
 export interface Line {
   label: string;
-  /** Which of the four colours and dashes, by the node's number. */
+  /** The node's number, which selects one of the four colours and dash patterns. */
   index: number;
 }
 
@@ -28,10 +28,11 @@ export interface Drawing {
   max?: number;
   /** The caption names the limit. It is drawn as a line once the values reach 2 % of it. */
   limit?: number;
-  /** The least top: what is tiny is not drawn as if it were much. */
+  /** The lowest top of the y axis, so that tiny values do not fill the chart. */
   least?: number;
+  /** Charts with the same key share their cursor. */
   sync: string;
-  /** Behind the lines there are as many with the highest values: the room between is shaded. */
+  /** The data has a second series for each line, with its highest values. The area between the two is shaded. */
   peaks?: boolean;
 }
 
@@ -45,17 +46,17 @@ const day = (seconds: number) => new Date(seconds * 1000).toLocaleDateString('en
 
 const DAY = 86_400;
 
-/** Midnight is a date. */
+/** Labels a tick of the time axis, whose ticks are `step` seconds apart. Midnight and daily ticks get the date. */
 const tick = (seconds: number, step: number) => (step >= DAY || clock(seconds, true) === '00:00:00' ? day(seconds) : clock(seconds, step < 60));
 
-/** With its date where more than some hours are shown. */
+/** Formats a time, with its date if the data spans more than half a day. Otherwise `exact` adds the seconds. */
 function moment(u: uPlot, seconds: number, exact: boolean): string {
   const t = u.data[0];
   const long = (t.at(-1) ?? 0) - (t[0] ?? 0) > DAY / 2;
   return long ? `${day(seconds)}, ${clock(seconds, false)}` : clock(seconds, exact);
 }
 
-/** Where nothing is known: a hatched band, with its times where there is room for them. */
+/** Hatches the periods without data, and labels them with their times if there is room. */
 function hatch(u: uPlot) {
   const [t, ...lines] = u.data;
   const { ctx, bbox } = u;
@@ -86,7 +87,10 @@ function hatch(u: uPlot) {
   }
 }
 
-/** A value stands for the step that begins with it, so an event of the last step is drawn at the edge. */
+/**
+ * Returns the x position of a mark, in canvas pixels if `canvas` is set and in CSS pixels otherwise. A value stands for the step that
+ * begins with it, so an event of the last step is drawn at the edge.
+ */
 function markPosition(u: uPlot, mark: Mark, canvas = false): number {
   const t = u.data[0];
   return u.valToPos(Math.min(Math.max(mark.at, t[0] ?? 0), t.at(-1) ?? 0), 'x', canvas);
@@ -101,6 +105,7 @@ function drawTriangle(ctx: CanvasRenderingContext2D, x: number, y: number, halfW
   ctx.fill();
 }
 
+/** Draws the events as triangles or as labelled dashed lines. A label that would overlap the one before is left out. */
 function drawMarks(u: uPlot, marks: readonly Mark[]) {
   const { ctx, bbox } = u;
   const ratio = devicePixelRatio;
@@ -110,7 +115,7 @@ function drawMarks(u: uPlot, marks: readonly Mark[]) {
   ctx.font = `${11 * ratio}px system-ui`;
   ctx.textAlign = 'left';
   ctx.textBaseline = 'top';
-  let free = bbox.left;
+  let nextLabelLeft = bbox.left;
   for (const mark of marks) {
     const x = markPosition(u, mark, true);
     if (x < bbox.left - 1 || x > right + 1) continue;
@@ -126,9 +131,9 @@ function drawMarks(u: uPlot, marks: readonly Mark[]) {
     ctx.stroke();
     const [gap, width] = [3 * ratio, ctx.measureText(mark.label).width];
     const left = x + gap + width > right ? x - gap - width : x + gap;
-    if (left < free) continue;
+    if (left < nextLabelLeft) continue;
     ctx.fillText(mark.label, left, bbox.top);
-    free = left + width + gap;
+    nextLabelLeft = left + width + gap;
   }
   ctx.restore();
 }
@@ -153,16 +158,19 @@ function drawLimit(u: uPlot, limit: number, label: string) {
   ctx.restore();
 }
 
-/** A limit far above the values would flatten their lines. */
+/** Raises the top of the y axis to the limit, unless the values are below 2 % of it, which would flatten their lines. */
 const withLimit = (top: number, limit = 0) => (top * 50 >= limit ? Math.max(top, limit) : top);
 
 const seriesColour = (line: Line) => colour(`series-${(line.index % 4) + 1}`);
 
-/** A value between two gaps makes no line: it is a dot. */
-const lonely: uPlot.Series.Points = { show: false, size: 4, filter: (u, series) => alone(u.data[series] ?? []) };
+/** Draws a dot for a value between two gaps, which would otherwise be invisible. */
+const isolatedPoints: uPlot.Series.Points = { show: false, size: 4, filter: (u, series) => alone(u.data[series] ?? []) };
 
-/** `read` hears what stands under the cursor, as a line of text. */
-export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks }: Drawing, width: number, read: (text: string) => void, marks: () => readonly Mark[]): uPlot.Options {
+/**
+ * Builds the options of a uPlot chart. `onCursor` gets the values under the cursor as a line of text, or an empty text when the cursor
+ * leaves. In the plot's data, series 0 is the time; then come the lines, and then their peaks.
+ */
+export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks }: Drawing, width: number, onCursor: (text: string) => void, marks: () => readonly Mark[]): uPlot.Options {
   const axis = { stroke: colour('dim'), grid: { stroke: colour('line'), width: 1 }, ticks: { stroke: colour('control'), size: 4 }, font: '12px system-ui' };
   return {
     width,
@@ -178,7 +186,7 @@ export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks 
       {},
       ...lines.map((line): uPlot.Series => {
         const n = line.index % 4;
-        return { label: line.label, stroke: seriesColour(line), width: 1.75, dash: DASH[n], spanGaps: false, points: lonely };
+        return { label: line.label, stroke: seriesColour(line), width: 1.75, dash: DASH[n], spanGaps: false, points: isolatedPoints };
       }),
       ...(peaks ? lines : []).map((line): uPlot.Series => ({ label: `${line.label}, highest`, stroke: 'transparent', spanGaps: false, points: { show: false } })),
     ],
@@ -189,22 +197,26 @@ export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks 
       setCursor: [
         (u) => {
           const i = u.cursor.idx;
-          if (i === null || i === undefined) return read('');
+          if (i === null || i === undefined) return onCursor('');
           const time = u.data[0][i];
-          const said = lines.map((line, n) => {
+          const values = lines.map((line, n) => {
             const shown = (v: number | null | undefined) => (v === null || v === undefined ? '–' : format(v));
             const highest = peaks ? `, highest ${shown(u.data[lines.length + n + 1]?.[i])}` : '';
             return `${line.label} ${shown(u.data[n + 1]?.[i])}${highest}`;
           });
+          // The labels of the marks within 5 px of the cursor.
           const near = new Set(marks().flatMap((mark) => (Math.abs(markPosition(u, mark) - (u.cursor.left ?? -99)) < 5 ? mark.label : [])));
-          read(`${moment(u, time ?? 0, true)}  ${[...near, ...said].join('   ')}`);
+          onCursor(`${moment(u, time ?? 0, true)}  ${[...near, ...values].join('   ')}`);
         },
       ],
     },
   };
 }
 
-/** Arrows move the cursor, with Shift they narrow what is shown around it; `0` shows all again. */
+/**
+ * Handles a key in a chart, and returns whether it did. The arrows move the cursor. With Shift, Right zooms in and Left zooms out; `0`
+ * resets the zoom.
+ */
 export function plotKey(u: uPlot, key: string, shift: boolean): boolean {
   const times = u.data[0];
   const { min, max } = u.scales['x'] as { min?: number; max?: number };

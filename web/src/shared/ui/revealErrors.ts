@@ -6,6 +6,7 @@ const READABLE_PX = 60;
 
 const errorsAbove = (footer: HTMLElement): Element[] => [...(footer.closest(DIALOG)?.querySelectorAll(ERRORS) ?? [])].filter((error) => !footer.contains(error) && error.textContent);
 
+/** Whether the first `height` px of an element are visible between the dialog's header and its footer. */
 function isInView(element: Element, footer: HTMLElement, height = Number.POSITIVE_INFINITY): boolean {
   if (element.closest('details:not([open])')) return false;
   const top = footer.closest(DIALOG)?.querySelector('.mantine-Modal-header')?.getBoundingClientRect().bottom ?? 0;
@@ -20,7 +21,7 @@ export function hiddenError(footer: HTMLElement | null): Element | undefined {
   return errors.some((error) => isInView(error, footer, READABLE_PX)) ? undefined : errors[0];
 }
 
-/** The words of an error, after the label of its field. */
+/** Returns the visible text of an error, preceded by the label of its field. */
 export function errorText(error: Element): string {
   const label = error.closest(FIELD)?.querySelector('.mantine-InputWrapper-label')?.textContent?.replace(/\s*\*$/, '');
   const words = error.cloneNode(true) as Element;

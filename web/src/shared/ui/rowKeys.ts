@@ -1,30 +1,35 @@
 import { useEffect, useRef, type KeyboardEvent, type RefObject } from 'react';
 import { useKeys } from '~/shared/lib/hotkeys';
 
-/** Where a row stands in a list of which not all rows are drawn. */
+/** Returns a row's `aria-rowindex`. Only the rows of a long table, which is rendered in pieces, have one; others give 0. */
 const indexOf = (row: HTMLElement): number => Number(row.getAttribute('aria-rowindex') ?? 0);
 
 /** The head is row 1. */
 const FIRST_ROW = 2;
-/** For how many frames without progress a row is waited for. */
-const PATIENCE = 120;
+/** After this many frames without getting closer, the search for a row that is not rendered yet ends. */
+const MAX_WAIT_FRAMES = 120;
 
-interface Acts {
+interface RowActions {
   open: () => void;
   choose: () => void;
 }
 
-/** `j` and `k` or arrows walk the rows, Enter opens, `x` chooses, `.` opens the menu. */
-export function useRowKeys(place: RefObject<HTMLElement | null>, of: (id: string) => Acts | undefined) {
+/**
+ * Adds keyboard navigation to the table in `place`: `j`, `k` and the arrows move between rows, Enter opens a row, `x` selects it, and `.`
+ * opens its menu. `actionsOf` returns the actions of a row by its ID. Returns the handler for `onKeyDown`.
+ */
+export function useRowKeys(place: RefObject<HTMLElement | null>, actionsOf: (id: string) => RowActions | undefined) {
   const rows = () => [...(place.current?.querySelectorAll<HTMLElement>('tr[data-row]') ?? [])];
-  const current = () => rows().find((row) => row.contains(document.activeElement));
+  const focusedRow = () => rows().find((row) => row.contains(document.activeElement));
   /** The row that the keys have reached, until it is drawn and has the focus. */
-  const wanted = useRef<number>(undefined);
+  const targetIndex = useRef<number>(undefined);
+  // Focuses the target row. If it is not rendered yet, this scrolls to the nearest row that is, which renders more, and tries again in the
+  // next frame. It stops if the focus leaves the table.
   const approach = (frames: number) => {
-    const [goal, from] = [wanted.current, current()];
+    const [goal, from] = [targetIndex.current, focusedRow()];
     const row = rows().find((r) => indexOf(r) === goal);
     if (goal === undefined || !from || row || frames === 0) {
-      wanted.current = undefined;
+      targetIndex.current = undefined;
       if (from) row?.focus();
       return;
     }
@@ -32,39 +37,40 @@ export function useRowKeys(place: RefObject<HTMLElement | null>, of: (id: string
     const nearest = rows().reduce((a, b) => (Math.abs(indexOf(b) - goal) < Math.abs(indexOf(a) - goal) ? b : a), from);
     nearest.focus();
     nearest.scrollIntoView({ block: 'center' });
-    requestAnimationFrame(() => approach(nearest === from ? frames - 1 : PATIENCE));
+    requestAnimationFrame(() => approach(nearest === from ? frames - 1 : MAX_WAIT_FRAMES));
   };
+  // Moves the focus by `by` rows. Only a long table has `aria-rowcount`; in a short one all rows are rendered.
   const go = (by: number) => {
-    const [all, from] = [rows(), current()];
+    const [all, from] = [rows(), focusedRow()];
     const count = Number(from?.closest('table')?.getAttribute('aria-rowcount') ?? 0);
     if (!from || count === 0) {
       all[Math.min(Math.max((from ? all.indexOf(from) : -1) + by, 0), all.length - 1)]?.focus();
       return;
     }
-    const isUnderWay = wanted.current !== undefined;
-    wanted.current = Math.min(Math.max((wanted.current ?? indexOf(from)) + by, FIRST_ROW), count);
-    if (!isUnderWay) approach(PATIENCE);
+    const isUnderWay = targetIndex.current !== undefined;
+    targetIndex.current = Math.min(Math.max((targetIndex.current ?? indexOf(from)) + by, FIRST_ROW), count);
+    if (!isUnderWay) approach(MAX_WAIT_FRAMES);
   };
-  const acts = useRef(of);
+  const latestActionsOf = useRef(actionsOf);
   useEffect(() => {
-    acts.current = of;
+    latestActionsOf.current = actionsOf;
   });
-  const mine = () => {
-    const row = current();
-    return row?.dataset['row'] ? acts.current(row.dataset['row']) : undefined;
+  const focusedRowActions = () => {
+    const row = focusedRow();
+    return row?.dataset['row'] ? latestActionsOf.current(row.dataset['row']) : undefined;
   };
   useKeys({
     j: () => go(1),
     k: () => go(-1),
-    x: () => mine()?.choose(),
-    '.': () => current()?.querySelector<HTMLElement>('[data-row-menu]')?.click(),
+    x: () => focusedRowActions()?.choose(),
+    '.': () => focusedRow()?.querySelector<HTMLElement>('[data-row-menu]')?.click(),
   });
   return (event: KeyboardEvent) => {
     const row = event.target as HTMLElement;
     if (row.tagName !== 'TR') return;
     if (event.key === 'ArrowDown') go(1);
     else if (event.key === 'ArrowUp') go(-1);
-    else if (event.key === 'Enter' && row.dataset['row']) acts.current(row.dataset['row'])?.open();
+    else if (event.key === 'Enter' && row.dataset['row']) latestActionsOf.current(row.dataset['row'])?.open();
     else return;
     event.preventDefault();
   };

@@ -2,11 +2,13 @@ import { useEffect, useMemo, useRef, useState } from 'react';
 
 export interface Sort {
   by: string;
+  /** Whether the order is descending. */
   down?: boolean;
 }
 
 type Value = string | number | null | undefined;
 
+/** A property of the rows by which a list can be filtered and sorted. */
 export interface Field<T> {
   id: string;
   head: string;
@@ -24,7 +26,7 @@ function textOf<T>(field: Field<T>, row: T): Value {
   return typeof value === 'string' || typeof value === 'number' ? value : undefined;
 }
 
-/** So many rows are asked whether their cell is plain text. */
+/** How many rows are examined to decide whether a column's cells are plain text. */
 const SAMPLE = 50;
 
 export function isSortable<T>(field: Field<T>, rows: readonly T[]): boolean {
@@ -44,7 +46,7 @@ export function matching<T>(rows: readonly T[], fields: readonly Field<T>[], typ
 
 const collator = new Intl.Collator('en', { numeric: true });
 
-/** What is not known comes last, whichever way it is sorted. */
+/** Sorts rows by the field that `sort` names, or else by `order`. Missing values come last in both directions. */
 export function sorted<T>(rows: readonly T[], columns: readonly Field<T>[], sort?: Sort, order?: (a: T, b: T) => number): T[] {
   const field = columns.find((c) => c.id === sort?.by);
   if (!field) return order ? rows.toSorted(order) : [...rows];
@@ -53,12 +55,15 @@ export function sorted<T>(rows: readonly T[], columns: readonly Field<T>[], sort
     const [x, y] = [by(a), by(b)];
     const missing = Number(x === null || x === undefined) - Number(y === null || y === undefined);
     if (missing !== 0 || x === null || x === undefined || y === null || y === undefined) return missing;
-    const way = typeof x === 'number' && typeof y === 'number' ? x - y : collator.compare(String(x), String(y));
-    return sort?.down ? -way : way;
+    const comparison = typeof x === 'number' && typeof y === 'number' ? x - y : collator.compare(String(x), String(y));
+    return sort?.down ? -comparison : comparison;
   });
 }
 
-/** While somebody points at a row or is inside, rows keep their places; what is new waits, but for what comes after them all. */
+/**
+ * Keeps the rows in the order of the IDs `before`, so that they do not move under the user's pointer. New rows that sort after all of them
+ * are appended. Other new rows are held back, and `waiting` counts them.
+ */
 export function steady<T>(before: readonly string[], wanted: readonly T[], id: (row: T) => string): { shown: T[]; waiting: number } {
   const now = new Map(wanted.map((row) => [id(row), row]));
   const shown = before.map((key) => now.get(key)).filter((row) => row !== undefined);
@@ -67,42 +72,45 @@ export function steady<T>(before: readonly string[], wanted: readonly T[], id: (
   return { shown: [...shown, ...after], waiting: wanted.length - shown.length - after.length };
 }
 
-/** Rows are held from when somebody comes until they leave; who sorts anew wants the new order. */
-export function useSteady<T>(wanted: T[], id: (row: T) => string, reason: string) {
-  const [held, setHeld] = useState<{ ids: string[]; reason: string }>();
-  // How a row is named does not change with the drawing.
+/**
+ * Freezes the order of the rows from `hold()` until `release()`. `viewKey` stands for the sort order and the filter: when it changes, the
+ * new order is shown at once.
+ */
+export function useSteady<T>(wanted: T[], id: (row: T) => string, viewKey: string) {
+  const [held, setHeld] = useState<{ ids: string[]; viewKey: string }>();
+  // `id` may be a new function in each render, but it returns the same IDs.
   // oxlint-disable-next-line react/exhaustive-deps
-  const { shown, waiting } = useMemo(() => (held?.reason === reason ? steady(held.ids, wanted, id) : { shown: wanted, waiting: 0 }), [held, wanted, reason]);
-  const hold = () => setHeld((before) => (before?.reason === reason ? before : { ids: wanted.map(id), reason }));
+  const { shown, waiting } = useMemo(() => (held?.viewKey === viewKey ? steady(held.ids, wanted, id) : { shown: wanted, waiting: 0 }), [held, wanted, viewKey]);
+  const hold = () => setHeld((before) => (before?.viewKey === viewKey ? before : { ids: wanted.map(id), viewKey }));
   const release = () => setHeld(undefined);
   return { shown, waiting, hold, release };
 }
 
-/** The ids of rows that are there before and now, and say something else now. What is the same object says the same. */
-export function changed<T>(before: ReadonlyMap<string, T>, rows: readonly T[], id: (row: T) => string, of: (row: T) => string): Set<string> {
+/** Returns the IDs of the rows whose value `stateOf` differs from that in `before`. New rows do not count. */
+export function changed<T>(before: ReadonlyMap<string, T>, rows: readonly T[], id: (row: T) => string, stateOf: (row: T) => string): Set<string> {
   const ids = new Set<string>();
   for (const row of rows) {
     const was = before.get(id(row));
-    if (was !== undefined && was !== row && of(was) !== of(row)) ids.add(id(row));
+    if (was !== undefined && was !== row && stateOf(was) !== stateOf(row)) ids.add(id(row));
   }
   return ids;
 }
 
 const NONE: ReadonlySet<string> = new Set();
 
-/** The rows that changed within the last second. */
-export function useFlash<T>(rows: readonly T[], id: (row: T) => string, of?: (row: T) => string): ReadonlySet<string> {
+/** Returns the IDs of the rows whose value `stateOf` changed within the last second. */
+export function useFlash<T>(rows: readonly T[], id: (row: T) => string, stateOf?: (row: T) => string): ReadonlySet<string> {
   const before = useRef<ReadonlyMap<string, T>>(new Map());
   const [flashing, setFlashing] = useState(NONE);
-  const asks = useRef({ id, of });
+  const latest = useRef({ id, stateOf });
   useEffect(() => {
-    asks.current = { id, of };
+    latest.current = { id, stateOf };
   });
   useEffect(() => {
-    const { id: key, of: says } = asks.current;
-    if (!says) return;
-    const ids = changed(before.current, rows, key, says);
-    before.current = new Map(rows.map((row) => [key(row), row]));
+    const { id: idOf, stateOf: watched } = latest.current;
+    if (!watched) return;
+    const ids = changed(before.current, rows, idOf, watched);
+    before.current = new Map(rows.map((row) => [idOf(row), row]));
     if (ids.size > 0) setFlashing(ids);
   }, [rows]);
   useEffect(() => {
