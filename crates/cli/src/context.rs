@@ -9,6 +9,7 @@ use mainstay_model::{Error, ErrorCode, Result, Secret, text};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
+/// The server that a command talks to, with what is needed to connect to it.
 #[derive(Debug, Clone)]
 pub struct Target {
     pub server: String,
@@ -70,6 +71,7 @@ pub fn is_server_named(common: &Common) -> bool {
     common.server.is_some() || common.data_dir.is_none() && Environment::read().server.is_some()
 }
 
+/// Chooses the server, then its token and CA, in the order that the module's comment gives.
 pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     let local = read_data_dir(common)?;
     let saved = match &environment.context_file {
@@ -77,12 +79,14 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
         None => None,
     };
     // An explicit `--data-dir` ranks as a flag, above the environment.
-    let from_flag = local
+    let from_data_dir_flag = local
         .as_ref()
         .filter(|_| common.data_dir.is_some())
         .map(|saved_server| saved_server.server.clone());
     let logins = read_logins(environment)?;
+    // For the token and the CA, the logins come before the saved context.
     let files: Vec<&SavedServer> = local.iter().chain(&logins).chain(&saved).collect();
+    // For the server, the saved context comes before the logins.
     let from_files = || {
         local
             .as_ref()
@@ -93,7 +97,7 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     let server = common
         .server
         .clone()
-        .or(from_flag)
+        .or(from_data_dir_flag)
         .or_else(|| environment.server.clone())
         .or_else(from_files)
         .ok_or_else(no_server_error)?;
@@ -166,6 +170,7 @@ fn read_data_dir(common: &Common) -> Result<Option<SavedServer>> {
     Ok(saved.map(|saved| SavedServer { token, ..saved }))
 }
 
+/// Reads a `server.json` or `context.json`. Returns `None` if the file does not exist.
 fn read_saved_server(file: &Path) -> Result<Option<SavedServer>> {
     match std::fs::read(file) {
         Ok(bytes) => {

@@ -121,6 +121,7 @@ async fn wait_for_timeout(timeout: Option<Duration>) {
     }
 }
 
+/// Waits for SIGINT or SIGTERM. If their handlers cannot be installed, it never returns.
 async fn wait_for_signal() {
     match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
         (Ok(mut int), Ok(mut term)) => {

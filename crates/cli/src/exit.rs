@@ -34,6 +34,7 @@ pub struct Failure {
     pub field: Option<String>,
 }
 
+/// The result of a command, or of a part of one.
 pub type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Exit {
@@ -131,6 +132,7 @@ fn helpful_options(code: &str) -> &'static str {
 }
 
 impl From<Error> for Failure {
+    /// Converts an error, and adds the command or the option that helps to its message.
     fn from(e: Error) -> Self {
         let mut message = e.message.clone();
         if let Some(operation) = &e.operation {

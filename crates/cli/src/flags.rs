@@ -11,11 +11,12 @@ pub fn describe_refused_field(
     field: &str,
     message: &str,
 ) -> String {
-    // In a path such as `settings.work_mem` or `allow_list[0]`, the last name is the one that the
-    // user knows.
-    let last = field.split_once('.').map_or(field, |(_, inner)| inner);
-    let name = last.split('[').next().unwrap_or(last);
-    let words = if last == field { name.replace('_', " ") } else { name.to_string() };
+    // The user knows `settings.work_mem` as `work_mem`, and `allow_list[0]` as `allow_list`.
+    let inner = field.split_once('.').map_or(field, |(_, inner)| inner);
+    let name = inner.split('[').next().unwrap_or(inner);
+    // A field of the API is written as words. A nested name, such as a setting, keeps its spelling.
+    let is_top_level = inner == field;
+    let words = if is_top_level { name.replace('_', " ") } else { name.to_string() };
     match find_flag(line, name) {
         Some(flag) if message.contains(&flag) => message.into(),
         Some(flag) => format!("{flag}: {message}"),

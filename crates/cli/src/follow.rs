@@ -24,6 +24,7 @@ pub(crate) async fn until_ended(client: &Client, last: Operation) -> Outcome<Ope
     until_reached(client, last, &|_| false).await
 }
 
+/// A condition on the operation that ends the wait before the operation has ended.
 type Reached<'a> = &'a (dyn Fn(&Operation) -> bool + Sync);
 
 /// Waits until the operation has ended or `reached` is true, and returns it.
@@ -34,6 +35,7 @@ pub(crate) async fn until_reached(
 ) -> Outcome<Operation> {
     let mut progress = Progress::default();
     progress.show(&last);
+    // This is set from the first failed connection until a stream delivers an event again.
     let mut outage: Option<Wait> = None;
     while !last.is_over() && !reached(&last) {
         match follow_stream(client, &mut last, &mut progress, reached).await {
@@ -59,7 +61,8 @@ pub(crate) async fn until_reached(
     Ok(last)
 }
 
-/// Follows one stream until it ends. Returns whether it delivered any event.
+/// Follows one stream until it ends or falls silent, and keeps the newest state in `last`. Returns
+/// whether it delivered any event. An unreadable event counts as a lost connection.
 async fn follow_stream(
     client: &Client,
     last: &mut Operation,

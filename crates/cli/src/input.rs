@@ -37,6 +37,7 @@ pub(crate) fn read_optional(file: Option<PathBuf>) -> Outcome<Option<String>> {
 /// a web page, may or may not belong to it, so they are kept and a warning is printed.
 pub(crate) fn read_secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
     let Some(file) = file else { return Ok(None) };
+    // A long name without a slash or a dot may be the secret itself, so the error leaves it out.
     if !file.exists()
         && file.to_str().is_some_and(|name| name.len() >= 30 && !name.contains(['/', '.']))
     {
@@ -68,8 +69,8 @@ pub fn parse_time(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     Ok(Some(mainstay_model::Time::from(time.timestamp()).to_string()))
 }
 
-/// The server ignores the source cluster if it gets only the ID of a backup, so the two must not be
-/// combined.
+/// Refuses `--from-cluster` with only the ID of a backup, because the server would ignore the
+/// cluster.
 pub(crate) fn check_source(
     backup: Option<&str>,
     until: Option<&str>,
@@ -105,6 +106,7 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
         Lines { reader, buffered: None, has_started: false }
     }
 
+    /// Returns the next line without its line break, or `None` at the end of the input.
     pub async fn next(&mut self) -> Result<Option<String>, Error> {
         if let Some(buffered) = &mut self.buffered {
             return Ok(buffered.pop_front());
@@ -112,6 +114,7 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
         let mut line = Vec::new();
         self.reader.read_until(b'\n', &mut line).await?;
         let is_first = !std::mem::replace(&mut self.has_started, true);
+        // UTF-16 shows in zero bytes, or in its byte order mark.
         let is_not_utf8 =
             line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
         if is_first && (is_not_utf8 || !line.ends_with(b"\n")) {

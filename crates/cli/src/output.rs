@@ -90,7 +90,8 @@ pub(crate) fn write_raw(bytes: impl AsRef<[u8]>) -> Outcome<()> {
     })
 }
 
-/// Prints a message for people on standard error.
+/// Prints a message for people on standard error, with local times. Commands that it suggests get
+/// the `--project` that the user gave.
 pub fn note(text: impl AsRef<str>) {
     let text = crate::advice::with_project(text.as_ref());
     let _ = writeln!(std::io::stderr().lock(), "{}", clean(&in_local_time(&text)));
@@ -101,6 +102,8 @@ pub fn clean(text: &str) -> String {
     text.chars().map(|c| if controls_terminal(c) { '\u{fffd}' } else { c }).collect()
 }
 
+/// Whether the character is a control character other than a line break, a mark that changes the
+/// direction of text, or a byte order mark.
 fn controls_terminal(c: char) -> bool {
     let reorders = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}');
     reorders || (c.is_control() && c != '\n')
@@ -192,6 +195,7 @@ pub fn card(fields: &[(&str, String)]) -> String {
     fields.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// Renders the table without the padding at both ends of its lines.
 fn render_trimmed(table: &Table) -> String {
     let text = table.to_string();
     let lines: Vec<&str> =

@@ -7,6 +7,8 @@ use mainstay_api_types::Operation;
 use mainstay_model::open_enum::OpenEnum;
 use std::{io::IsTerminal, time::Duration};
 
+/// The display of one operation's progress. `Lines` keeps the line that was printed last, so that
+/// it is not repeated.
 pub enum Progress {
     Bar(ProgressBar),
     Lines { last: Option<String> },

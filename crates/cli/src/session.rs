@@ -57,10 +57,13 @@ impl Session {
         })
     }
 
+    /// Sends a request of any method as it is: also with `--dry-run`, without an idempotency key,
+    /// and without offering to install an engine.
     pub async fn get<T: DeserializeOwned>(&self, request: Request<T>) -> Outcome<T> {
         self.check_reply(self.client.send(&request).await)
     }
 
+    /// Fetches all pages of a list.
     pub async fn list<T: DeserializeOwned>(&self, request: Request<List<T>>) -> Outcome<Vec<T>> {
         self.check_reply(self.client.all(&request).await)
     }
@@ -131,6 +134,7 @@ impl Session {
             .transpose()?)
     }
 
+    /// Does the work of [`perform`](Self::perform) for a request of any type.
     fn start_and_finish<'a>(
         &'a self,
         request: &'a RawRequest,
@@ -178,6 +182,8 @@ impl Session {
         self.started_operation.lock().clone()
     }
 
+    /// Sends a request, also with `--dry-run`. Unlike [`get`](Self::get), it gives a POST an
+    /// idempotency key, and offers to install a missing engine.
     pub async fn send<T: DeserializeOwned, O>(&self, request: &Request<T, O>) -> Outcome<T> {
         self.send_raw(request, false).await
     }
@@ -194,6 +200,7 @@ impl Session {
         request: &RawRequest,
         dry_run: bool,
     ) -> Outcome<T> {
+        // The same offer is not installed twice, so that the loop ends.
         let mut offers = vec![];
         loop {
             match self.call(request, dry_run).await {
@@ -283,6 +290,7 @@ impl Session {
         self.call(request, true).await
     }
 
+    /// Sends the request once. A POST gets a new idempotency key.
     async fn call<T: DeserializeOwned>(&self, request: &RawRequest, dry_run: bool) -> Result<T> {
         let mut request = request.clone();
         if dry_run {
@@ -353,15 +361,18 @@ impl Session {
         }
         let Plan { summary, warnings, .. } = self.plan(request).await?;
         let warnings = warnings.into_iter().map(|warning| format!("warning: {warning}"));
+        // Of a plan that rents machines, only the first two lines are printed.
+        let summary_lines = if costs_money { 2 } else { usize::MAX };
         summary
             .into_iter()
-            .take(if costs_money { 2 } else { usize::MAX })
+            .take(summary_lines)
             .chain(warnings)
             .for_each(|line| note(output::clean(&line)));
-        match costs_money && !self.common.yes && is_interactive() && !ask_yes_no("Go on?").await? {
-            true => Err(Failure::usage("no machine was created")),
-            false => Ok(()),
+        let must_ask = costs_money && !self.common.yes && is_interactive();
+        if must_ask && !ask_yes_no("Go on?").await? {
+            return Err(Failure::usage("no machine was created"));
         }
+        Ok(())
     }
 
     /// Works like [`confirm`](Self::confirm), but prints the warnings also with `--yes`.
@@ -390,8 +401,8 @@ impl Session {
         require_typed_name(name).await
     }
 
-    /// Has a user at a terminal confirm the warnings of a request, if its plan contains this
-    /// number.
+    /// Has a user at a terminal confirm the warnings of a request, if the `numbers` of its plan
+    /// have the key `number`.
     pub(crate) async fn confirm_if_plan_has(
         &self,
         request: &RawRequest,
@@ -402,7 +413,8 @@ impl Session {
             return Ok(());
         }
         let plan = self.try_plan(request).await;
-        // The request itself returns the same error and the same warnings.
+        // The dry run's error and the warnings in its headers are dropped, because the real request
+        // returns them again.
         self.client.take_warnings();
         match plan.ok().filter(|plan| plan.numbers.contains_key(number)) {
             Some(plan) => {

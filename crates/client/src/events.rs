@@ -9,6 +9,7 @@ use std::pin::Pin;
 /// The size limit of an event. An operation has a few kilobytes.
 const MAX_EVENT: usize = 1024 * 1024;
 
+/// The stream of an operation's states. Each event has the whole operation as JSON.
 pub struct Events {
     bytes: Pin<Box<dyn futures::Stream<Item = reqwest::Result<bytes::Bytes>> + Send>>,
     buffer: Vec<u8>,
@@ -40,6 +41,7 @@ impl Events {
         }
     }
 
+    /// Removes the first complete event from the buffer. An empty line ends an event.
     fn take_event(&mut self) -> Option<String> {
         let end = self.buffer.windows(2).position(|w| w == b"\n\n")?;
         let event: Vec<u8> = self.buffer.drain(..end + 2).collect();

@@ -44,6 +44,7 @@ pub struct Client {
     server: String,
     token: Option<String>,
     project: Option<String>,
+    /// The warnings of responses, until `take_warnings` is called. All clones share them.
     warnings: Arc<Mutex<Vec<String>>>,
 }
 
@@ -129,6 +130,7 @@ impl Client {
         &self.server
     }
 
+    /// Sends a request without an idempotency key, and returns its reply.
     pub async fn send<R: DeserializeOwned, O>(&self, request: &Request<R, O>) -> Result<R> {
         self.call(request, None).await
     }
@@ -184,7 +186,8 @@ impl Client {
         Ok((Box::pin(response.bytes_stream().map_err(interrupted)), size, disposition))
     }
 
-    /// Sends a request whose reply the caller knows, such as the plan of a dry run.
+    /// Sends a request, and parses its reply as the type that the caller chooses, such as the plan
+    /// of a dry run.
     pub async fn call<T: DeserializeOwned>(
         &self,
         request: &RawRequest,
@@ -193,6 +196,7 @@ impl Client {
         parse(&self.exchange(request, idempotency_key).await?)
     }
 
+    /// Sends a request, collects its warnings, and returns the body of the response.
     async fn exchange(&self, raw: &RawRequest, idempotency_key: Option<String>) -> Result<Bytes> {
         let is_change = raw.method != request::Method::Get
             && !raw.query.iter().any(|(name, _)| name == "dry_run");
@@ -208,8 +212,8 @@ impl Client {
         response.bytes().await.map_err(to_error)
     }
 
-    /// The server stores a change before it answers, so a missing answer does not mean that nothing
-    /// happened.
+    /// Builds the error for a change that got no answer. The server stores a change before it
+    /// answers, so a missing answer does not mean that nothing happened.
     fn outcome_unknown(&self, e: reqwest::Error) -> Error {
         let message = format!(
             "no answer from {} after the request was sent, so the request may have been carried out; \
@@ -220,6 +224,7 @@ impl Client {
             .with_internal_detail(e.without_url())
     }
 
+    /// Builds the HTTP request, with the client's project and token.
     fn request(&self, raw: &RawRequest) -> RequestBuilder {
         let method = match raw.method {
             request::Method::Get => Method::GET,
@@ -252,13 +257,15 @@ impl Client {
     }
 }
 
-/// An answer without a body reads as `null`.
+/// Parses a JSON body. An empty one reads as `null`.
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let text: &[u8] = if bytes.is_empty() { b"null" } else { bytes };
     serde_json::from_slice(text)
         .map_err(|e| Error::internal(format!("cannot read the answer of the server: {e}")))
 }
 
+/// Converts a failed connection to an error that says whether the server is not trusted or does not
+/// answer.
 fn unreachable(e: reqwest::Error) -> Error {
     let origin = e.url().map(|u| format!("{}://{}", u.scheme(), u.authority())).unwrap_or_default();
     // Only the cause says what is wrong with a certificate; the error itself says just that the

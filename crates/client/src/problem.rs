@@ -5,6 +5,7 @@ use mainstay_api_types::Problem;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use reqwest::Response;
 
+/// Returns a successful response unchanged, and converts any other to the error in its body.
 pub async fn check(response: Response) -> Result<Response> {
     if response.status().is_success() {
         return Ok(response);

@@ -70,8 +70,8 @@ fn connection_lost() -> Error {
     )
 }
 
-/// A message of a later version becomes an error of the statement, as it may report a failure or
-/// hold a part of the result. The console stays open.
+/// Parses a message of the console. One that this version does not know becomes an error of the
+/// statement, as it may report a failure or hold a part of the result. The console stays open.
 fn parse_output(text: &str) -> Result<ConsoleOutput> {
     let output: OpenObject<ConsoleOutput> = serde_json::from_str(text)
         .map_err(|e| Error::internal(format!("cannot read the answer of the console: {e}")))?;
@@ -85,6 +85,7 @@ fn parse_output(text: &str) -> Result<ConsoleOutput> {
 }
 
 impl Terminal {
+    /// Sends a line or another input to the console.
     pub async fn tell(&mut self, input: &ConsoleInput) -> Result<()> {
         let text = serde_json::to_string(input).map_err(Error::internal)?;
         self.socket.send(Message::text(text)).await.map_err(|_| connection_lost())

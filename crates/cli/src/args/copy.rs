@@ -94,6 +94,8 @@ pub struct Expire {
     pub expires: String,
 }
 
+// The options of `mainstay token create` for a token that may only manage masked copies. They
+// conflict with that command's `--role`.
 #[derive(Debug, Args)]
 pub struct TokenLimits {
     /// In place of a role: the token can only create, read and delete masked copies of this cluster

@@ -221,8 +221,8 @@ fn parse_connection_limit(text: &str) -> Result<u32, String> {
     })
 }
 
-/// Parses a timeout into milliseconds. A number needs a unit, because a plain one means
-/// milliseconds in PostgreSQL and seconds in MariaDB.
+/// Parses a timeout into milliseconds, with 0 for no timeout. Any other number needs a unit,
+/// because a plain one means milliseconds in PostgreSQL and seconds in MariaDB.
 fn parse_statement_timeout(text: &str) -> Result<u32, String> {
     if ["none", "0"].contains(&text) {
         return Ok(0);
@@ -237,6 +237,7 @@ fn parse_overlap_seconds(text: &str) -> Result<u32, String> {
     u32::try_from(super::parse_duration(text)?.as_secs()).map_err(|e| e.to_string())
 }
 
+/// Parses an access level by its name in the API's JSON, in upper or lower case.
 fn parse_access(name: String) -> Result<DbAccess, serde_json::Error> {
     serde_json::from_value(name.to_ascii_lowercase().into())
 }

@@ -108,7 +108,8 @@ pub struct Bundle {
     pub source: BuildSourceArgs,
 }
 
-// Flattened structs have no doc comments, which would become the description of the command.
+// The `--with` option that several commands share. A doc comment here would become the description
+// of each command.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ExtensionArgs {
     /// Extension that the engine's build must include, such as postgis; may be repeated

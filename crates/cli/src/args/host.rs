@@ -192,6 +192,7 @@ pub struct Add {
     pub no_etcd: bool,
 }
 
+// The options for signing in over SSH. They require the `--ssh` of `host add` or `host set`.
 #[derive(Debug, Args)]
 pub struct SignIn {
     /// Private key that the machine accepts. It is used once to add Mainstay's own key, and is not
@@ -345,7 +346,8 @@ Example:
     Rebuild,
 }
 
-/// Parses a lease into seconds, which may have a fraction.
+/// Parses a lease into seconds: a number that may have a fraction and an `s`, such as `7.5s`, or
+/// else a duration such as `1m`. The server checks the range.
 fn parse_lease(text: &str) -> Result<f64, String> {
     let seconds = text
         .trim()

@@ -30,6 +30,7 @@ pub struct Maintenance {
     work: WindowWork,
 }
 
+// The options of `mainstay cluster create` that give the new cluster a maintenance window.
 #[derive(Debug, Args)]
 pub struct FirstWindow {
     /// Maintenance window, such as 'sun 03:00-05:00' [default: none; sun 03:00-05:00 with
@@ -44,6 +45,7 @@ pub struct FirstWindow {
     work: WindowWork,
 }
 
+// The options that say what is done in a window. Both commands accept them.
 #[derive(Debug, Args)]
 struct WindowWork {
     /// Apply patch releases and replaced packages in the maintenance window

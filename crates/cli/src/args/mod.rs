@@ -96,8 +96,10 @@ pub enum Command {
     Up(Box<process::Up>),
     /// Stop Mainstay; with --engines, also stop the databases
     Down(process::Down),
+    // Runs the process that serves the clusters' endpoints.
     #[command(hide = true)]
     Gateway(process::Gateway),
+    // Completes operations that have paused client connections, while Mainstay is not running.
     #[command(hide = true)]
     Finish(process::Gateway),
     /// Run a demo on this machine: create, back up, damage and restore clusters
@@ -282,7 +284,8 @@ impl ClusterFilter {
     }
 }
 
-/// The nouns whose verbs talk to a server.
+/// The nouns whose verbs talk to a server, and which therefore accept the common options. Add each
+/// new such variant of [`Command`] here, as it is spelled on the command line.
 const NOUNS: [&str; 32] = [
     "status",
     "doctor",
@@ -357,15 +360,16 @@ pub fn non_empty_dirs(dirs: &[PathBuf]) -> Vec<PathBuf> {
     dirs.iter().filter(|dir| !dir.as_os_str().is_empty()).cloned().collect()
 }
 
-/// Parses a duration with a unit, or a plain number of seconds.
+/// Parses a duration with a unit, or a plain number of seconds, from one second to one year.
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let seconds = if text.bytes().all(|b| b.is_ascii_digit()) {
+    const YEAR_MS: u64 = 31_536_000_000;
+    let with_unit = if text.bytes().all(|b| b.is_ascii_digit()) {
         format!("{text}s")
     } else {
         text.to_string()
     };
     let milliseconds =
-        amount::parse_duration(&seconds).filter(|ms| (1000..=31_536_000_000).contains(ms));
+        amount::parse_duration(&with_unit).filter(|ms| (1000..=YEAR_MS).contains(ms));
     milliseconds.map(Duration::from_millis).ok_or_else(|| {
         "expected seconds or a duration such as 90s, 15m or 2h, at most one year".into()
     })

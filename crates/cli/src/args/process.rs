@@ -213,6 +213,7 @@ impl Down {
     }
 }
 
+// The arguments of the hidden commands `gateway` and `finish`.
 #[derive(Debug, Args)]
 pub struct Gateway {
     #[arg(long, value_name = "DIR")]

@@ -60,8 +60,8 @@ Examples:
     },
 }
 
-/// The days between rehearsals, or `None` for no schedule. Without the alias, clap would make the
-/// argument optional.
+/// The days between rehearsals, or `None` for no schedule. This is an alias because clap treats a
+/// field that is spelled `Option<…>` as an optional argument.
 pub type Interval = Option<u32>;
 
 fn parse_interval(text: &str) -> Result<Interval, String> {

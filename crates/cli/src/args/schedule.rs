@@ -175,15 +175,15 @@ fn parse_days_rule(text: &str) -> Result<Rule<i64>, String> {
 /// Parses a whole number of days, such as `30`, `30 days` or `2w`.
 pub fn parse_days(text: &str) -> Result<i64, String> {
     const DAY_MS: u64 = 86_400_000;
-    let ms = || {
+    let days_from_duration = || {
         amount::parse_duration(text)
-            .filter(|with_unit| *with_unit > 0 && with_unit.is_multiple_of(DAY_MS))
+            .filter(|ms| *ms > 0 && ms.is_multiple_of(DAY_MS))
             .map(|ms| (ms / DAY_MS) as i64)
     };
     text.trim()
         .parse()
         .ok()
-        .or_else(ms)
+        .or_else(days_from_duration)
         .ok_or_else(|| "expected a number of days, such as 30 or 2w".into())
 }
 

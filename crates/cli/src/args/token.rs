@@ -9,6 +9,7 @@ pub struct Token {
     pub verb: TokenVerb,
 }
 
+/// Parses `never`, a number of days, or a duration of whole days such as `12w`.
 fn parse_lifetime(text: &str) -> std::result::Result<Lifetime, &'static str> {
     const DAY_MS: u64 = 86_400_000;
     if text.trim().eq_ignore_ascii_case("never") {
@@ -25,8 +26,8 @@ fn parse_lifetime(text: &str) -> std::result::Result<Lifetime, &'static str> {
         .ok_or("give a whole number of days, such as 90, 90d or 12w")
 }
 
-/// A token's lifetime in days, or `None` if it never expires. Without the alias, clap would make
-/// the value of the option optional.
+/// A token's lifetime in days, or `None` if it never expires. This is an alias because clap lets an
+/// option whose field is spelled `Option<Option<…>>` be given without a value.
 pub type Lifetime = Option<i64>;
 
 #[derive(Debug, Subcommand)]

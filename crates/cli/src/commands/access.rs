@@ -21,7 +21,8 @@ pub(crate) async fn credentials(session: &Session, name: &str) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// The credentials are already printed, so a failed lookup does not fail the command.
+/// Says how to turn on the cluster's extra endpoint, if it has one that is off. The credentials are
+/// already printed, so a failed lookup does not fail the command.
 async fn note_closed_extra_endpoint(session: &Session, name: &str) {
     let Ok(cluster) = session.get(routes::show_cluster(name)).await else { return };
     if let Some(extra) = cluster.endpoints.extra.filter(|extra| extra.endpoint.is_none()) {
@@ -52,6 +53,7 @@ pub(crate) async fn ca_certificate(session: &Session) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Shows the cluster's allow-list, after changing it if the arguments ask for that.
 pub(crate) async fn allow(session: &Session, args: Allow) -> Outcome {
     let Some(list) = new_allow_list(session, &args).await? else {
         session.show(&session.get(routes::show_allow_list(&args.name)).await?)?;
@@ -147,7 +149,7 @@ async fn new_allow_list(session: &Session, args: &Allow) -> Outcome<Option<Vec<A
     Ok(Some(list))
 }
 
-/// `192.0.2.7` and `192.0.2.7/32` are one entry.
+/// Whether both texts name the same network, as `192.0.2.7` and `192.0.2.7/32` do.
 fn is_same_network(stored: &str, typed: &str) -> bool {
     stored == typed
         || allow_list::parse_network(stored)

@@ -32,6 +32,7 @@ struct Report {
 pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
     let period = input::parse_period(args.period)?;
     let activity = session.get(routes::list_db_sessions(&args.cluster)).await?;
+    // With `--cancel` or `--terminate`, the command acts on that session and shows no report.
     if let Some((id, verb)) =
         args.cancel.map(|id| (id, "cancel")).or(args.terminate.map(|id| (id, "terminate")))
     {
@@ -49,6 +50,8 @@ pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
         }
         return Ok(Exit::Done);
     }
+    // If the top queries or the largest items cannot be read, the other parts are still shown, and
+    // the error is returned at the end.
     let top_queries = session
         .get(routes::show_top_queries(&args.cluster).with_query(&input::query_pairs(&period)))
         .await;
@@ -76,6 +79,7 @@ pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
     largest.map(|_| Exit::Done)
 }
 
+/// Returns the name of the only node that has a session with this ID.
 fn find_node_of_session(sessions: &[DbSession], id: u64) -> Outcome<String> {
     match sessions.iter().filter(|db_session| db_session.id == id).collect::<Vec<_>>()[..] {
         [db_session] => Ok(db_session.node.clone()),
@@ -89,6 +93,7 @@ fn find_node_of_session(sessions: &[DbSession], id: u64) -> Outcome<String> {
     }
 }
 
+/// Formats a query or a name as one line of at most 70 characters.
 fn shorten_query(text: &Option<String>) -> String {
     or_dash(text.as_ref(), |text| {
         truncate_chars(&text.split_whitespace().collect::<Vec<_>>().join(" "), 70)
@@ -102,6 +107,7 @@ fn client_address(session: &DbSession) -> String {
     })
 }
 
+/// Formats a titled table, or says "none" if there are no items.
 fn section<T>(
     title: String,
     header: &[&str],
@@ -116,6 +122,8 @@ fn section<T>(
 }
 
 impl Report {
+    /// Formats the table of sessions. Without `--idle`, an idle session is listed only if it blocks
+    /// another one.
     fn sessions_section(&self) -> String {
         let count_blocked = |session: &DbSession| {
             self.sessions

@@ -43,6 +43,8 @@ async fn acknowledge(session: &Session, id: &str) -> Outcome<()> {
     Ok(())
 }
 
+/// Applies `--set` and `--reset`, if given, and shows the thresholds. In the request, `None` resets
+/// a threshold.
 async fn thresholds(session: &Session, args: notifier::Thresholds) -> Outcome<()> {
     let query = Vec::from_iter(args.cluster.as_deref().map(|name| ("cluster", name)));
     let set = args.set.into_iter().map(|(name, value)| (name, Some(value)));

@@ -98,6 +98,7 @@ fn apply_changes(
     Ok(list)
 }
 
+/// Runs the assertion in the arguments on the live data, or else all saved ones. Nothing is saved.
 async fn try_now(session: &Session, args: &AssertionsArgs) -> Outcome {
     let body = TryAssertions { assertions: new_assertion(args)?.map(|assertion| vec![assertion]) };
     let Some(tried) = session

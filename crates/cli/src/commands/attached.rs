@@ -50,7 +50,9 @@ pub(crate) async fn show_steps(session: &Session, backup: &str) -> Outcome<()> {
             let answer =
                 tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new()))
                     .await;
-            if !matches!(answer, Ok(Ok(1..))) {
+            // Reading 0 bytes means that standard input has ended.
+            let has_pressed_enter = matches!(answer, Ok(Ok(1..)));
+            if !has_pressed_enter {
                 break;
             }
         }

@@ -30,6 +30,7 @@ pub(crate) async fn run(session: &Session, verb: AuditVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Converts `--since` and `--until` to the API's format.
 fn parse_times(filters: AuditFilters) -> Outcome<AuditFilters> {
     Ok(AuditFilters {
         since: input::parse_time_or_age("--since", filters.since)?,
@@ -74,6 +75,7 @@ async fn export(
     while let Some(chunk) = stream.next().await {
         bytes.extend_from_slice(&chunk?);
     }
+    // `write_secret` syncs the file's directory, so a bare file name needs `./` before it.
     crate::data_dir::write_secret(&Path::new(".").join(file), &bytes)
         .map_err(|e| e.context(file.display()))?;
     note(format!("wrote {} bytes to {}", bytes.len(), file.display()));

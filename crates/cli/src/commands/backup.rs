@@ -61,6 +61,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             .await
         }
         Verb::Unpin(args) => change(session, routes::unpin_backup, &args.backup, "unpin").await,
+        // The first option that is given decides: `--save-kit`, then `--delete-earlier`.
         Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => {
             control_plane::save_kit(session, file, rotate_key).await
         }
@@ -88,6 +89,7 @@ async fn list(
     Ok(Exit::Done)
 }
 
+/// Shows a backup. The text output adds the commands that restore it without Mainstay.
 async fn show(session: &Session, id: &str) -> Outcome {
     let backup = get(session, id).await?;
     session.show(&backup)?;
@@ -120,10 +122,9 @@ async fn create(session: &Session, args: Create) -> Outcome {
             backup.id,
             variant_name(&backup.status)
         );
-        if !body.storages.is_empty()
-            || body.dual_region
-            || !super::offsite::lack_only_offsite_copies(session, &[&backup]).await?
-        {
+        // A missing off-site copy is only a warning, unless the user chose where the copies go.
+        let chose_storages = !body.storages.is_empty() || body.dual_region;
+        if chose_storages || !super::offsite::lack_only_offsite_copies(session, &[&backup]).await? {
             return Err(Failure::new(Exit::Failed, message));
         }
         note(format!("warning: {message}; the off-site copy will be retried"));
@@ -294,39 +295,9 @@ impl Show for Backup {
             ("last restore test", format!("{result}{duration} at {}", local_time(test.at)))
         }));
         fields.extend(self.error.clone().filter(|_| !self.cancelled).map(|e| ("error", e)));
-        let copy = |copy_row: &mainstay_api_types::BackupCopy| {
-            let unlocked = copy_row
-                .lock_error
-                .as_ref()
-                .map(|e| format!("; not locked: {e}"))
-                .unwrap_or_default();
-            let detail = copy_row
-                .error
-                .as_ref()
-                .or(copy_row.keep_reason.as_ref())
-                .map(|e| format!(": {e}"))
-                .unwrap_or_default()
-                + &unlocked;
-            let status = if self.cancelled {
-                "cancelled".into()
-            } else {
-                format!("{}{detail}", variant_name(&copy_row.status))
-            };
-            let snapshot =
-                copy_row.snapshot.as_deref().map_or("-".into(), |id| id.chars().take(12).collect());
-            vec![
-                copy_row.storage.clone(),
-                status,
-                or_dash(copy_row.added_bytes, bytes),
-                or_dash(copy_row.verified_at, local_time),
-                or_dash(copy_row.locked_until, local_time),
-                or_dash(copy_row.expires_at, local_time),
-                snapshot,
-            ]
-        };
         let copies = grid(
             &["storage", "status", "new data", "verified", "locked until", "expires", "snapshot"],
-            self.copies.iter().map(copy),
+            self.copies.iter().map(|copy| copy_cells(copy, self.cancelled)),
         );
         let check = |check_row: &mainstay_model::backup::Check| {
             vec![check_row.name.clone(), check_result(check_row), check_row.detail.clone()]
@@ -338,6 +309,29 @@ impl Show for Backup {
         };
         format!("{}\n\n{copies}{checks}", card(&fields))
     }
+}
+
+/// Returns a copy's row in the table of `backup show`. The snapshot's ID is shortened.
+fn copy_cells(copy: &mainstay_api_types::BackupCopy, is_cancelled: bool) -> Vec<String> {
+    let lock_problem =
+        copy.lock_error.as_ref().map(|e| format!("; not locked: {e}")).unwrap_or_default();
+    let reason = copy.error.as_ref().or(copy.keep_reason.as_ref());
+    let detail = reason.map(|reason| format!(": {reason}")).unwrap_or_default() + &lock_problem;
+    let status = if is_cancelled {
+        "cancelled".into()
+    } else {
+        format!("{}{detail}", variant_name(&copy.status))
+    };
+    let snapshot = copy.snapshot.as_deref().map_or("-".into(), |id| id.chars().take(12).collect());
+    vec![
+        copy.storage.clone(),
+        status,
+        or_dash(copy.added_bytes, bytes),
+        or_dash(copy.verified_at, local_time),
+        or_dash(copy.locked_until, local_time),
+        or_dash(copy.expires_at, local_time),
+        snapshot,
+    ]
 }
 
 /// Formats the commands that restore a copy without Mainstay.

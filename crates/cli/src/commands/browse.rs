@@ -34,9 +34,9 @@ pub(crate) async fn run(session: &Session, args: Browse) -> Outcome {
             session.show(&page).map(|()| page.next_cursor)?
         }
     };
-    next_cursor.into_iter().for_each(|cursor| {
-        note(format!("there is more; for the next page, add --cursor {cursor}"))
-    });
+    if let Some(cursor) = next_cursor {
+        note(format!("there is more; for the next page, add --cursor {cursor}"));
+    }
     Ok(Exit::Done)
 }
 
@@ -66,6 +66,7 @@ impl Show for DataItems {
 
 impl Show for DataRows {
     fn to_text(&self) -> String {
+        // A single value, such as that of a key, is printed without a table and is not shortened.
         if let ([_], [row]) = (&self.columns[..], &self.rows[..]) {
             return clean(&nullable(row[0].as_deref()).replace('\t', "    "));
         }

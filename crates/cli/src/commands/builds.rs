@@ -92,6 +92,8 @@ pub fn engine_specs(
         .collect()
 }
 
+/// Installs the named engines. With `--from`, it uploads that file and installs the named builds in
+/// it, or all of them if none is named.
 pub(crate) async fn install(session: &Session, args: Install) -> Outcome<()> {
     let engines = match &args.from {
         None => engine_specs(
@@ -122,6 +124,7 @@ pub(crate) async fn install(session: &Session, args: Install) -> Outcome<()> {
         }
     };
     let request = routes::install_engine(&InstallEngines { engines, hosts: args.hosts.concat() });
+    // Lists the builds. The first line of the plan's summary is only their heading.
     if !session.is_dry_run() {
         session.plan(&request).await?.summary.iter().skip(1).for_each(|line| note(clean(line)));
     }
@@ -184,6 +187,8 @@ async fn upload(session: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuil
     }
 }
 
+/// Checks the files of the named builds, or of all installed ones. Changed files decide the exit
+/// code before a host that could not be checked does.
 pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
     let builds = session.list(routes::list_engine_builds()).await?;
     let installed: Vec<EngineBuild> =
@@ -195,7 +200,7 @@ pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
     };
     for spec in engine_specs(&[engines], &ExtensionArgs::default(), &[]) {
         let matching = build::matching_builds(&spec, &installed);
-        // The server says why there is none.
+        // A name that matches no installed build is sent as it is, and the server says why.
         ids.extend(if matching.is_empty() {
             vec![spec]
         } else {

@@ -28,10 +28,12 @@ use tempfile::TempDir;
 
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Runs `engine bundle`: downloads builds into one file.
 pub fn bundle(common: &Common, args: Bundle) -> LocalBoxFuture<'_, Outcome> {
     Box::pin(download_to_file(common, args))
 }
 
+/// Runs `engine install --into`: downloads one build and unpacks it to `dir`.
 pub fn unpack<'a>(
     common: &'a Common,
     args: &'a Install,
@@ -105,7 +107,9 @@ async fn find_newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<B
     let installs = Installs::open(scratch.path().into());
     let progress = Progress::default();
     note("searching the channel for newer builds");
-    let searches = Channel::new(catalogue, &installs, &progress)?.search(&builds, true).await?;
+    let checks_packages = true;
+    let searches =
+        Channel::new(catalogue, &installs, &progress)?.search(&builds, checks_packages).await?;
     if let Some(failed) = searches.iter().find(|search| search.is_failed()) {
         return Err(Failure::new(Exit::Failed, failed.describe()));
     }
@@ -117,10 +121,12 @@ async fn find_newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<B
         .collect())
 }
 
+/// Converts a build to the API's form, as not installed and with all its files to download.
 fn to_engine_build(build: &Build) -> EngineBuild {
     build.to_engine_build(false, build.files.iter().map(|file| file.size).sum())
 }
 
+/// Returns the catalogue's best build for each engine on the command line, for this processor.
 fn choose_builds(
     catalogue: &Catalogue,
     engines: &[Vec<String>],

@@ -154,7 +154,7 @@ fn show_cluster(session: &Session, cluster: &Cluster) -> Outcome {
 async fn list(session: &Session, deleted: bool) -> Outcome {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
     let mut clusters = session.list(routes::list_clusters().with_query(query)).await?;
-    // An older server sends only `deleted_until`.
+    // An older server marks a cluster in the recycle bin only with `deleted_until`.
     clusters.retain(|cluster| {
         if deleted {
             cluster.in_recycle_bin || cluster.deleted_until.is_some()
@@ -228,6 +228,7 @@ async fn show_after(session: &Session, request: Request<Operation, ClusterOutput
     show_cluster(session, &get(session, result.cluster.as_str()).await?)
 }
 
+/// Sets the pool mode. `off` is no `PoolMode`, so it parses to `None`, which turns pooling off.
 async fn set_pooling(session: &Session, args: crate::args::pooling::Pooling) -> Outcome {
     let mode =
         serde_json::from_value(if args.mode == "on" { "transaction" } else { &args.mode }.into())
@@ -323,13 +324,14 @@ async fn delete(session: &Session, args: Delete) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Rebuilds replicas after a confirmation, and says how each one was rebuilt.
 async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
     let cluster = get(session, name).await?;
     let request = routes::resync_cluster(
         name,
         &Resync { nodes, rewind, confirm: Some(cluster.name.clone()) },
     );
-    // A refusal comes before the request for --yes.
+    // A dry run finds a refusal first, so that the user is not told to add --yes in vain.
     if !session.common.yes
         && let Err(refusal) = session.try_plan(&request).await
         && matches!(refusal.kind, ErrorKind::Conflict | ErrorKind::NotFound | ErrorKind::Forbidden)
@@ -475,13 +477,14 @@ fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("recovery", cluster.recoverability.sentence.clone()),
         ("copies", cluster.recoverability.three_two_one.clone()),
     ];
-    // An older server sends neither.
+    // An older server sends neither the storages nor the off-site state.
     if !cluster.storages.is_empty() {
         fields.extend([
             ("off-site", cluster.offsite.sentence.clone()),
             ("storages", cluster.storages.join(", ")),
         ]);
     }
+    // Mainstay does not run an attached cluster, so the fields about running it are left out.
     if cluster.attached {
         fields.retain(|(name, _)| {
             !["mode", "read-write", "read-only", "allowed addresses", "TLS", "automatic failover"]
@@ -608,6 +611,7 @@ fn describe_host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostF
     }
 }
 
+/// Names the replication mode, and also the one in force if that differs from the setting.
 fn describe_replication(failover: &mainstay_api_types::HostFailover) -> String {
     match failover.replication_in_force {
         Some(in_force) if in_force == failover.replication => variant_name(&in_force),

@@ -54,6 +54,8 @@ pub(crate) async fn run(session: &Session, args: Connect) -> Outcome {
     let is_interactive = session.format() == Format::Table
         && std::io::stdin().is_terminal()
         && std::io::stdout().is_terminal();
+    // A user confirms statements that delete a table or more, unless `--yes` is given. A script
+    // gets its results in full.
     let mode = if is_interactive {
         (!session.common.yes).then_some(("confirm", "true"))
     } else {
@@ -111,6 +113,7 @@ fn greeting(opened: &ConsoleOpened) -> String {
     )
 }
 
+/// Runs a console for a user at a terminal: prints the server's output, and sends what is typed.
 async fn run_interactive(
     mut terminal: Terminal,
     opened: &ConsoleOpened,
@@ -119,6 +122,7 @@ async fn run_interactive(
     note(greeting(opened));
     let mut keyboard = Keyboard::open()?;
     let mut renderer = ConsoleRenderer::default();
+    // Whether the line editor waits for input. It then receives Ctrl-C itself.
     let mut is_typing = false;
     loop {
         tokio::select! {
@@ -168,6 +172,8 @@ enum LineOutcome {
     Ended(ConsoleEnded),
 }
 
+/// Sends standard input line by line, and stops at the first error. The `more` of a prompt says
+/// that the current statement is not complete yet.
 async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome {
     let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
     let is_terminal = std::io::stdout().is_terminal();
@@ -209,6 +215,8 @@ async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Sign
     }
 }
 
+/// Converts a statement's error to an exit code. The message is empty, because the error was
+/// already printed.
 fn statement_failure(e: &ConsoleError) -> Failure {
     let exit = if e.code.as_deref() == Some("refused") {
         Exit::from_error(&Error::new(ErrorKind::Conflict, ErrorCode::Refused, ""))
@@ -218,6 +226,7 @@ fn statement_failure(e: &ConsoleError) -> Failure {
     Failure::new(exit, String::new())
 }
 
+/// Prints the console's output for a script, as text or as one line of JSON for each statement.
 struct ConsolePrinter {
     format: Format,
     /// Whether standard output is a terminal.
@@ -227,6 +236,8 @@ struct ConsolePrinter {
 }
 
 impl ConsolePrinter {
+    /// Prints all output up to the next prompt. If the output had errors, the first one is returned
+    /// in place of the prompt. Ctrl-C cancels the running statement.
     async fn print_until_prompt(
         &mut self,
         terminal: &mut Terminal,
@@ -290,6 +301,7 @@ impl ConsolePrinter {
                 (vec![], self.renderer.render(&event))
             }
             ConsoleOutput::Done(mut done) => {
+                // `cut` says why the result is incomplete. It always goes to standard error.
                 let cut = done.cut.take().unwrap_or_default();
                 let is_export = done.tag.as_deref().is_some_and(|tag| tag.starts_with("COPY "));
                 let end = self.renderer.render(&ConsoleOutput::Done(done));

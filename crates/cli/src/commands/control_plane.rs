@@ -20,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long the command waits for the next storage to be tried.
 const MAX_STALL: Duration = Duration::from_secs(30 * 60);
 
+/// Lists Mainstay's own backups, after making new ones if `now` is set. Fails if a storage reports
+/// an error.
 pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
     let backups = if now {
         back_up_and_wait(session).await?
@@ -90,6 +92,9 @@ struct KitWritten {
     storages: Vec<String>,
 }
 
+/// Writes the control-plane kit to a new file, and tells the server that its key is saved. With
+/// `rotates_key`, the key is replaced first, and the kit is saved before the wait for that
+/// operation.
 pub(crate) async fn save_kit(session: &Session, file: PathBuf, rotates_key: bool) -> Outcome {
     refuse_existing(&file)?;
     let action = format!("write the control-plane kit to {}", file.display());

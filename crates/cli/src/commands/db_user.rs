@@ -15,6 +15,7 @@ use mainstay_api_types::{
 };
 use mainstay_model::{Time, amount::format_duration};
 
+/// Runs the verb, and then lists the databases of its cluster.
 pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outcome {
     let cluster = match verb {
         DatabaseVerb::List(args) => args.cluster,
@@ -57,31 +58,24 @@ pub(crate) async fn run_user(session: &Session, verb: UserVerb) -> Outcome {
         UserVerb::List(args) => list(session, &args.cluster).await?,
         UserVerb::Credentials(target) => credentials(session, &target).await?,
         UserVerb::Rotate(args) => rotate(session, args).await?,
-        UserVerb::EndOverlap(target)
-            if session
-                .perform(routes::end_db_user_overlap(&target.cluster, &target.user))
-                .await?
-                .is_some() =>
-        {
-            list(session, &target.cluster).await?
+        UserVerb::EndOverlap(target) => {
+            let request = routes::end_db_user_overlap(&target.cluster, &target.user);
+            if session.perform(request).await?.is_some() {
+                list(session, &target.cluster).await?;
+            }
         }
-        UserVerb::Disable(target)
-            if session
-                .perform(routes::disable_db_user(&target.cluster, &target.user))
-                .await?
-                .is_some() =>
-        {
-            list(session, &target.cluster).await?
+        UserVerb::Disable(target) => {
+            let request = routes::disable_db_user(&target.cluster, &target.user);
+            if session.perform(request).await?.is_some() {
+                list(session, &target.cluster).await?;
+            }
         }
-        UserVerb::Enable(target)
-            if session
-                .perform(routes::enable_db_user(&target.cluster, &target.user))
-                .await?
-                .is_some() =>
-        {
-            list(session, &target.cluster).await?
+        UserVerb::Enable(target) => {
+            let request = routes::enable_db_user(&target.cluster, &target.user);
+            if session.perform(request).await?.is_some() {
+                list(session, &target.cluster).await?;
+            }
         }
-        UserVerb::EndOverlap(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
         UserVerb::Delete(target) => {
             let request = routes::delete_db_user(
                 &target.cluster,
@@ -141,6 +135,7 @@ async fn create(
 }
 
 async fn set(session: &Session, args: Set) -> Outcome<()> {
+    // `None` leaves a field unchanged. An empty list of databases or keys means all of them.
     let body = PatchDbUser {
         access: args.access,
         databases: (args.all_databases || !args.databases.is_empty()).then_some(args.databases),
@@ -245,8 +240,13 @@ impl Row for ReplicationSlot {
     const HEADER: &'static [&'static str] =
         &["slot", "database", "status", "wal held back", "limit", "follows a promotion"];
     fn cells(&self) -> Vec<String> {
-        let status =
-            if self.lost { "lost" } else { ["no consumer", "connected"][usize::from(self.active)] };
+        let status = if self.lost {
+            "lost"
+        } else if self.active {
+            "connected"
+        } else {
+            "no consumer"
+        };
         let retained = or_dash(self.retained_bytes, bytes);
         let limit = or_dash(self.limit_bytes, bytes);
         vec![

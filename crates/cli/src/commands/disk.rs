@@ -77,6 +77,8 @@ fn size_of_kind(disks: &[Disk], cluster: &str, kind: DiskUseKind) -> Option<u64>
     total
 }
 
+/// Deletes a cluster's unneeded logs and, with `--replaced-data` and a confirmation, the old data
+/// that restores and upgrades have kept.
 async fn free(session: &Session, args: Free) -> Outcome<()> {
     let name = session.get(routes::show_cluster(&args.cluster)).await?.name;
     let needs_sizes = session.is_dry_run() || (args.replaced_data && !session.common.yes);
@@ -89,8 +91,8 @@ async fn free(session: &Session, args: Free) -> Outcome<()> {
     let describe = |size: Option<u64>| size.map_or("an unknown amount".into(), bytes);
     let logs = size_of_kind(&disks, &name, DiskUseKind::Log);
     let replaced = size_of_kind(&disks, &name, DiskUseKind::ReplacedData);
-    // Without a confirmation the request leaves replaced data alone, also any that appears after
-    // the measurement.
+    // If no replaced data was measured, the user is not asked to confirm. The request then must not
+    // delete any, as some may have appeared since the measurement.
     let replaced_data = args.replaced_data && (session.common.yes || replaced != Some(0));
     let request = routes::free_disk_space(
         &args.cluster,

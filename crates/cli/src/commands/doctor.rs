@@ -98,6 +98,8 @@ fn headline(finding: &Finding) -> String {
     }
 }
 
+/// Names an object of a finding: a cluster with its project unless that is the default one, the
+/// installation by its name, and anything else with its kind.
 fn label(finding: &Finding, object: &FindingObject) -> String {
     match (finding.object_kind.as_str(), object.project.as_deref()) {
         ("cluster", Some(project)) if project != project::DEFAULT_NAME => {
@@ -108,6 +110,8 @@ fn label(finding: &Finding, object: &FindingObject) -> String {
     }
 }
 
+/// Formats the paragraph about one finding: its remedy, then each object with the command that
+/// helps or with who accepted it.
 fn details(finding: &Finding, server: &str) -> String {
     let heading = match finding.state.known() {
         Some(FindingState::Open) | None => finding.remedy.as_str(),

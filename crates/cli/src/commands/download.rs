@@ -76,6 +76,7 @@ fn temp_file_beside(file: &Path) -> Outcome<NamedTempFile> {
     created.map_err(|e| Failure::usage(format!("cannot write to directory {}: {e}", dir.display())))
 }
 
+/// Writes the download to `file` and returns its size. Fails if that is not the announced size.
 async fn fetch(
     session: &Session,
     request: &Request<request::Download>,

@@ -37,9 +37,10 @@ pub(crate) async fn run(session: &Session, verb: EngineVerb) -> Outcome {
                 );
             }
         }
-        EngineVerb::Show { engine } => session.show(
-            &session.get(routes::show_engine(mainstay_model::build::parse_spec(&engine).0)).await?,
-        )?,
+        EngineVerb::Show { engine } => {
+            let (name, _version) = mainstay_model::build::parse_spec(&engine);
+            session.show(&session.get(routes::show_engine(name)).await?)?
+        }
     }
     Ok(Exit::Done)
 }
@@ -60,13 +61,15 @@ impl Row for Engine {
     const EMPTY_MESSAGE: &'static str = "no engines";
     const HEADER: &'static [&'static str] = &["name", "title", "available", "versions", "modes"];
     fn cells(&self) -> Vec<String> {
-        let versions =
-            match (self.available, self.builds.is_empty(), self.install_command.is_empty()) {
-                (true, ..) => self.versions.join(", "),
-                (_, false, _) => "installed when needed".into(),
-                (_, _, false) => "package needed".into(),
-                _ => "manual installation".into(),
-            };
+        let versions = if self.available {
+            self.versions.join(", ")
+        } else if !self.builds.is_empty() {
+            "installed when needed".into()
+        } else if !self.install_command.is_empty() {
+            "package needed".into()
+        } else {
+            "manual installation".into()
+        };
         let title = format!(
             "{}{}",
             self.title,

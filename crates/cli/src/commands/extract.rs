@@ -28,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long opening a backup may show no progress. Replaying a log may report none for minutes.
 const MAX_STALL: Duration = Duration::from_secs(30 * 60);
 
+/// Exports a table to `--file`, or else restores a table, keys or a database into the cluster
+/// `--to`.
 pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
     let Extract {
         backup,
@@ -62,6 +64,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
         )
         .await;
     }
+    // Without `--file`, the parser requires `--to`.
     let to = to.unwrap_or_default();
     let confirm = replace.then(|| to.clone());
     let body = ExtractRequest {
@@ -123,8 +126,9 @@ async fn export_to_file(
             .map(|bytes| (bytes, partial)),
         Err(e) => Err(e),
     };
+    // The backup stays open as long as its operation runs, so cancelling that closes it.
     let close = routes::cancel_operation(&opening.id);
-    // An operation that failed is closed already, so its error comes first.
+    // Closing fails too if the operation has failed, so the export's error is returned first.
     let closed = session.send(&close).await;
     let (bytes, partial) = written?;
     closed?;

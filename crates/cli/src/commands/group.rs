@@ -79,6 +79,7 @@ async fn set(session: &Session, args: args::Set) -> Outcome<()> {
     Ok(())
 }
 
+/// Pins or unpins a group backup, depending on `route`, and shows it.
 async fn pin(
     session: &Session,
     route: fn(&str) -> Request<GroupBackup>,
@@ -121,6 +122,8 @@ async fn back_up(session: &Session, args: args::Backup) -> Outcome {
         );
         let parts: Vec<_> =
             group_backup.parts.iter().filter_map(|part| part.backup.as_ref()).collect();
+        // Missing off-site copies are only a warning, unless the user chose the storages or the
+        // group backup cannot be restored.
         if !body.storages.is_empty()
             || !group_backup.restorable
             || !super::offsite::lack_only_offsite_copies(session, &parts).await?

@@ -39,18 +39,20 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
             }
         }
         Verb::Set { target, name, region, labels, standby, ssh, sign_in } => {
-            let request = |ssh| {
+            let request_with_ssh = |ssh| {
                 routes::change_host(
                     &target.host,
                     &ChangeHost { ssh: Some(ssh), ..ChangeHost::default() },
                 )
             };
             let ssh = match ssh {
-                Some(login) => {
-                    Some(host_setup::find_ssh_access(session, login, sign_in, request).await?)
-                }
+                Some(login) => Some(
+                    host_setup::find_ssh_access(session, login, sign_in, request_with_ssh).await?,
+                ),
                 None => None,
             };
+            // The request replaces all labels, so the changes are merged into the current ones. An
+            // empty value removes a label.
             let mut merged = session.get(routes::show_host(&target.host)).await?.labels;
             merged.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
             merged.retain(|_, value| !value.is_empty());
@@ -85,10 +87,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
         Verb::Replace { old, new, gone } => replace(session, &old, new, gone).await?,
         Verb::Remove { target, gone, destroy, keep_machine } => {
             let host = session.get(routes::show_host(&target.host)).await?;
-            let destroy = destroy
-                || !keep_machine
-                    && (host.node_count == 0 || gone)
-                    && offer_to_destroy(session, &host).await?;
+            let is_removable = host.node_count == 0 || gone;
+            let should_ask = is_removable && !keep_machine;
+            let destroy = destroy || (should_ask && offer_to_destroy(session, &host).await?);
             remove(session, &host, gone, destroy).await?;
         }
     }
@@ -102,6 +103,7 @@ async fn change(session: &Session, host: &str, change: ChangeHost) -> Outcome<()
         .map_or(Ok(()), |host| session.show(&host))
 }
 
+/// Moves all nodes off the host. Fails if a move is refused or does not succeed.
 async fn drain(session: &Session, host: &str) -> Outcome<()> {
     let host = session.get(routes::show_host(host)).await?;
     let names: Vec<&str> = host.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -148,6 +150,8 @@ async fn wait_for_moves(session: &Session, moves: Vec<HostMove>) -> Outcome<Vec<
     Ok(errors)
 }
 
+/// Moves the nodes of `old` to `new`, and removes `old` once all have moved, unless the server has
+/// already removed it. With `--no-wait`, that removal is left to the user.
 async fn replace(session: &Session, old: &str, new: String, gone: bool) -> Outcome<()> {
     let Host { id, name, .. } = session.get(routes::show_host(old)).await?;
     // A mistake is reported before the confirmation.
@@ -201,11 +205,10 @@ async fn replace(session: &Session, old: &str, new: String, gone: bool) -> Outco
 
 /// Asks whether to destroy the host's rented machine. `--yes` does not agree to that.
 pub(super) async fn offer_to_destroy(session: &Session, host: &Host) -> Outcome<bool> {
-    let Some(machine) =
-        host.machine.as_ref().filter(|_| !session.common.yes && !session.is_dry_run())
-    else {
+    if session.common.yes || session.is_dry_run() {
         return Ok(false);
-    };
+    }
+    let Some(machine) = host.machine.as_ref() else { return Ok(false) };
     session::ask_yes_no(&format!(
         "The machine of host {} costs {}. Destroy it?",
         host.name,
@@ -229,6 +232,7 @@ async fn remove(session: &Session, host: &Host, gone: bool, destroy: bool) -> Ou
     finish_removal(session, host, removed).await
 }
 
+/// Reports a host's removal. If its machine is being destroyed, this waits for that operation.
 pub(super) async fn finish_removal(
     session: &Session,
     host: &Host,

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 
 const DEFAULT_KEY_FILES: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 
+/// Adds a host: an existing machine with `--ssh`, or else one that is rented from a provider.
 pub(super) async fn add(session: &Session, args: Add) -> Outcome<()> {
     let address = args.address.map(|address| address.to_string());
     let labels = args.labels.into_iter().collect();
@@ -60,11 +61,12 @@ pub(super) async fn find_ssh_access<R, O>(
     let known = mainstay_providers::known_fingerprint(&SshLogin::parse(&login, None)?);
     let ssh_key = input::read_optional(args.key_file)?.map(Secret::new);
     let password = input::read_secret(args.password_file.as_deref())?;
-    let is_given = ssh_key.is_some() || password.is_some();
-    let mut keys = if is_given { vec![] } else { default_keys(session) }.into_iter();
-    let mut refusal = None;
+    let has_credential = ssh_key.is_some() || password.is_some();
+    let mut untried_keys = if has_credential { vec![] } else { default_keys(session) }.into_iter();
+    let mut first_refusal = None;
     let mut access =
         SshAccess { login, fingerprint: args.fingerprint.or(known), ssh_key, password };
+    // Each refusal adds the fingerprint or moves on to the next key, until a dry run passes.
     loop {
         let Err(e) = session.try_plan(&request(access.clone())).await else { return Ok(access) };
         match (&e.code, e.choices.first()) {
@@ -82,13 +84,14 @@ pub(super) async fn find_ssh_access<R, O>(
             }
             // One of the default keys may have a passphrase, so the next one is tried.
             (code, _)
-                if !is_given
+                if !has_credential
                     && (*code == ErrorCode::SshRefused
                         || e.field.as_deref() == Some("ssh_key")) =>
             {
-                let refusal = refusal.get_or_insert(e).clone();
+                let refusal = first_refusal.get_or_insert(e).clone();
                 let hint = "neither --key-file nor --password-file was given";
-                let file = keys.next().ok_or_else(|| Failure::from(refusal.context(hint)))?;
+                let file =
+                    untried_keys.next().ok_or_else(|| Failure::from(refusal.context(hint)))?;
                 access.ssh_key = Some(Secret::new(input::read(&file)?));
             }
             _ => return session.check_reply(Err(e)),

@@ -18,6 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest wait for an approval, whatever expiry the server names.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
+/// Has the user approve a login in a browser, stores its token, and ends the session of the
+/// previous login to this server.
 pub(crate) async fn login(session: &Session, args: sign_in::Login) -> Outcome {
     let environment = Environment::read();
     let file = logins_file(session, &environment)?;
@@ -70,6 +72,7 @@ pub(crate) async fn logout(session: &Session) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Returns the file that stores the logins. It also refuses `--dry-run` for both commands.
 fn logins_file(session: &Session, environment: &Environment) -> Outcome<PathBuf> {
     if session.is_dry_run() {
         return Err(Failure::usage("`login` and `logout` have no --dry-run"));

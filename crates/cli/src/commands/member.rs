@@ -28,6 +28,7 @@ pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Returns the project that `--project` names, or the default one.
 fn project(session: &Session) -> &str {
     session.common.project.as_deref().unwrap_or(mainstay_model::project::DEFAULT_NAME)
 }

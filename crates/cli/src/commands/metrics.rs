@@ -39,6 +39,7 @@ impl Show for MetricsHistory {
             let known: Vec<f64> = values.iter().copied().flatten().collect();
             let average =
                 (!known.is_empty()).then(|| known.iter().sum::<f64>() / known.len() as f64);
+            // Long ranges have separate maxima, because their averages hide peaks.
             let highest = highest(self.node.maxima.get(metric).unwrap_or(values));
             let at = highest
                 .and_then(|(i, _)| self.times.get(i))
@@ -54,12 +55,13 @@ impl Show for MetricsHistory {
     }
 }
 
-/// Returns the index and the value of the highest known value.
+/// Returns the index and the value of the highest known value. Of equal ones, it is the first.
 fn highest(values: &[Option<f64>]) -> Option<(usize, f64)> {
     let known = values.iter().enumerate().filter_map(|(i, v)| Some((i, (*v)?)));
-    known.max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.cmp(&a.0)))
+    known.max_by(|(index_a, a), (index_b, b)| a.total_cmp(b).then(index_b.cmp(index_a)))
 }
 
+/// Formats a value in the unit with which the metric's name ends.
 fn format_value(metric: &str, value: f64) -> String {
     match metric.rsplit('_').next() {
         Some("percent") => format!("{value:.1} %"),

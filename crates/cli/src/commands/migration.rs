@@ -87,6 +87,8 @@ async fn check(session: &Session, args: Check) -> Outcome {
     if plan.possible { Ok(Exit::Done) } else { Err(cannot_start()) }
 }
 
+/// Uploads the dump if there is one, shows the server's checks, and runs the migration after a
+/// confirmation.
 async fn start(session: &Session, args: Start) -> Outcome {
     let trust_source = args.access.trust_source;
     let method = method(&args.access);
@@ -95,6 +97,7 @@ async fn start(session: &Session, args: Start) -> Outcome {
         None => None,
     };
     match &args.file {
+        // A dry run only checks that the file can be opened.
         Some(file) if session.is_dry_run() => drop(open(file).await?),
         Some(file) => upload(session, &args.cluster, file).await?,
         None => {}
@@ -108,6 +111,7 @@ async fn start(session: &Session, args: Start) -> Outcome {
     };
     let mut plan = run_checks(session, &request).await?;
     if session.is_dry_run() {
+        // The dump was not uploaded, so its check becomes a warning that stops nothing.
         for check in
             plan.checks.iter_mut().filter(|check| check.name == "dump" && args.file.is_some())
         {
@@ -123,8 +127,19 @@ async fn start(session: &Session, args: Start) -> Outcome {
     if !plan.possible {
         return Err(cannot_start());
     }
+    note_effect_on_source(&plan, request.cut_over);
+    session.confirm_without_plan(&plan.cluster).await?;
+    show_summary(
+        session,
+        session.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?,
+        &plan.cluster,
+    )
+}
+
+/// Tells the user whether applications can keep using the source during the migration.
+fn note_effect_on_source(plan: &MigrationPlan, cuts_over_automatically: bool) {
     match plan.method {
-        Some(OpenEnum::Known(MigrationMethod::Live)) if request.cut_over => {
+        Some(OpenEnum::Known(MigrationMethod::Live)) if cuts_over_automatically => {
             note("Applications can keep writing to the source until the cutover.")
         }
         Some(OpenEnum::Known(MigrationMethod::Live)) => note(format!(
@@ -138,12 +153,6 @@ async fn start(session: &Session, args: Start) -> Outcome {
         )),
         None => {}
     }
-    session.confirm_without_plan(&plan.cluster).await?;
-    show_summary(
-        session,
-        session.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?,
-        &plan.cluster,
-    )
 }
 
 /// Says what happens to the source of a migration that is not live. Older servers name no effect.
@@ -167,6 +176,8 @@ fn describe_effect(effect: Option<OpenEnum<SourceEffect>>) -> String {
     description.into()
 }
 
+/// Requests the cutover and waits for it. A failed cutover does not end the migration's operation,
+/// so it is recognized by a `failed_at` that differs from the one before the request.
 async fn cut_over(session: &Session, cluster: &str) -> Outcome {
     let request = routes::cut_over_migration(cluster);
     if session.is_dry_run() {
@@ -337,6 +348,7 @@ impl Show for MigrationSummary {
             None if has_tables => ("tables", "rows"),
             None => ("tables", "rows or keys"),
         };
+        // If the engine has one word for both counts, only one of them is shown.
         let is_repeated = tables == rows && self.rows.is_some();
         let table_count = self.tables.filter(|_| has_tables && !is_repeated);
         let mut fields = Vec::from_iter(table_count.map(|n| (tables, n.to_string())));

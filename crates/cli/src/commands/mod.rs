@@ -108,6 +108,7 @@ pub(crate) async fn run(session: &Session, command: Command) -> Outcome {
         Command::Sso(args) => sso::run(session, args.verb).await,
         Command::Token(args) => token::run(session, args.verb).await,
         Command::Audit(args) => audit::run(session, args.verb).await,
+        // The binary runs these commands itself, and never passes them to this function.
         Command::Up(_)
         | Command::Down(_)
         | Command::Agent(_)

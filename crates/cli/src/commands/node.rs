@@ -47,6 +47,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
         Verb::Logs(args) => return super::node_logs::run(session, args).await,
         Verb::Metrics { target, range, period } => {
             let query = [&[("range", range)][..], &crate::input::parse_period(period)?].concat();
+            // Without a range or a period, the current values are shown.
             match &crate::input::query_pairs(&query)[..] {
                 [] => session.show(
                     &session.get(routes::show_metrics(&target.cluster, &target.node)).await?,
@@ -91,6 +92,8 @@ async fn move_to(session: &Session, args: &NodeArgs, body: PlaceNode) -> Outcome
     Ok(())
 }
 
+/// Removes a node. If it was the last one on a rented machine, the user is asked whether to destroy
+/// that machine, unless `--destroy` or `--keep-machine` has decided it.
 async fn remove(
     session: &Session,
     args: &NodeArgs,
@@ -118,7 +121,9 @@ async fn remove(
         session.show(&cluster::get(session, &args.cluster).await?)?;
         note(format!("node {} removed", node.name));
         provider::note_machines(&result.destroyed_machines, &result.kept_machines);
-        if let Some(rented) = rented.filter(|_| !keep_machine && !destroy)
+        if !keep_machine
+            && !destroy
+            && let Some(rented) = rented
             && host::offer_to_destroy(session, &rented).await?
         {
             let request = host::removal_request(&rented, false, true);
@@ -129,6 +134,7 @@ async fn remove(
     Ok(())
 }
 
+/// Promotes a node, and reports how long clients waited and what was lost.
 async fn promote(session: &Session, args: &NodeArgs, allow_data_loss: bool) -> Outcome<()> {
     let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
     let body = PromoteNode { confirm: Some(node.name.clone()), allow_data_loss };
@@ -146,6 +152,7 @@ async fn promote(session: &Session, args: &NodeArgs, allow_data_loss: bool) -> O
         let amount = lost
             .bytes
             .map_or("an unknown amount".into(), |amount| format_distance(amount, lost.unit));
+        // The amount is exact only if the old primary's remaining log was copied.
         let later_writes = if lost.log_taken {
             ""
         } else {
@@ -210,6 +217,7 @@ impl Row for Node {
     }
 }
 
+/// Formats the replication lag. A unit that this version does not know is printed by its name.
 fn lag(node: &Node) -> String {
     match node.lag_unit {
         OpenEnum::Unknown(unit) => or_dash(node.lag, |lag| format!("{lag} {unit}")),

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Prints the latest entries, downloads all of them with `--all`, or follows the log.
 pub(crate) async fn run(session: &Session, args: Args) -> Outcome {
     let target = &args.target;
     let filter = [

@@ -30,6 +30,7 @@ impl Show for Storages {
     }
 }
 
+/// Shows the cluster's storages, after replacing them if the arguments name any.
 pub(super) async fn cluster_storages(session: &Session, args: ClusterStorages) -> Outcome {
     let name = &args.cluster.name;
     let body = PatchCluster { storages: Some(args.storages.concat()), ..PatchCluster::default() };
@@ -74,6 +75,9 @@ impl Row for FirstBackup {
     }
 }
 
+/// Adds the storage to the named clusters, or to all except copies, and makes a first backup of
+/// each there. One cluster's failure does not stop the others, unless the server is unreachable or
+/// denies access.
 pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome {
     let storage = session.get(routes::show_storage(&args.storage)).await?;
     let mut clusters = vec![];
@@ -107,6 +111,7 @@ pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome 
             .map_or(Ok(Exit::Done), |reason| Err(Failure::new(Exit::Failed, reason)));
     }
     session.show(&results)?;
+    // An obstacle is the reason why a stored backup does not count as off-site yet.
     let has_obstacle = |obstacle| {
         results.iter().any(|result| result.offsite.obstacle.as_deref() == Some(obstacle))
     };

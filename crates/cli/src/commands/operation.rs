@@ -103,6 +103,7 @@ async fn decide(
     show_if_expected(session, follow::until_ended(&session.client, operation).await?, expected)
 }
 
+/// Shows the operation if it has an expected status, and otherwise returns its failure.
 fn show_if_expected(
     session: &Session,
     operation: Operation,
@@ -156,7 +157,7 @@ impl Show for Operation {
                 .map(|(finished, started)| finished.seconds_since(started));
             vec![step.title.clone(), step.status.clone(), or_dash(duration, seconds)]
         };
-        // Below the table: a sentence in a cell makes every line as long.
+        // The steps' errors go below the table, because a long cell would widen all its rows.
         let errors: String = self
             .steps
             .iter()

@@ -98,6 +98,7 @@ async fn resolve_name(session: &Session, target: OptionalProviderArgs) -> Outcom
     }
 }
 
+/// Reads the files that the options name. Empty lines and comments among the SSH keys are skipped.
 fn read_settings(args: Settings) -> Outcome<ChangeProvider> {
     let keys = input::read_optional(args.ssh_public_key_file)?;
     if keys.as_ref().is_some_and(|text| text.contains("PRIVATE KEY")) {
@@ -162,6 +163,7 @@ async fn plans(session: &Session, provider: &str, region: &str) -> Outcome<Vec<M
     session.list(routes::list_machine_plans(provider).with_query(&[("region", region)])).await
 }
 
+/// Destroys a machine, given by ID or name. The confirmation always needs its name.
 async fn destroy(session: &Session, machine: &str) -> Outcome<()> {
     let machines = session.list(routes::list_machines()).await?;
     let name = machines
@@ -176,8 +178,9 @@ async fn destroy(session: &Session, machine: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Builds the order for machines if `--provider` is given, and takes `plan` for it. The order has
-/// the current price, so that the request fails if the price changes.
+/// Builds the order for machines, or returns `None` without `--provider`. With a provider, `--plan`
+/// names a plan of machines and no size of nodes, so it is moved out of `plan` into the order. The
+/// order has the current price, so that the request fails if the price changes.
 pub(super) async fn order(
     session: &Session,
     args: NewMachines,

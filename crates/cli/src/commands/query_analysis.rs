@@ -23,9 +23,11 @@ pub(crate) async fn trend(session: &Session, args: Trend) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Shows a query's plan. If the engine needs values for the placeholders, it asks the user for them
+/// and requests the plan again.
 pub(crate) async fn explain(session: &Session, args: Explain) -> Outcome {
     let mut body = ExplainQuery { values: args.value, statement: args.statement };
-    // Without an idempotency key, the server does not store the plan and its values.
+    // `get` sends no idempotency key, so the server does not store the plan and its values.
     let mut plan = session.get(routes::explain_query(&args.cluster, &args.query, &body)).await?;
     if plan.needs_values {
         let labels = Vec::from_iter(plan.parameters.iter().map(|parameter| {
@@ -94,6 +96,8 @@ impl Show for QueryTrend {
     }
 }
 
+/// Formats one step of a plan, indented by its depth. The widths match the header in `to_text`: the
+/// cost and the rows take 18 columns, which the line of the detail skips.
 fn step_lines(step: &QueryPlanStep) -> String {
     let indent = "  ".repeat(step.depth as usize);
     let cost = or_dash(step.cost_percent, |percent| format!("{percent:.0} %"));

@@ -44,6 +44,7 @@ async fn recover_and_show(session: &Session, body: Recover) -> Outcome {
 /// Starts the recovery and waits for it. If the latest backup is suspicious, the user has to choose
 /// one.
 async fn start_and_wait(session: &Session, mut body: Recover) -> Outcome<Option<Operation>> {
+    // The engines that were last installed. The same offer is not accepted twice in a row.
     let mut installed = None;
     loop {
         let request = routes::recover_cluster(&body);
@@ -57,7 +58,8 @@ async fn start_and_wait(session: &Session, mut body: Recover) -> Outcome<Option<
             }
             Err(e) if e.install.is_some() && installed != e.install => {
                 installed.clone_from(&e.install);
-                // `engine install` needs a server, which may not run here.
+                // The refusal is reworded so that it does not suggest `engine install`, which needs
+                // a server that may not run here.
                 let needs = e.install.iter().map(|offer| {
                     format!(
                         "{} ({} to download)",

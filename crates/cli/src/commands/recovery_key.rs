@@ -21,6 +21,7 @@ struct KeyWritten {
     file: PathBuf,
 }
 
+/// Lists or removes recovery keys, or writes a key or a kit to `--file`.
 pub(crate) async fn run(session: &Session, args: RecoveryKeyArgs) -> Outcome {
     if args.list {
         session.show(&session.get(routes::list_recovery_keys(&args.name)).await?)?;

@@ -77,6 +77,8 @@ pub(crate) async fn purge(session: &Session, name: &str) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Shows, changes or applies a cluster's backup policy. Options that are not given keep their
+/// current values.
 pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
     let current = session.get(routes::show_backup_policy(&args.name)).await?;
     if args.apply {
@@ -92,6 +94,7 @@ pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
             variant_name(&current.from)
         ))
     })?;
+    // `--manual-keep-last 0` removes that rule.
     let body = SetBackupPolicy {
         manual_keep_last: args
             .manual_keep_last
@@ -107,6 +110,7 @@ pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
         session.show(&plan)?;
         return Ok(Exit::Done);
     }
+    // The lines after the first one name what the new policy deletes.
     if plan.summary.len() > 1 {
         note(plan.to_text());
         session.confirm_without_plan(&current.cluster).await?;
@@ -115,6 +119,8 @@ pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Applies the policy at once. `id` is the name or ID that the user gave, and `cluster` is the name
+/// to confirm.
 async fn apply(session: &Session, id: &str, cluster: &str) -> Outcome {
     let request = routes::apply_backup_policy(id, &Confirm { confirm: Some(cluster.into()) });
     let plan = session.plan(&request).await?;

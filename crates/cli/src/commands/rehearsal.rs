@@ -24,6 +24,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Outcome {
         Verb::Show { id, report } => {
             let document = session.get(routes::show_rehearsal_report(&id)).await?;
             let rehearsals = session.get(routes::list_rehearsals()).await?.items;
+            // `latest` matches no ID, so it selects the first rehearsal, which is the newest.
             if let Some(rehearsal) = rehearsals
                 .iter()
                 .find(|rehearsal| rehearsal.id.as_str() == id)
@@ -53,6 +54,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Starts a rehearsal, and polls the list of rehearsals until a new report is at its top.
 async fn start(session: &Session) -> Outcome {
     let Some(mut rehearsals) =
         session.send_or_plan(routes::start_rehearsal(), "start a rehearsal").await?

@@ -15,6 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A cluster whose state keeps changing gets no more steps than this in one run.
 const MAX_STEPS: usize = 30;
 
+/// Lists the remedies for a cluster. With `--yes`, it performs those that lose nothing, one at a
+/// time, and reads the list again after each.
 pub(super) async fn run(session: &Session, name: &str) -> Outcome {
     let mut repair = session.get(routes::show_repair(name)).await?;
     if !session.common.yes || session.is_dry_run() {
@@ -51,8 +53,8 @@ pub(super) async fn run(session: &Session, name: &str) -> Outcome {
     }
 }
 
-/// Performs a remedy, and returns whether it was tried. A failure is reported, and the repair
-/// continues with the next remedy.
+/// Performs a remedy. Returns `false` if it was not tried because the cluster has changed or is
+/// busy. A failure is reported, and the repair continues with the next remedy.
 async fn perform(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
     let operation = match session.try_send(&routes::repair_cluster(name, &remedy.into())).await {
         Err(e)
@@ -77,7 +79,9 @@ async fn perform(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool
     Ok(true)
 }
 
-/// Waits until the remedy is no longer offered. Returns whether its deadline has passed first.
+/// Waits until the remedy's operation has ended, or else until the remedy is no longer offered.
+/// Returns `true` if it is still offered after its deadline or has none, so that the caller skips
+/// it.
 async fn wait(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
     if let Some(id) = remedy.target.as_deref().and_then(OperationId::parse) {
         follow::until_ended(
@@ -101,6 +105,7 @@ async fn wait(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
 
 impl Show for Repair {
     fn to_text(&self) -> String {
+        // The server's reason suggests this very command, so that hint is removed.
         let hint = format!("; {}", remedy::repair_hint(&self.cluster));
         let reason = self
             .status_reason

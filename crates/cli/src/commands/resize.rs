@@ -26,6 +26,7 @@ pub(crate) async fn resize_or_restart(
     size: Option<NodeSize>,
     timing: WindowArgs,
 ) -> Outcome {
+    // This is false if `--dry-run` or `--no-wait` has shown the plan or the operation instead.
     let is_done = match (timing.window, size) {
         _ if timing.cancel => {
             let request = routes::cancel_maintenance(name);
@@ -49,10 +50,9 @@ pub(crate) async fn resize_or_restart(
             let request = routes::resize_cluster(name, &size);
             session.print_warnings(&request).await?;
             let result = session.perform_for_result(request).await?;
-            result
-                .iter()
-                .filter(|result| !result.restarted)
-                .for_each(|_| note("no node had to restart"));
+            if result.as_ref().is_some_and(|result| !result.restarted) {
+                note("no node had to restart");
+            }
             result.is_some()
         }
         (None, None) => session.perform(routes::restart_cluster(name)).await?.is_some(),

@@ -139,8 +139,8 @@ async fn undo(session: &Session, id: &str) -> Outcome<()> {
     session.show(&UndoReport { restore: get(session, result.restore.as_str()).await?, duration })
 }
 
-/// Scripts get the restore that was undone. People see the duration of the undo in place of its
-/// times.
+/// The result of an undo. JSON and YAML have the restore that was undone. The text shows how long
+/// the undo took, in place of that restore's own times.
 #[derive(Serialize)]
 struct UndoReport {
     #[serde(flatten)]

@@ -17,6 +17,8 @@ use mainstay_model::{
 };
 
 const DEFAULT_NAME: &str = "default";
+/// How many upcoming runs `schedule set --dry-run` shows.
+const DRY_RUN_COUNT: u32 = 5;
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -121,6 +123,8 @@ fn choose(mut schedules: Vec<Schedule>, named: Option<&str>) -> Result<Schedule,
 async fn build_body(session: &Session, args: &Set) -> Outcome<SetSchedule> {
     let mut body = without_retention(args);
     let rules = &args.retention;
+    // The server itself merges a new number of days or backups. Any other change, also the removal
+    // of a rule, needs the whole retention to be sent.
     if rules.gfs.is_none()
         && rules.max_size.is_none()
         && rules.retention_days != Some(Rule(None))
@@ -144,6 +148,7 @@ async fn build_body(session: &Session, args: &Set) -> Outcome<SetSchedule> {
     Ok(body)
 }
 
+/// Builds the request from all options but the retention rules. `None` leaves a field unchanged.
 fn without_retention(args: &Set) -> SetSchedule {
     let mut body = SetSchedule { name: args.name.clone(), ..SetSchedule::default() };
     body.days = args.days.as_ref().map(|days| days.iter().copied().collect());
@@ -158,9 +163,10 @@ fn without_retention(args: &Set) -> SetSchedule {
     body
 }
 
+/// Creates or changes a schedule. A dry run shows its preview instead.
 async fn set(session: &Session, args: Set) -> Outcome<()> {
     if session.common.dry_run {
-        return preview(session, args, 5).await;
+        return preview(session, args, DRY_RUN_COUNT).await;
     }
     let body = build_body(session, &args).await?;
     let request = match &args.group {
@@ -235,6 +241,8 @@ async fn remove(session: &Session, args: &ScheduleArgs) -> Outcome<()> {
     Ok(())
 }
 
+/// Describes when the schedule runs. If this version does not know one of the days, the days and
+/// times are listed as the server sent them.
 fn describe_timing(schedule: &Schedule) -> String {
     if schedule.days.iter().any(|day| day.known().is_none()) {
         let days: Vec<String> = schedule.days.iter().map(variant_name).collect();

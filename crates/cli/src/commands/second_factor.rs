@@ -25,6 +25,7 @@ pub(crate) async fn run(session: &Session, verb: SecondFactorVerb) -> Outcome {
             if session.is_dry_run() {
                 session.send_or_describe(request, "remove your second factor").await?;
             } else {
+                // As in `enable`, `get` keeps a hash of the password from being stored.
                 session.get(request).await?;
                 note("the second factor is disabled");
             }
@@ -66,6 +67,7 @@ pub(crate) async fn run(session: &Session, verb: SecondFactorVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
+/// Shows a new secret and recovery codes, and then asks for codes until the server accepts one.
 async fn enable(session: &Session) -> Outcome<()> {
     let request = routes::set_up_second_factor(&ask_for_proof(session).await?);
     if session.is_dry_run() {

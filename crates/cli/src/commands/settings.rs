@@ -13,6 +13,7 @@ use mainstay_model::engine::{Parameter, RecommendedSetting};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
+/// Shows or changes a cluster's settings. Among the changes, `None` resets a parameter.
 pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
     let mut changes: BTreeMap<_, _> =
         args.set.into_iter().map(|(name, value)| (name, Some(value))).collect();
@@ -21,19 +22,21 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
             return Err(Failure::usage(format!("parameter {name} is in both --set and --reset")));
         }
     }
-    let applies = args.recommended && (session.common.yes || session.is_dry_run());
-    if args.recommended && !applies {
+    // Without `--yes` or `--dry-run`, `--recommended` only lists the recommendations.
+    let applies_recommended = args.recommended && (session.common.yes || session.is_dry_run());
+    if args.recommended && !applies_recommended {
         return show_recommended(session, &args.name, changes.is_empty()).await;
     }
-    if changes.is_empty() && !applies {
+    if changes.is_empty() && !applies_recommended {
         session.show(&session.get(routes::show_settings(&args.name)).await?)?;
         return Ok(Exit::Done);
     }
     let before = session.get(routes::show_settings(&args.name)).await?;
     let request = routes::patch_settings(
         &args.name,
-        &PatchSettings { settings: changes.clone(), recommended: applies },
+        &PatchSettings { settings: changes.clone(), recommended: applies_recommended },
     );
+    // The user is asked only if a primary's data does not fit the new settings.
     session.confirm_if_plan_has(&request, "primaries_without_room", &args.name).await?;
     if session.perform(request).await?.is_none() {
         return Ok(Exit::Done);

@@ -93,6 +93,8 @@ async fn check_first_provider(session: &Session, body: &SetSso) -> Outcome<()> {
     Err(Failure::usage(format!("single sign-on is not set up yet; add {}", missing.join(", "))))
 }
 
+/// Builds a group's mapping without a role: for the whole installation if `administrator` is set,
+/// and otherwise for the current project.
 fn mapping(session: &Session, group: String, administrator: bool) -> MapGroup {
     let name = session.common.project.as_deref().unwrap_or(project::DEFAULT_NAME);
     MapGroup {

@@ -83,6 +83,7 @@ fn parse_parallel(text: &str) -> Result<u32, Failure> {
     })
 }
 
+/// Returns `None` if the option is not given, and `Some(None)` for the word that removes the limit.
 fn parse_read_budget(text: Option<&str>) -> Result<Option<Option<u32>>, Failure> {
     let refuse = |text: &str| {
         Failure::usage(format!(
@@ -100,6 +101,8 @@ fn parse_limit<T>(
     if text == storage_limits::NO_LIMIT { Ok(None) } else { parse(text).map(Some) }
 }
 
+/// Changes a storage. In the request, `None` leaves a field unchanged, and `Some(None)` removes a
+/// limit or the region.
 async fn set(session: &Session, args: SetStorage) -> Outcome<()> {
     let body = PatchStorage {
         bandwidth: args
@@ -125,6 +128,7 @@ async fn set(session: &Session, args: SetStorage) -> Outcome<()> {
             .map(|label| Some(label).filter(|label| label != storage_limits::NO_LIMIT)),
         offsite: args.offsite,
     };
+    // Unchanged fields are not serialized, so an empty object means that no option was given.
     if serde_json::to_value(&body).is_ok_and(|json| json == serde_json::json!({})) {
         return Err(Failure::usage(
             "nothing to change: use --bandwidth, --parallel, --read-budget, --region, --offsite, or options with new credentials; see \
@@ -210,7 +214,7 @@ async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
     let action = format!("add storage {}", body.name);
     if let Some(storage) = session.send_or_plan(routes::add_storage(&body), &action).await? {
         session.show(&storage)?;
-        // A typing error, or a disk that is not mounted, looks just like this.
+        // If the directory had to be created, the path may be mistyped or its disk not mounted.
         let is_creation = |check: &Check| check.name == "directory_created";
         if storage.last_check.as_ref().is_some_and(|last| last.rows.iter().any(is_creation)) {
             note(
@@ -222,6 +226,7 @@ async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
     Ok(())
 }
 
+/// Says what the user has to do so that backups go to a new storage.
 async fn note_next_steps(session: &Session, storage: &Storage) {
     let name = &storage.name;
     if !storage.offsite {
@@ -374,6 +379,7 @@ impl Show for Storage {
     }
 }
 
+/// Says whether the storage accepts new backups, and if not, why.
 fn takes_backups(storage: &Storage) -> String {
     match storage.as_of {
         Some(time) => {

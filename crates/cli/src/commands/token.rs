@@ -117,6 +117,7 @@ async fn revoke(session: &Session, id: &str) -> Outcome<()> {
     Ok(())
 }
 
+/// Names the token's role, or the cluster whose copies it is limited to.
 fn rights(token: &Token) -> String {
     token.copies.as_ref().map_or_else(
         || token.role.text(Role::as_str).into(),

@@ -13,6 +13,8 @@ use mainstay_api_types::{
     routes,
 };
 
+/// Cancels, finalizes or undoes an upgrade if an option says so, and otherwise rehearses, schedules
+/// or runs one.
 pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
     let cluster = cluster::get(session, &args.name).await?;
     let confirm = Some(cluster.name.clone());
@@ -52,8 +54,10 @@ pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
             confirm,
         },
     );
-    // A minor version only restarts the nodes.
-    if args.with.version(args.to.clone()).is_some() && !args.rehearse {
+    // Without a target version, the nodes only restart with the newest minor version. Like a
+    // rehearsal, that needs no confirmation.
+    let target_version = args.with.version(args.to.clone());
+    if target_version.is_some() && !args.rehearse {
         session.confirm(&request, &cluster.name).await?;
     }
     let Some(operation) = session.perform(request).await? else { return Ok(Exit::Done) };
@@ -70,10 +74,12 @@ pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
         note(format!("the cluster was unavailable for {}", seconds(outage)));
     }
     print_warnings(&upgrade.warnings);
-    match (args.with.version(args.to.clone()), args.rehearse) {
+    match (target_version, args.rehearse) {
         (Some(to), true) => {
             note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", cluster.name))
         }
+        // No undo is suggested for an upgrade that still waits for its window, or for one that only
+        // restarted the nodes (`update_cluster`).
         (Some(_), false) if args.window.is_some() || operation.kind == "update_cluster" => {}
         (Some(_), false) => note(format!(
             "to return to the old version within 3 days: mainstay cluster upgrade {} --undo",

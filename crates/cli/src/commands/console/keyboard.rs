@@ -15,6 +15,7 @@ pub enum KeyboardInput {
     Ended,
 }
 
+/// The handle of the line editor's thread, which answers each prompt with one input.
 pub struct Keyboard {
     prompts: std::sync::mpsc::Sender<String>,
     inputs: mpsc::UnboundedReceiver<KeyboardInput>,
@@ -57,6 +58,7 @@ impl Keyboard {
         Ok(Keyboard { prompts, inputs, saved_termios })
     }
 
+    /// Shows the prompt and starts to read a line. `next_input` returns the answer.
     pub fn prompt(&self, prompt: String) {
         let _ = self.prompts.send(prompt);
     }

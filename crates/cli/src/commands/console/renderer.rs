@@ -35,19 +35,18 @@ impl ConsoleRenderer {
                 format_error(e)
             }
             ConsoleOutput::Done(done) => {
-                let header = if self.columns.is_empty() || !self.widths.is_empty() {
-                    String::new()
-                } else {
-                    self.render_rows(&[])
-                };
+                // A table without rows still gets its header.
+                let lacks_header = !self.columns.is_empty() && self.widths.is_empty();
+                let header = if lacks_header { self.render_rows(&[]) } else { String::new() };
                 let count =
                     done.rows.map(|n| format!("({n} {})", if n == 1 { "row" } else { "rows" }));
-                let last = count
+                // A table ends with its number of rows, any other statement with its tag.
+                let footer = count
                     .filter(|_| !self.columns.is_empty())
                     .or(done.tag.clone())
                     .unwrap_or_default();
                 *self = ConsoleRenderer::default();
-                let lines = [Some(last), done.cut.clone()]
+                let lines = [Some(footer), done.cut.clone()]
                     .into_iter()
                     .flatten()
                     .filter(|line| !line.is_empty());
@@ -88,6 +87,7 @@ impl ConsoleRenderer {
         shown.iter().fold(out, |out, row| format!("{out}{}\n", self.render_line(row, true)))
     }
 
+    /// Pads the cells to their columns. Numbers are aligned right, except in the header.
     fn render_line(&self, cells: &[String], is_data: bool) -> String {
         let pad = |(index, text): (usize, &String)| {
             let padding = " "
@@ -109,6 +109,7 @@ fn clean_keeping_tabs(text: &str) -> String {
     text.split('\t').map(output::clean).collect::<Vec<_>>().join("\t")
 }
 
+/// Formats an error with its code, a `^` below its position in the statement, and its hints.
 fn format_error(e: &ConsoleError) -> String {
     let code = e
         .code

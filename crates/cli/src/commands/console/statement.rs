@@ -53,11 +53,13 @@ impl Statement {
         }
     }
 
+    /// Builds the statement's object, and resets `self` for the next statement.
     fn take_object(&mut self) -> Value {
         let Statement { mut fields, rows, notices, mut texts, data } = std::mem::take(self);
         match String::from_utf8(data) {
             Ok(text) => texts.extend(text.split_terminator('\n').map(String::from)),
-            // JSON cannot hold bytes that are not UTF-8.
+            // JSON cannot hold bytes that are not UTF-8. Serializing them as `ConsoleOutput::Data`
+            // encodes them as Base64.
             Err(e) => drop(fields.insert(
                 "base64".into(),
                 json!(ConsoleOutput::Data { bytes: e.into_bytes() })["bytes"].take(),
