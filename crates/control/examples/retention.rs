@@ -1,4 +1,5 @@
-//! How long it takes to plan a million backups of ten thousand clusters, as one hourly run does.
+//! Measures how long retention takes to decide which of a million backups of ten thousand clusters
+//! to keep, as one hourly run does.
 //!
 //! `cargo run --release -p mainstay-control --example retention`
 use mainstay_control::plan::backups::retention::{
@@ -12,11 +13,13 @@ use mainstay_model::{
 use std::{collections::BTreeMap, time::Instant};
 
 const CLUSTERS: usize = 10_000;
-const EACH: i64 = 100;
+const BACKUPS_PER_CLUSTER: i64 = 100;
 
+/// Builds the policy and the daily backups of one cluster. Every 10th backup is manual, every 17th
+/// has failed, and every 7th had a restore test.
 fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<RetentionItem>) {
     let schedule = ScheduleId::new();
-    let facts =
+    let schedule_info =
         ScheduleInfo { name: "default".into(), time_zone: "Europe/Berlin".into(), enabled: true };
     let gfs = Gfs { daily: 7, weekly: 4, monthly: 12, ..Gfs::default() };
     let rules = Retention { days: Some(30), gfs: Some(gfs), ..Retention::default() };
@@ -41,8 +44,8 @@ fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<RetentionItem>) {
             copies: vec![],
         }
     };
-    let items = (0..EACH).map(item).collect();
-    (Policy { schedules: BTreeMap::from([(schedule, facts)]), ..Policy::default() }, items)
+    let items = (0..BACKUPS_PER_CLUSTER).map(item).collect();
+    (Policy { schedules: BTreeMap::from([(schedule, schedule_info)]), ..Policy::default() }, items)
 }
 
 fn main() {

@@ -277,7 +277,8 @@ pub struct App {
     pub slots: SharedMap<ClusterId, Vec<ReplicationSlot>>,
     /// The last reading of the topics, queues or indices of each running cluster that has some.
     pub objects: SharedMap<ClusterId, recent_objects::ObjectReading>,
-    /// When each stuck operation was last resumed automatically. Two tasks do that.
+    /// When each stuck operation was last resumed automatically. It is kept here because two
+    /// background tasks resume operations.
     pub(crate) resumed_at: SharedMap<OperationId, Time>,
     /// The state of the certificate that `--acme` obtains. `None` without that flag.
     pub(crate) public_certificate: Mutex<Option<PublicCertificate>>,
@@ -299,6 +300,7 @@ pub struct App {
     pub task_results: task_results::TaskResults,
     /// The result of the latest health probe of each node.
     pub probes: probes::ProbeResults,
+    /// The cache of `first_host_description`.
     description: Mutex<Option<AgentDescription>>,
 }
 
@@ -318,6 +320,7 @@ pub struct TaskSignals {
     pub host_address_set: Notify,
 }
 
+/// A provider and the name of one of its regions.
 type RegionKey = (ProviderId, String);
 
 /// The last update of a provider's firewall in one region.

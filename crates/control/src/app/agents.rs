@@ -149,7 +149,9 @@ impl AgentRouter {
         })
     }
 
-    /// Updates the cached row of a host. Call it whenever a host's row was stored.
+    /// Updates the cached row of a host. Call it whenever a host's row was stored. A new address or
+    /// name also replaces the host's client and resets its last known state. The first host is not
+    /// cached.
     pub(crate) fn cache_host(&self, host: &Host) -> Result<()> {
         let Some(id) = host.id_unless_first() else { return Ok(()) };
         let network = self.network()?;
@@ -223,11 +225,11 @@ impl AgentRouter {
             .collect()
     }
 
-    /// The client of a host's agent. Fails at once if the host did not answer last time; a task
-    /// calls it every few seconds until it does.
+    /// The client of a host's agent. Fails at once if the host did not answer its last health
+    /// check. A background task repeats that check every few seconds.
     pub(crate) fn client(&self, host: Option<&HostId>) -> Result<AgentClient> {
         let Some(id) = host else { return Ok(self.first.clone()) };
-        // Hosts of earlier versions would obey a replaced control plane.
+        // A replaced control plane must not call other hosts: those of earlier versions would obey.
         self.leadership.require_active()?;
         let hosts = self.hosts.lock();
         let entry = hosts.get(id).ok_or_else(|| {
@@ -299,6 +301,7 @@ impl AgentRouter {
         progress: ProgressCallback<'a>,
     ) -> BoxFuture<'a, Result<String>> {
         Box::pin(async move {
+            // With only one host, the node's host need not be read from the store.
             let node = if self.is_single_host() { None } else { verb.target_node() };
             let host = self.host_of(node).await?;
             self.on(host.as_ref()).perform_erased(operation, generation, verb, progress).await
@@ -397,8 +400,8 @@ impl<'a> HostAgent<'a> {
     }
 }
 
-/// Whether a call has failed because the host is too old for the request. A host whose version is
-/// not known yet says so itself.
+/// Whether a call has failed because the host is too old for the request. If the host's version is
+/// not known yet, the request is sent, and the host refuses it as `Malformed`.
 pub(crate) fn is_unsupported_verb(e: &Error) -> bool {
     matches!(e.code, ErrorCode::HostOutdated | ErrorCode::Malformed)
 }

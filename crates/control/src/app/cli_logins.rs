@@ -79,21 +79,21 @@ impl CliLogins {
     /// Records the decision and returns the login. `None` if no login with this code is waiting, so
     /// the first decision counts.
     pub fn decide(&self, code: &str, decision: LoginDecision, now: Time) -> Option<PendingLogin> {
-        let mut all = self.0.lock();
-        let login = all.iter_mut().find(|login| login.is_pending_with(code, now))?;
+        let mut logins = self.0.lock();
+        let login = logins.iter_mut().find(|login| login.is_pending_with(code, now))?;
         login.decision = Some(decision);
         Some(login.clone())
     }
 
     /// Returns the login with this secret's hash, and removes it if it has a decision.
     pub fn poll(&self, hash: &str, now: Time) -> Option<PendingLogin> {
-        let mut all = self.0.lock();
+        let mut logins = self.0.lock();
         let position =
-            all.iter().position(|login| login.secret_hash == hash && now < login.expires_at())?;
-        Some(if all[position].decision.is_some() {
-            all.swap_remove(position)
+            logins.iter().position(|login| login.secret_hash == hash && now < login.expires_at())?;
+        Some(if logins[position].decision.is_some() {
+            logins.swap_remove(position)
         } else {
-            all[position].clone()
+            logins[position].clone()
         })
     }
 }

@@ -58,10 +58,12 @@ impl ClusterCache {
 
     /// Sets a cluster's topology. `None` removes the cluster.
     pub(crate) fn replace(&mut self, id: ClusterId, updated: Option<Topology>) {
-        fn nodes(topology: Option<&Topology>) -> Option<(&[Node], Option<u16>)> {
+        fn tunnel_inputs(topology: Option<&Topology>) -> Option<(&[Node], Option<u16>)> {
             topology.map(|topology| (&topology.nodes[..], topology.cluster.setup.extra_port))
         }
-        self.nodes_version += u64::from(nodes(self.get(&id)) != nodes(updated.as_ref()));
+        if tunnel_inputs(self.get(&id)) != tunnel_inputs(updated.as_ref()) {
+            self.nodes_version += 1;
+        }
         match updated {
             Some(topology) => self.clusters.insert(id, (Arc::new(topology), rand::random())),
             None => self.clusters.remove(&id),

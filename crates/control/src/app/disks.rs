@@ -33,15 +33,17 @@ pub(crate) struct DiskHistory {
 /// Days until a disk is full at the slowest growth of the last three periods, so that one bulk load
 /// predicts nothing. The points are pairs of seconds and percent.
 pub(crate) fn steady_days_to_full(past: &[(f64, f64)]) -> Option<f64> {
-    let last = *past.last()?;
-    let mut end = last;
-    let mut slowest = f64::MAX;
+    let (mut end_at, mut end_percent) = *past.last()?;
+    let free_percent = 100.0 - end_percent;
+    // The growth is in percent per second.
+    let mut slowest_growth = f64::MAX;
     for _ in 0..3 {
-        let start = *past.iter().rfind(|(at, _)| *at <= end.0 - PERIOD_SECONDS)?;
-        slowest = slowest.min((end.1 - start.1) / (end.0 - start.0));
-        end = start;
+        let (start_at, start_percent) =
+            *past.iter().rfind(|(at, _)| *at <= end_at - PERIOD_SECONDS)?;
+        slowest_growth = slowest_growth.min((end_percent - start_percent) / (end_at - start_at));
+        (end_at, end_percent) = (start_at, start_percent);
     }
-    (slowest > 0.0).then(|| (100.0 - last.1) / slowest / 86_400.0)
+    (slowest_growth > 0.0).then(|| free_percent / slowest_growth / 86_400.0)
 }
 
 impl DiskHistories {

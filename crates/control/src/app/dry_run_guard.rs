@@ -26,8 +26,9 @@ use std::{
 /// Wraps a provider or SSH client. A dry run ends before each method that changes something.
 pub(super) struct DryRunGuard<T>(pub T);
 
-/// Implements a trait by delegating each call. A method that is missing from the invocation is a
-/// compile error.
+/// Implements a trait by delegating each call. The methods in `reads` also run in a dry run, and
+/// those in `changes` end it. Methods after both lists are copied as they are. A method that is
+/// missing from the invocation is a compile error.
 macro_rules! forward {
     (
         impl $contract:ident for $inner:ty;

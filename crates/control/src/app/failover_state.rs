@@ -232,7 +232,8 @@ impl FailoverState {
         self.synced.lock().clusters.remove(cluster);
     }
 
-    /// Whether any host gets an answer from this member of etcd; `None` before it was checked.
+    /// Whether any host gets an answer from this member of etcd (`max` prefers `true`). `None`
+    /// before it was checked.
     pub fn is_member_reachable(&self, member: &str) -> Option<bool> {
         self.etcd.lock().values().filter_map(|health| health.members.get(member).copied()).max()
     }

@@ -19,10 +19,10 @@ type Measurements = VecDeque<(Time, HostResources)>;
 
 impl HostUsageHistory {
     /// Records a host's measurement, if there is one, and drops old ones.
-    pub(crate) fn record(&self, key: Option<HostId>, now: Time, host: Option<HostResources>) {
+    pub(crate) fn record(&self, host: Option<HostId>, now: Time, resources: Option<HostResources>) {
         let mut hosts = self.0.lock();
-        let measurements = hosts.entry(key).or_default();
-        measurements.extend(host.map(|host| (now, host)));
+        let measurements = hosts.entry(host).or_default();
+        measurements.extend(resources.map(|resources| (now, resources)));
         while measurements.front().is_some_and(|(at, _)| {
             !(0.0..=WINDOW_SECONDS + MAX_AGE_SECONDS).contains(&now.seconds_since(*at))
         }) {
@@ -32,22 +32,22 @@ impl HostUsageHistory {
 
     /// The host's current CPU and memory use in percent. Without recent measurements they are
     /// unknown.
-    pub(crate) fn current(&self, key: &Option<HostId>, now: Time) -> MachineUsage {
+    pub(crate) fn current(&self, host: &Option<HostId>, now: Time) -> MachineUsage {
         let hosts = self.0.lock();
-        let Some(measurements) = hosts.get(key) else { return MachineUsage::default() };
+        let Some(measurements) = hosts.get(host) else { return MachineUsage::default() };
         let Some((_, last)) =
             measurements.back().filter(|(at, _)| now.seconds_since(*at) <= MAX_AGE_SECONDS)
         else {
             return MachineUsage::default();
         };
-        let before = measurements
+        let cpu_at_window_start = measurements
             .iter()
             .rev()
             .find(|(at, _)| now.seconds_since(*at) >= WINDOW_SECONDS)
-            .and_then(|(_, host)| host.cpu_time);
+            .and_then(|(_, resources)| resources.cpu_time);
         let total = last.memory_bytes;
         MachineUsage {
-            processors: before
+            processors: cpu_at_window_start
                 .zip(last.cpu_time)
                 .and_then(|(before, last)| cpu_percent(before, last)),
             memory: last

@@ -22,6 +22,8 @@ struct LastProbe {
 }
 
 impl LastProbe {
+    /// Updates `connected_at` and `unhealthy_since` from the latest observation. Its `link_up` says
+    /// whether a replica is connected to its upstream; `None` does not count as unhealthy.
     fn update_times(&mut self) {
         let observation = &self.observed;
         if observation.is_serving() && observation.link_up == Some(true) {
@@ -29,7 +31,7 @@ impl LastProbe {
         }
         let is_healthy = observation.is_serving() && observation.link_up != Some(false);
         self.unhealthy_since =
-            self.unhealthy_since.or(Some(observation.at)).filter(|_| !is_healthy);
+            if is_healthy { None } else { self.unhealthy_since.or(Some(observation.at)) };
     }
 }
 
@@ -65,6 +67,7 @@ impl ProbeResults {
         }
         probe.started_at = started_at;
         let mut before = std::mem::replace(&mut probe.observed, observed);
+        // Both observations get the same time, so that the comparison ignores it.
         let before_at = std::mem::replace(&mut before.at, probe.observed.at);
         let has_changed = before != probe.observed;
         if let Some(position) = before.position.filter(|_| probe.observed.position.is_none()) {
@@ -87,8 +90,8 @@ impl ProbeResults {
 
     /// The last known position of a node, and its time.
     pub(crate) fn last_position(&self, node: &NodeId) -> Option<LastKnownPosition> {
-        let all = self.0.lock();
-        let LastProbe { observed, earlier_position, .. } = all.get(node)?;
+        let probes = self.0.lock();
+        let LastProbe { observed, earlier_position, .. } = probes.get(node)?;
         observed
             .position
             .clone()

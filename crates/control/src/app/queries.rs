@@ -75,7 +75,8 @@ impl App {
         store::storages::all(&mut *self.store.read().await?).await
     }
 
-    /// `None` if the cluster has no WAL archive, and none that still has to be ended.
+    /// The state of the cluster's WAL archive. `None` if it has no archive, not even one that still
+    /// has to be ended.
     pub async fn wal_archive_state(&self, cluster: &ClusterId) -> Result<Option<WalArchiveState>> {
         store::wal::archive_state(&mut *self.store.read().await?, cluster).await
     }

@@ -47,7 +47,7 @@ pub const SERIES: [&str; 17] = [
     "data_bytes",
 ];
 
-// Positions in `SERIES`.
+// Positions in `SERIES`. `NETWORK` is that of the received bytes, which the sent bytes follow.
 const CPU: usize = 0;
 const DISK: usize = 3;
 const DISK_READ: usize = 5;
@@ -61,8 +61,11 @@ pub struct NodeSample {
     at: Time,
     cpu_seconds: f64,
     cpus: u32,
+    /// The counter of bytes read from disk.
     read: Option<u64>,
+    /// The counter of bytes written to disk.
     written: Option<u64>,
+    /// The CPU time of the whole host.
     host: Option<CpuTime>,
     counters: Option<ActivityCounters>,
     /// In the order of [`SERIES`]. NaN is unknown, and so are rates without a previous measurement.
@@ -76,6 +79,7 @@ impl NodeSample {
         let host = &measurement.host;
         let used = host.disk_total_bytes.saturating_sub(host.disk_free_bytes);
         let or_nan = |n: Option<f64>| n.unwrap_or(f64::NAN) as f32;
+        // The order is that of `SERIES`. `with_rates_since` and `with_traffic` fill in the NaNs.
         let values = [
             f32::NAN,
             percent(usage.memory_bytes, host.memory_bytes),
@@ -145,7 +149,9 @@ fn percent(part: u64, whole: u64) -> f32 {
 
 #[derive(Debug, Default)]
 struct NodeSamples {
+    /// The newest sample, from whose counters the next rates are computed.
     last: Option<NodeSample>,
+    /// The values of each sample with its time in seconds since 1970, oldest first.
     history: VecDeque<(i64, [f32; SERIES.len()])>,
 }
 
@@ -180,6 +186,7 @@ impl RecentMetrics {
         let skipped = skipped(nodes);
         let now = now.micros().div_euclid(1_000_000);
         self.skipped.store(skipped, Ordering::Relaxed);
+        // A measurement is also due if the clock was set back.
         let is_due = skipped == 0
             || !(0..=skipped * STEP_SECONDS + 1)
                 .contains(&(now - self.measured_at.load(Ordering::Relaxed)));
@@ -189,6 +196,7 @@ impl RecentMetrics {
         is_due
     }
 
+    /// The seconds after which a sample is too old, including the skipped steps.
     fn max_gap(&self) -> f64 {
         MAX_GAP_SECONDS + (self.skipped.load(Ordering::Relaxed) * STEP_SECONDS) as f64
     }
@@ -202,6 +210,7 @@ impl RecentMetrics {
                     usage.average.get(i).copied().flatten().map_or(f32::NAN, |v| v as f32)
                 };
                 let values = std::array::from_fn(value);
+                // The bucket's average is repeated for each step that would have been measured.
                 let steps = (0..bucket.seconds / STEP_SECONDS)
                     .step_by(1 + skipped(bucket.nodes.len()) as usize);
                 let steps = steps.map(|i| (bucket.at + i * STEP_SECONDS, values));
@@ -341,13 +350,14 @@ impl RecentMetrics {
 /// Days until a file system is full, by linear regression over points of seconds and percent used.
 /// `None` if it does not fill, or if the points do not show a trend.
 pub(crate) fn days_to_full(points: &[(f64, f64)]) -> Option<f64> {
-    let first = points.first()?;
-    let last = points.last()?;
-    if last.0 - first.0 < TREND_SECONDS {
+    let (first_at, _) = *points.first()?;
+    let (last_at, last_percent) = *points.last()?;
+    if last_at - first_at < TREND_SECONDS {
         return None;
     }
     let n = points.len() as f64;
     let (mid_x, mid_y) = points.iter().fold((0.0, 0.0), |(x, y), p| (x + p.0 / n, y + p.1 / n));
+    // The sums of squares and of products of the distances from the means.
     let mut xx = 0.0;
     let mut xy = 0.0;
     let mut yy = 0.0;
@@ -361,7 +371,7 @@ pub(crate) fn days_to_full(points: &[(f64, f64)]) -> Option<f64> {
     if slope.is_nan() || slope <= 0.0 || xy * xy < 0.5 * xx * yy {
         return None;
     }
-    Some((100.0 - last.1) / slope / 86_400.0).filter(|days| *days <= MAX_FORECAST_DAYS)
+    Some((100.0 - last_percent) / slope / 86_400.0).filter(|days| *days <= MAX_FORECAST_DAYS)
 }
 
 fn nan_to_none(values: &[f32]) -> Vec<Option<f64>> {

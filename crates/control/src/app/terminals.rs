@@ -42,26 +42,19 @@ impl OpenTerminals {
         let mut terminals = self.all.lock();
         let user_count = terminals.values().filter(|(owner, _)| owner == user).count();
         let node_count = terminals.values().filter(|(_, n)| n == &node.id).count();
-        let why = match () {
-            () if user_count >= MAX_PER_USER => {
-                format!(
-                    "you have {user_count} terminals open, the maximum per user; close one first"
-                )
-            }
-            () if node_count >= MAX_PER_NODE => {
-                format!(
-                    "{node_count} terminals are open on {}, the maximum per node; close one first",
-                    node.name
-                )
-            }
-            () if terminals.len() >= MAX_TERMINALS => {
-                format!("{MAX_TERMINALS} terminals are open, the maximum; close one first")
-            }
-            () => {
-                let id = format!("{:032x}", rand::random::<u128>());
-                terminals.insert(id.clone(), (user.into(), node.id.clone()));
-                return Ok(TerminalSlot { all: self.all.clone(), id });
-            }
+        let why = if user_count >= MAX_PER_USER {
+            format!("you have {user_count} terminals open, the maximum per user; close one first")
+        } else if node_count >= MAX_PER_NODE {
+            format!(
+                "{node_count} terminals are open on {}, the maximum per node; close one first",
+                node.name
+            )
+        } else if terminals.len() >= MAX_TERMINALS {
+            format!("{MAX_TERMINALS} terminals are open, the maximum; close one first")
+        } else {
+            let id = format!("{:032x}", rand::random::<u128>());
+            terminals.insert(id.clone(), (user.into(), node.id.clone()));
+            return Ok(TerminalSlot { all: self.all.clone(), id });
         };
         Err(Error::new(ErrorKind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(30))
     }

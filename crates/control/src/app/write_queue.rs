@@ -1,6 +1,6 @@
 //! The storage write queue: which operations are writing to each storage, and which are waiting.
 //!
-//! Each operation has a *ticket* for its storages. The ticket is `taken` once the operation may
+//! Each operation has a *ticket* for its storages. The ticket is *admitted* once the operation may
 //! write.
 
 use crate::plan::storages::{
@@ -22,13 +22,15 @@ pub struct WriteQueue {
     pub(crate) changed: Notify,
 }
 
+/// The tickets and limits of the queue. Tickets are ordered by `QueueOrder`, which puts operations
+/// that users requested before automatic ones.
 #[derive(Default)]
 pub(crate) struct WriteQueueState {
     /// Each ticket with the number of operations that share it. The members of a group share one.
     tickets: BTreeMap<QueueOrder, (QueueTicket, usize)>,
     /// Each storage's name, and the most operations that may write to it at once.
     limits: HashMap<StorageId, (String, Option<u32>)>,
-    /// Whether only one ticket is taken at a time, whatever the limits allow.
+    /// Whether only one ticket is admitted at a time, whatever the limits allow.
     is_serial: bool,
 }
 
@@ -45,8 +47,9 @@ impl WriteQueueState {
     fn advance(&mut self) {
         let mut admitted = write_queue::admit_tickets(&self.tickets_in_order(), |s| self.limit(s));
         if self.is_serial {
-            let is_free = self.tickets.values().all(|(ticket, _)| !ticket.is_admitted);
-            admitted.truncate(usize::from(is_free));
+            let is_anyone_writing = self.tickets.values().any(|(ticket, _)| ticket.is_admitted);
+            let free_places = if is_anyone_writing { 0 } else { 1 };
+            admitted.truncate(free_places);
         }
         for (position, (ticket, _)) in self.tickets.values_mut().enumerate() {
             ticket.is_admitted |= admitted.contains(&position);
@@ -106,7 +109,8 @@ impl WriteQueue {
     pub(crate) fn enter(&self, order: &QueueOrder, storages: &[StorageId]) {
         let mut state = self.state();
         let new = || (QueueTicket { storages: storages.to_vec(), is_admitted: false }, 0);
-        state.tickets.entry(order.clone()).or_insert_with(new).1 += 1;
+        let (_, sharers) = state.tickets.entry(order.clone()).or_insert_with(new);
+        *sharers += 1;
         state.advance();
     }
 
