@@ -65,7 +65,9 @@ const MAX_TRIES: u32 = 3;
 pub struct State {
     pub cluster: ClusterId,
     pub backup: BackupId,
+    /// Whether to prefer a replica or to read from the primary.
     pub from: ReadPreference,
+    /// The node to read from. `None` until it is chosen, and for a backup of stopped nodes.
     pub source: Option<NodeId>,
     /// Set for the backup of a group: all members are captured at the same point in time.
     #[serde(default, rename = "party")]
@@ -187,11 +189,15 @@ impl Operation for BackUp {
     }
 }
 
+/// Fails if the clock is earlier than the end of the cluster's last good backup.
 pub(super) async fn check_clock(cx: &StepContext<App>, state: &State) -> Result<()> {
     let last_good = cx.app.last_good_backup(&state.cluster).await?;
     preflight::require_sane_clock(cx.app.now(), last_good.as_ref())
 }
 
+/// Sets `state.source`. That is the primary, unless a replica is preferred and either reaches the
+/// primary's position in time or the primary does not serve. A backup of stopped nodes needs no
+/// source.
 async fn choose_source(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     if state.cold.is_some() {
         return Ok(());
@@ -205,10 +211,10 @@ async fn choose_source(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let observation = source_node::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
     state.source = Some(primary.id.clone());
-    let may_replace = !observation.is_serving()
+    let needs_replica = !observation.is_serving()
         && state.from == ReadPreference::Replica
         && state.barrier.is_none();
-    if let Some(replica) = source_node::best_replica(&cx.app, &topology).filter(|_| may_replace) {
+    if let Some(replica) = source_node::best_replica(&cx.app, &topology).filter(|_| needs_replica) {
         state.source = Some(replica);
         return Ok(());
     }
@@ -255,14 +261,17 @@ async fn reaches_position(
     .is_ok()
 }
 
+/// Writes the backup to each storage that has no good copy yet. The first attempt reads the node.
+/// Once a storage has a good copy, later attempts copy from it.
 pub(super) async fn capture(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let backup = backups::get(&cx.app, &state.backup).await?;
     state.results.retain(|(_, r)| r.is_ok());
-    let missing = |c: &&StoredCopy| !state.results.iter().any(|(storage, _)| *storage == c.storage);
+    let is_missing =
+        |c: &&StoredCopy| !state.results.iter().any(|(storage, _)| *storage == c.storage);
     let missing: Vec<StorageId> =
-        backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
+        backup.copies.iter().filter(is_missing).map(|c| c.storage.clone()).collect();
     let is_scheduled = backup.schedule.is_some();
-    let turn = write_queue::acquire_permit(
+    let permit = write_queue::acquire_permit(
         cx,
         is_scheduled,
         state.barrier.as_ref().map(|p| p.id.as_str()),
@@ -273,7 +282,7 @@ pub(super) async fn capture(cx: &StepContext<App>, state: &mut State) -> Result<
     probe::probe_cluster(&cx.app, &topology).await?;
     let is_source_serving =
         state.source.as_ref().is_some_and(|source| cx.app.observed(source).is_serving());
-    if turn.waited || !is_source_serving || topology.cluster.is_sharded() {
+    if permit.waited || !is_source_serving || topology.cluster.is_sharded() {
         // The node chosen before the wait may no longer be suitable.
         choose_source(cx, state).await?;
         topology = topology::load(&cx.app, &state.cluster).await?;
@@ -296,6 +305,8 @@ pub(super) async fn capture(cx: &StepContext<App>, state: &mut State) -> Result<
     check_results(state)
 }
 
+/// Reads the node once into all these storages, incrementally if an earlier backup can be the base.
+/// Returns one result for each storage, in the same order.
 async fn capture_to_all(
     cx: &StepContext<App>,
     state: &State,
@@ -315,7 +326,8 @@ async fn capture_to_all(
         .collect();
     let provenance =
         histories::provenance(&mut *cx.app.store.read().await?, &state.cluster).await?;
-    // Two restores of one backup reach the same positions with other data.
+    // Only a backup of the live history can be the base, because two restores of one backup reach
+    // the same positions with different data.
     let lineage = &provenance.lineage;
     earlier_backups
         .retain(|earlier| history_number_of(lineage, earlier) == Some(lineage.live_number()));
@@ -359,9 +371,11 @@ async fn capture_to_all(
     Ok(results)
 }
 
-/// Some operations, such as a change of users, begin while a backup waits and give the node a newer
-/// generation. A backup that has not ended still has its lock, so they do it no harm, and it asks
-/// again without a generation.
+/// Sends the capture to the node's agent, or for shards and stopped nodes to the first host. Some
+/// operations, such as a change of users, begin while a backup waits and give the node a newer
+/// generation (fencing token), so that the agent refuses the capture. A backup that has not ended
+/// still has its lock, so they do it no harm, and it asks again with generation 0, which means
+/// none.
 async fn call_capture(
     cx: &StepContext<App>,
     verb: CaptureBackup,
@@ -403,6 +417,8 @@ fn throttle_limits(
     }))
 }
 
+/// Copies the snapshot in the storage `good` to each of `storages`. Returns one result for each, in
+/// the same order.
 async fn copy_from(
     cx: &StepContext<App>,
     backup: &Backup,
@@ -425,6 +441,7 @@ async fn copy_from(
     Ok(results)
 }
 
+/// Runs `work`, but returns an error as soon as the operation is cancelled.
 pub(super) async fn or_cancelled<T>(
     cx: &StepContext<App>,
     work: impl Future<Output = Result<T>>,
@@ -472,6 +489,8 @@ pub(super) async fn undo_capture(cx: &StepContext<App>, state: &State) -> Result
     Ok(())
 }
 
+/// Stores the results in the backup's row. The backup is marked as suspicious if its data is
+/// damaged, its node is not trusted, or it differs too much from the previous backup.
 pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
     let restore_filter =
@@ -537,6 +556,7 @@ async fn release_schedule(cx: &StepContext<App>, tx: &mut Tx, backup: &Backup) -
     .await
 }
 
+/// Marks the copy as completed or failed, with the details of the result.
 pub(crate) fn record_copy(copy: &mut StoredCopy, result: &Result<StoredSnapshot, Error>) {
     match result {
         Ok(stored) => {

@@ -28,6 +28,8 @@ use mainstay_rpc::verbs::GroupBarrier;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
+/// Submits the backup of each member (a *part*) with one barrier for this round, and lists them in
+/// `group_backup.parts`. The caller stores `group_backup` and wakes the runner after the commit.
 pub(crate) async fn begin_parts(
     app: &App,
     tx: &mut Tx,
@@ -36,6 +38,7 @@ pub(crate) async fn begin_parts(
     requested_by: &str,
 ) -> Result<()> {
     let id = format!("{}/{}", group_backup.id, group_backup.round);
+    // Each shard arrives at the barrier by itself.
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
     let barrier = GroupBarrier {
         id,
@@ -100,10 +103,11 @@ steps! {
 
 pub struct BackUpGroup;
 
-/// How often the members are started.
+/// The most attempts (*rounds*) to back up all members at the same point in time.
 const ROUNDS: u32 = 3;
-/// Errors of a member that only failed because the others did not arrive.
-const MISSED: [ErrorCode; 3] =
+/// Errors of a member that only failed because the members did not meet at the barrier. They start
+/// another round.
+const BARRIER_ERRORS: [ErrorCode; 3] =
     [ErrorCode::GroupIncomplete, ErrorCode::GroupBroken, ErrorCode::HoldLost];
 
 impl Operation for BackUpGroup {
@@ -178,7 +182,7 @@ async fn run_rounds(cx: &StepContext<App>, state: &State) -> Result<()> {
             return Ok(());
         };
         cancel_members(cx, &group_backup).await?;
-        if !MISSED.contains(&e.code) || group_backup.round + 1 >= ROUNDS {
+        if !BARRIER_ERRORS.contains(&e.code) || group_backup.round + 1 >= ROUNDS {
             return Err(Error::failed(ErrorCode::PartFailed, e));
         }
         group_backup = begin_next_round(&cx.app, &group_backup, cx.operation.as_str()).await?;
@@ -234,6 +238,7 @@ async fn record_outcome(
     failure: Option<String>,
 ) -> Result<()> {
     let mut group_backup = store::groups::backup(tx, &state.backup).await?;
+    // `Failed` stays after a failure. Otherwise `with_status` replaces it with the members' status.
     group_backup.status = GroupBackupStatus::Failed;
     group_backup.finished_at = Some(cx.app.now());
     group_backup.is_consistent = failure.is_none();

@@ -1,7 +1,8 @@
 //! Back up with a short stop: stop all nodes, copy their data on their own disks, start them again,
 //! and only then write the copies to the storages. So no storage can make the stop longer.
 //!
-//! The cluster is meant to run all the time, so it is also started if this operation is abandoned.
+//! The cluster's desired state stays `running` during the stop, so its nodes are started again even
+//! if this operation is abandoned.
 
 use crate::{
     App,
@@ -136,7 +137,8 @@ impl Operation for BackUpWithStop {
     }
 }
 
-/// A copy that stays is no reason to give up a backup, and the next one deletes it.
+/// Deletes the copies of the data on the nodes' disks. A failure is usually only logged, because
+/// the next backup deletes a copy that stays.
 async fn remove_copies(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
     for node in &topology.nodes {
         match call_agent(cx, RemoveStoppedCopy { node: node.id.clone() }).await {

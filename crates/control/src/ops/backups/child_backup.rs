@@ -92,6 +92,7 @@ async fn queue_offsite_copies(tx: &mut Tx, cluster: &Cluster, backup: &Backup) -
 pub(crate) struct Child {
     pub kind: BackupKind,
     pub description: String,
+    /// The days for which the backup is kept.
     pub days: Option<i64>,
     pub storages: Vec<StorageId>,
     /// The storages among `storages` whose copy may fail, as long as another copy is good.
@@ -118,6 +119,7 @@ pub(crate) async fn child(
         storages: vec![storage.id.clone()],
         optional: vec![],
     };
+    // The attempt in each storage is a backup of its own, so it needs its own key.
     let key_for = |n: usize, row: &StorageRow| {
         if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) }
     };
@@ -132,6 +134,7 @@ pub(crate) async fn child(
             unstarted.push((key, row))
         }
     }
+    // A count of 1 skips the health checks, so that a started backup is continued without one.
     let storage_count = if started.is_empty() { storages.len() } else { 1 };
     let mut failed: Vec<Error> = vec![];
     for (key, row) in started.into_iter().chain(unstarted) {
@@ -207,9 +210,10 @@ async fn require_healthy_storage(
     }
 }
 
+/// Whether the operation has a backup under this key that has not failed.
 async fn is_started(cx: &StepContext<App>, key: &str) -> Result<bool> {
     let mut conn = cx.app.store.read().await?;
-    let stored_id = store::kv::get(&mut conn, &owner(cx, key)).await?;
+    let stored_id = store::kv::get(&mut conn, &store_key(cx, key)).await?;
     match stored_id.as_deref().and_then(BackupId::parse) {
         Some(id) => Ok(store::backups::get(&mut conn, &id).await?.status != BackupStatus::Failed),
         None => Ok(false),
@@ -238,6 +242,8 @@ pub(crate) async fn child_of_stopped(
     run_child(cx, cluster, key, new, ReadPreference::Primary, Some(cold)).await
 }
 
+/// Runs the backup as a child operation and waits for it. An error unless it has a good copy in
+/// each requested storage that is not optional.
 async fn run_child(
     cx: &StepContext<App>,
     cluster: &ClusterId,
@@ -252,7 +258,7 @@ async fn run_child(
     let state = back_up::State { cold, ..back_up::State::new(cluster, &id, from) };
     submit::child::<back_up::BackUp>(cx, key, &state).await?;
     let backup = get(&cx.app, &id).await?;
-    // A queued copy may have begun already.
+    // A queued off-site copy may have begun already. It was not requested, so it is optional too.
     let is_optional =
         |storage: &StorageId| optional.contains(storage) || !requested.contains(storage);
     match backup.status {
@@ -272,7 +278,8 @@ async fn run_child(
 /// The start of the keys under which operations note their backups. The operation's ID follows.
 pub(crate) const KEY_PREFIX: &str = "child/";
 
-fn owner(cx: &StepContext<App>, key: &str) -> String {
+/// The key in the store's key-value table that holds the ID of the operation's backup `key`.
+fn store_key(cx: &StepContext<App>, key: &str) -> String {
     format!("{KEY_PREFIX}{}/{key}", cx.operation)
 }
 
@@ -284,9 +291,9 @@ async fn reserve_child(
     new: Child,
 ) -> Result<BackupId> {
     let app = &cx.app;
-    let owner = owner(cx, key);
+    let entry = store_key(cx, key);
     let mut tx = app.store.begin_write().await?;
-    if let Some(id) = store::kv::get(&mut tx, &owner).await?.as_deref().and_then(BackupId::parse)
+    if let Some(id) = store::kv::get(&mut tx, &entry).await?.as_deref().and_then(BackupId::parse)
         && store::backups::get(&mut tx, &id).await?.status != BackupStatus::Failed
     {
         return Ok(id);
@@ -296,7 +303,7 @@ async fn reserve_child(
     let backup = new_backup_record(app, &cluster, new.kind, new.description, new.days, copies);
     store::backups::insert(&mut tx, &backup).await?;
     queue_offsite_copies(&mut tx, &cluster, &backup).await?;
-    store::kv::put(&mut tx, &owner, backup.id.as_str()).await?;
+    store::kv::put(&mut tx, &entry, backup.id.as_str()).await?;
     store::commit(tx).await?;
     Ok(backup.id)
 }
@@ -364,6 +371,7 @@ pub(crate) async fn begin_in_group(
     .await
 }
 
+/// Like [`begin`], with the operation's state given by the caller.
 pub(crate) async fn write(
     app: &App,
     tx: &mut Tx,

@@ -35,6 +35,7 @@ pub struct State {
     pub storage: StorageId,
     /// The failed copy that is replaced.
     pub before: Option<StoredCopy>,
+    /// The new copy's snapshot, once it is written.
     pub stored: Option<StoredSnapshot>,
     /// Copies of other backups that this one repaired.
     #[serde(default)]
@@ -141,6 +142,8 @@ impl Operation for CopyBackup {
     }
 }
 
+/// Adds a running copy to the backup's row. An earlier copy in that storage moves to
+/// `state.before`, so that a failure can put it back.
 async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
     let row = store::storages::get(tx, &state.storage).await?;
@@ -160,9 +163,11 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) -> Resul
     backups::update(tx, &backup).await
 }
 
+/// Writes the copy. If it replaces a damaged snapshot, that is deleted first if it is still
+/// damaged, and the new one is verified afterwards.
 async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     // Automatic retries wait for copies that a user requested.
-    let _turn = write_queue::acquire_permit(
+    let _permit = write_queue::acquire_permit(
         cx,
         cx.requested_by == Actor::mainstay().name,
         None,
@@ -225,7 +230,7 @@ async fn copy_from_any_good(
     backup: &Backup,
     to: &RepositoryRef,
 ) -> Result<StoredSnapshot> {
-    let mut last = backups::not_restorable_error(backup);
+    let mut last_error = backups::not_restorable_error(backup);
     for (good, snapshot) in
         backup.copies.iter().filter(|c| c.is_good()).filter_map(|c| Some((c, c.snapshot.clone()?)))
     {
@@ -238,12 +243,12 @@ async fn copy_from_any_good(
         match copied {
             Ok(stored) => return Ok(stored),
             Err(e) => {
-                last =
+                last_error =
                     e.context(format!("copying from {} to {}", good.storage_name, to.storage.name))
             }
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Stops the copying and deletes what it has published.
@@ -253,6 +258,8 @@ async fn undo_copy(cx: &StepContext<App>, state: &State) -> Result<()> {
     delete_unfinished(cx, &backup, &state.storage, state.stored.is_some()).await
 }
 
+/// Marks the copy as completed, and updates the health of the backup, the storage and the other
+/// backups that the copy repaired.
 async fn record(tx: &mut Tx, state: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
     let stored = state
@@ -264,6 +271,7 @@ async fn record(tx: &mut Tx, state: &State) -> Result<()> {
         copy.tries = 0;
         copy.tried_at = None;
         let name = copy.storage_name.clone();
+        // A failed verification in this storage was about the replaced copy, so it is removed.
         backup.checks.retain(|c| c.name != "verify" || c.ok || c.storage_name() != Some(&name));
     }
     if matches!(

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub backup: BackupId,
+    /// The backup's status before this operation, which an undo restores.
     pub status_before: BackupStatus,
     /// The deletion that retention had already announced, if any.
     #[serde(default)]
@@ -30,6 +31,7 @@ pub struct State {
     pub stays: Refusals,
 }
 
+/// The reason why the last steps have no undo.
 const FORWARD: &str = "past the point of no return";
 
 steps! {
@@ -96,6 +98,7 @@ impl Operation for DeleteBackup {
     }
 }
 
+/// Sets the backup's status and its announced deletion, unless the backup no longer exists.
 async fn set_status(
     tx: &mut Tx,
     state: &State,

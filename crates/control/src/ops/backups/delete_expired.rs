@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
+    /// The backups that retention proposes. The first step checks each again, and fills `taken`.
     pub backups: Vec<BackupId>,
     /// Single copies of backups that stay.
     #[serde(default)]
@@ -33,6 +34,7 @@ pub struct State {
     /// The backups that were selected, with their announcement for an undo.
     #[serde(default)]
     pub taken: Vec<(BackupId, PendingDeletion)>,
+    /// The single copies that were selected, each with the end of its grace period for an undo.
     #[serde(default)]
     pub copies_taken: Vec<(BackupId, StorageId, Time)>,
     /// Storages that refused the deletion, and why.
@@ -53,6 +55,7 @@ impl State {
     }
 }
 
+/// The reason why the last steps have no undo.
 const FORWARD: &str = "past the point of no return";
 
 steps! {
@@ -160,6 +163,7 @@ async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) ->
         else {
             continue;
         };
+        // Without `deleting_until`, a user can no longer cancel the deletion.
         let Some(until) = copy.deleting_until.take_if(|t| *t <= now) else { continue };
         state.copies_taken.push((backup.id.clone(), storage.clone(), until));
         store::backups::update(tx, &backup).await?;
@@ -167,6 +171,7 @@ async fn select_copies(cx: &StepContext<App>, tx: &mut Tx, state: &mut State) ->
     Ok(())
 }
 
+/// Puts the announcements back, so that a user can cancel these deletions again.
 async fn undo_selection(tx: &mut Tx, state: &State) -> Result<()> {
     for (id, deleting) in &state.taken {
         if let Some(mut backup) = store::backups::get(tx, id).await.optional()? {
