@@ -48,23 +48,22 @@ export function follow(client: QueryClient, project: string): () => void {
     else if (told.kind === 'reset') void client.invalidateQueries({ queryKey: [project] });
     else updateLink(client, project, told.link);
   };
+  // Only the tab that reads the stream has one. It is never `signed_out`, as the tab that asks may just have signed in.
+  let lastLink: TabMessage | undefined;
   const tell = (told: TabMessage) => {
+    if (told.kind === 'link') lastLink = told.link === 'signed_out' ? undefined : told;
     hear(told);
     channel.postMessage(told);
   };
   channel.addEventListener('message', (event: MessageEvent<TabMessage | { kind: 'who' }>) => {
     if (event.data.kind === 'who') {
-      if (leading) channel.postMessage({ kind: 'link', link: connection().link === 'polling' ? 'polling' : 'live' } satisfies TabMessage);
+      if (lastLink) channel.postMessage(lastLink);
       return;
     }
     hear(event.data);
   });
-  let leading = false;
   channel.postMessage({ kind: 'who' });
-  const lead = () => {
-    leading = true;
-    return listen(project, tell, stop.signal);
-  };
+  const lead = () => listen(project, tell, stop.signal);
   // A browser without locks has a stream for each tab.
   const led = navigator.locks ? navigator.locks.request(`mainstay-events-${project}`, { signal: stop.signal }, lead) : lead();
   led.catch(() => undefined);

@@ -36,3 +36,7 @@ it('says what is wrong with what was typed, and what changed', () => {
   const c = changes([{ cidr: 'a', note: 'x' }, { cidr: 'b' }], [{ cidr: 'a', note: 'y' }, { cidr: 'c' }]);
   expect([c.added, c.removed, c.noted, howMany(c)]).toEqual([[{ cidr: 'c' }], [{ cidr: 'b' }], [{ cidr: 'a', note: 'y' }], 3]);
 });
+
+it('counts the first note of a saved entry as a change', () => {
+  expect(howMany(changes([{ cidr: '192.0.2.0/24' }], [{ cidr: '192.0.2.0/24', note: 'office' }]))).toBe(1);
+});

@@ -76,7 +76,7 @@ export function changes(before: readonly AllowEntry[], after: readonly AllowEntr
   return {
     added: after.filter((e) => !find(before, e)),
     removed: before.filter((e) => !find(after, e)),
-    noted: after.filter((e) => (find(before, e)?.note ?? e.note ?? '') !== (e.note ?? '')),
+    noted: after.filter((e) => before.some((saved) => saved.cidr === e.cidr && (saved.note ?? '') !== (e.note ?? ''))),
   };
 }
 

@@ -2,6 +2,7 @@ import { IconBan, IconCircleCheck, IconCircleX } from '@tabler/icons-react';
 import type { AuditEntry } from '~/api/schema';
 import type { Look } from '~/shared/lib/statuses';
 import { lookOf } from '~/shared/lib/statuses';
+import { endOfDay } from '~/shared/lib/time';
 import type { AuditSearch } from './search';
 
 /** Returns the badge of an entry's result. A refusal stands out most, because somebody tried what was not allowed. */
@@ -45,10 +46,9 @@ export const objectKindTitle = (kind: string): string => (kind === 'notifier' ? 
 
 /** Turns the filter's dates, in the browser's time zone, into the API's timestamps. The day `until` is included. */
 export function span(s: Pick<AuditSearch, 'from' | 'until'>): { since?: string; until?: string } {
-  const start = (day: string) => new Date(`${day}T00:00:00`);
   return {
-    ...(s.from ? { since: start(s.from).toISOString() } : {}),
-    ...(s.until ? { until: new Date(start(s.until).getTime() + 86_400_000).toISOString() } : {}),
+    ...(s.from ? { since: new Date(`${s.from}T00:00:00`).toISOString() } : {}),
+    ...(s.until ? { until: endOfDay(s.until).toISOString() } : {}),
   };
 }
 

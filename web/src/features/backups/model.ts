@@ -4,7 +4,7 @@ import { count } from '~/shared/lib/bytes';
 import { errorOf, statusOf } from '~/shared/lib/failure';
 import { plainText } from '~/shared/lib/messages';
 import { lookOf } from '~/shared/lib/statuses';
-import { moment, parse, type Clock } from '~/shared/lib/time';
+import { endOfDay, moment, parse, type Clock } from '~/shared/lib/time';
 import type { BackupsSearch } from './search';
 
 const kinds: Record<string, string> = {
@@ -119,7 +119,7 @@ export function filteredBackups(all: readonly Backup[], s: BackupsSearch): Backu
   const q = s.q?.toLowerCase();
   // The dates are in the browser's time zone, and the day `until` is included.
   const from = s.from ? new Date(`${s.from}T00:00:00`).getTime() : undefined;
-  const until = s.until ? new Date(`${s.until}T00:00:00`).getTime() + 86_400_000 : undefined;
+  const until = s.until ? endOfDay(s.until).getTime() : undefined;
   return all.filter((b) => {
     const at = from === undefined && until === undefined ? 0 : (parse(b.created_at) ?? 0);
     return (

@@ -72,3 +72,7 @@ it('uses the words of the engine, and calls no source read-only that is not', ()
   expect(impact({ method: 'once', cluster: 'new', source_effect: 'unchanged' })).not.toContain('read-only');
   expect(impact({ method: 'once', cluster: 'new', source_effect: 'emptied' })).toContain('emptied');
 });
+
+it('reads a pasted password with a bare per cent sign', () => {
+  expect(pasted('postgres://app:50%off@db.example/shop')).toMatchObject({ user: 'app', password: '50%off', database: 'shop' });
+});

@@ -40,13 +40,22 @@ export function pasted(text: string, profile?: Pick<MigrationProfile, 'schemes' 
   const parts = {
     host: url.hostname.replace(/^\[|\]$/g, ''),
     port: url.port || String(scheme?.port ?? ''),
-    database: decodeURIComponent(url.pathname.slice(1)),
-    user: decodeURIComponent(url.username),
-    password: decodeURIComponent(url.password),
+    database: percentDecoded(url.pathname.slice(1)),
+    user: percentDecoded(url.username),
+    password: percentDecoded(url.password),
     tls: typeof scheme?.encrypted === 'boolean' ? (scheme.encrypted ? 'verify' : 'off') : '',
     options: profile?.takes_options ? url.search.slice(1) : '',
   };
   return Object.fromEntries(Object.entries(parts).filter(([, value]) => value !== ''));
+}
+
+/** Decodes a part of a URL. A part that is not encoded, such as the password `50%off`, is returned as it is. */
+function percentDecoded(part: string): string {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
 }
 
 /** Parses the options into pairs. A plus sign is not read as a space, just as in the command line. */

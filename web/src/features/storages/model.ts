@@ -119,6 +119,8 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
 /** The texts of a form by field name. */
 export type Draft = Record<string, string>;
 
+const isPort = (text: string) => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= 65_535;
+
 /** Validates the name and the fields, and returns an error for each invalid one. */
 export function faults(fields: readonly Field[], draft: Draft): Draft {
   const out: Draft = {};
@@ -127,7 +129,7 @@ export function faults(fields: readonly Field[], draft: Draft): Draft {
   for (const f of fields) {
     const value = draft[f.name]?.trim() ?? '';
     if (f.required && value === '') out[f.name] = `${f.label} is required.`;
-    else if (f.number && value !== '' && !/^\d{1,5}$/.test(value)) out[f.name] = 'Enter a number from 1 to 65535.';
+    else if (f.number && value !== '' && !isPort(value)) out[f.name] = 'Enter a number from 1 to 65535.';
   }
   return out;
 }

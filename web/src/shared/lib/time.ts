@@ -101,6 +101,13 @@ export function parse(text: string | null | undefined): number | undefined {
   return Number.isNaN(at) ? undefined : at;
 }
 
+/** Returns the midnight that ends a day such as `2026-03-29`, in the browser's time zone. A day can have 23 or 25 hours. */
+export function endOfDay(isoDate: string): Date {
+  const end = new Date(`${isoDate}T00:00:00`);
+  end.setHours(24, 0, 0, 0);
+  return end;
+}
+
 /** Formats a time for a `datetime-local` input, in the browser's time zone. */
 export function inputValue(at: number): string {
   const local = new Date(at - new Date(at).getTimezoneOffset() * MINUTE);

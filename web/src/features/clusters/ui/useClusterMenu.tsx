@@ -7,7 +7,7 @@ import { api, ask, newKey } from '~/api/client';
 import type { Cluster, Operation } from '~/api/schema';
 import { began } from '~/features/operations';
 import { say } from '~/shared/lib/announce';
-import { asSentence } from '~/shared/lib/messages';
+import { asSentence, plainText } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
@@ -44,6 +44,16 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
       notifications.show({ title: `Could not back up ${c.name}`, message, color: 'danger', autoClose: false, role: 'alert' });
     }
   };
+  // Several backups start without a dialog, so each note is shown beside them.
+  const backUpAll = (all: readonly Cluster[]) => {
+    for (const engine of engines?.items ?? []) {
+      const names = all.filter((c) => c.engine === engine.name).map((c) => c.name);
+      if (!engine.backup_note || names.length === 0) continue;
+      const message = asSentence(plainText(engine.backup_note, engine.backup_note_actions));
+      notifications.show({ title: `Backup of ${names.join(', ')}`, message, autoClose: false });
+    }
+    void Promise.all(all.map(backUp));
+  };
   const copy = async (text: string) => {
     await navigator.clipboard.writeText(text).then(
       () => say('Copied'),
@@ -77,7 +87,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
     return items.filter((i) => i !== false);
   };
   const dialogs = open ? <RowDialog project={project} {...open} onClose={() => setOpen(undefined)} /> : null;
-  return { menu, dialogs, backUpAll: (all) => void Promise.all(all.map(backUp)) };
+  return { menu, dialogs, backUpAll };
 }
 
 function RowDialog({ project, cluster, what, onClose }: Open & { project: string; onClose: () => void }) {
