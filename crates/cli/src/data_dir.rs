@@ -37,7 +37,8 @@ pub fn has_joined(data_dir: &Path) -> bool {
 
 /// Writes a file atomically. It has the mode 0600 from its creation.
 pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
-    let tmp = path.with_extension("new");
+    // The directory may be the user's, so the temporary name must not be that of another file.
+    let tmp = path.with_added_extension("mainstay-new");
     let _ = std::fs::remove_file(&tmp);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tmp)?;
     file.write_all(content)?;
