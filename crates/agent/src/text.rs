@@ -73,6 +73,8 @@ fn redact(text: &str, secrets: &[&str]) -> String {
     secrets.iter().fold(clean(text), |text, secret| text.replace(secret, "•••"))
 }
 
+/// Adds the secret strings in `value` to `secrets`. `is_secret` says whether `value` belongs to one
+/// of the [`SECRET_FIELDS`]. The fields of a nested object are judged by their own names.
 fn collect_secrets<'a>(value: &'a Value, is_secret: bool, secrets: &mut Vec<&'a str>) {
     match value {
         // A shorter string is not a generated password, and redacting it would make the text

@@ -35,12 +35,15 @@ const SCRIPT_CHECK: &str = "script";
 const MAX_LISTED_STATEMENTS: usize = 200;
 
 impl Agent {
+    /// Runs the script on the restored data in the directory `verb.label`, and returns notes on
+    /// what it changed. If the script has already run there, it returns the notes of that run.
     pub(crate) async fn mask_staged_data(
         &self,
         verb: MaskStagedData,
         context: &CallContext,
     ) -> Result<Vec<String>> {
         let label = Label::parse(&verb.label)?;
+        // `lock_node` validates the call and saves the plan. The work holds only the staging lock.
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let missing = || {
@@ -122,6 +125,8 @@ impl Agent {
         Err(Error::conflict(ErrorCode::RestoreUnfinished, message))
     }
 
+    /// Starts the isolated instance, runs the script and stops the instance. After a failure, the
+    /// caller must end the instance.
     async fn run_script(
         &self,
         node: &Node,

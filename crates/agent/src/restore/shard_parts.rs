@@ -1,4 +1,7 @@
 //! Selects the parts of a snapshot that a restore needs, if the backup or the cluster is sharded.
+//!
+//! A part is the backup of one shard, in its own directory of the snapshot. A backup that is not
+//! sharded has a single part. `slots` are the hash slots that the restored node will serve.
 
 use crate::agent::Agent;
 use mainstay_drivers::{engine::Node, sharding::RestoredShard};
@@ -49,6 +52,7 @@ impl ShardParts {
         }
     }
 
+    /// Returns the metadata of the first part. `select` never returns an empty list.
     pub fn first(&self) -> &BackupMetadata {
         &self.0[0].metadata
     }
@@ -73,6 +77,7 @@ impl ShardParts {
         self.0.iter().any(|ShardPart { directory, .. }| snapshot_path.starts_with(directory))
     }
 
+    /// Returns the directory and the metadata of each part after a restore to the directory `data`.
     pub fn restored_in(&self, data: &Path) -> Vec<RestoredShard> {
         let part =
             |(index, ShardPart { directory, metadata }): (usize, &ShardPart)| RestoredShard {
@@ -96,6 +101,7 @@ impl Agent {
         let mut answers = BTreeMap::new();
         for assertion in &options.assertions {
             match self.sharding(&node.plan)?.query_slot(node, &assertion.query).await {
+                // The key belongs to another shard, whose own restore test checks it.
                 Ok(Some(slot)) if !slots.contains(slot) => {}
                 Ok(None) => {
                     let queries = self.capability(&node.plan, "assertions", |capabilities| {

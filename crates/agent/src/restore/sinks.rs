@@ -32,6 +32,7 @@ const NEW_FILE: OFlags = OFlags::RDWR
     .union(OFlags::EXCL)
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
+/// Each time that this many bytes of a file were written, Linux is asked to send them to the disk.
 const FLUSH_BYTES: u64 = 8 << 20;
 
 /// Maps a path in the snapshot to its path on disk, or to `None` to skip the file.
@@ -44,6 +45,7 @@ pub(crate) struct DirectorySink {
     owner: Option<Owner>,
     map_path: PathMapper,
     hooks: Option<Arc<dyn RestoreHooks>>,
+    /// The message about the last entry that was refused as unsafe.
     refused: Mutex<Option<String>>,
 }
 
@@ -72,7 +74,8 @@ impl DirectorySink {
         self.refused.lock().clone()
     }
 
-    /// Calls `create` with the entry's path on disk, and remembers a refusal.
+    /// Calls `create` with the entry's path on disk, and remembers a refusal. A refusal is an error
+    /// of the kind `InvalidData`, as `unsafe_entry` makes it.
     fn with_path<T>(
         &self,
         entry: &SnapshotEntry,
@@ -229,6 +232,7 @@ impl FileSink for PlainFileSink {
             Err(_) => Ok(None),
         }
     }
+    /// Does not sync the file, as [`DirectorySink::sync`] syncs all files at once.
     fn finish(self: Box<Self>) -> io::Result<()> {
         Ok(())
     }

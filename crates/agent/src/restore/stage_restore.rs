@@ -101,6 +101,8 @@ impl Agent {
         self.restore_from(verb, InitialFiles::Empty, context).await
     }
 
+    /// Restores the backup to the directory `verb.label`, beginning with the files of `start`. A
+    /// repeated call returns the earlier result. After a failure, the directory is deleted.
     pub(super) async fn restore_from(
         &self,
         verb: StageRestore,
@@ -111,6 +113,7 @@ impl Agent {
         if verb.restore_test.is_some() {
             context.progress.set_background();
         }
+        // `lock_node` validates the call and saves the plan. The work holds only the staging lock.
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
         if let Some(reply) = self.finished_restore(&verb, &label)? {
@@ -177,6 +180,7 @@ impl Agent {
             .await
     }
 
+    /// Does all steps of a restore, and records each completed stage in the marker.
     async fn fetch_and_check(
         &self,
         verb: &StageRestore,
@@ -199,6 +203,7 @@ impl Agent {
         {
             require_same_engine(&verb.plan, &metadata)?;
         }
+        // Fetch the files: only those that differ from `start` if possible, otherwise all.
         let parts = ShardParts::select(&metadata, verb.slots.as_ref())?;
         let FetchedFiles { sink, bytes, delta } = match self
             .fetch_delta(&staged, storage.as_ref(), start)
@@ -215,6 +220,7 @@ impl Agent {
                 }
             }
         };
+        // Check the files, and add the WAL to replay.
         let backups = self.backups(&verb.plan.engine)?;
         context.progress.start_phase("checking the files");
         let hooks = staged.hooks.as_deref();
@@ -228,6 +234,7 @@ impl Agent {
             self.fetch_wal(&staged, replay).await?;
         }
         self.save_stage_marker(&staged, Stage::Prepared).await?;
+        // Run the engine on the data. If that fails, its log may show that the data is damaged.
         let result = match self.check_with_timeout(&staged, &parts, bytes).await {
             Err(e) if e.kind != ErrorKind::Integrity => {
                 Err(self.explain_failure(&verb.plan.engine, &staged.instance, e).await)
@@ -269,6 +276,7 @@ impl Agent {
         Ok(reply)
     }
 
+    /// Prepares the paths of the isolated instance and the engine's hooks. It fetches nothing yet.
     pub(super) async fn begin_staging<'a>(
         &self,
         verb: &'a StageRestore,
@@ -318,6 +326,8 @@ impl Agent {
         self.require_space(verb, bytes, wal_bytes).await.map(|()| bytes)
     }
 
+    /// Downloads all files of `parts`, whose total size is `bytes`. The caller must sync the
+    /// returned sink.
     async fn fetch_all(
         &self,
         staged: &StagedRestore<'_>,
@@ -399,11 +409,12 @@ impl Agent {
         progress.start_phase("checking the restored database");
         let metadata = parts.first();
         let slots = staged.verb.slots.as_ref();
-        let parts = parts.restored_in(&staged.node.paths.data);
+        let shards = parts.restored_in(&staged.node.paths.data);
         let mut checks = vec![];
-        let is_merged = parts.len() > 1 || slots.is_some();
+        // The keys of several shards are merged into one node, which keeps only those in `slots`.
+        let is_merged = shards.len() > 1 || slots.is_some();
         if is_merged {
-            let merging = self.sharding(&staged.verb.plan)?.merge(&staged.node, &parts, slots);
+            let merging = self.sharding(&staged.verb.plan)?.merge(&staged.node, &shards, slots);
             checks = require_passed_except_counts(
                 with_heartbeat(progress, "choosing the keys of the shard", merging).await?,
             )?;
@@ -496,6 +507,7 @@ impl Agent {
         self.markers.remove(&plan.id, label).await
     }
 
+    /// Deletes the isolated instance's own files. The restored data stays.
     pub(crate) async fn clear_isolated_files(&self, node: &NodeId, label: &Label) -> Result<()> {
         let volumes = self.volumes.clone();
         let node = node.clone();

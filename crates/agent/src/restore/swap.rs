@@ -5,6 +5,10 @@
 //! previous data's `aside` A (`-` is missing), a swap goes `D L -` → `- L A` → `D - A`, and back
 //! `D - A` → `- L A` → `D L -`. The middle state is the same, so both directions can continue from
 //! it. No data is lost at any moment.
+//!
+//! The registry's record of a node describes `data` (`initialised`, `fenced`), and has the same
+//! facts for each inactive directory by its name. These facts move with the directories. Fenced
+//! data is that of a former primary, and is never started.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -39,7 +43,8 @@ enum Step {
 }
 
 /// Decides the next step from the states of `data`, of the directory that replaces it, and of the
-/// new name for `data`.
+/// new name for `data`. The order of the match arms matters: each assumes that those above did not
+/// match.
 fn next_step(data: DirectoryState, incoming: DirectoryState, outgoing: DirectoryState) -> Step {
     use {DirectoryState::Empty, DirectoryState::Missing, DirectoryState::NonEmpty};
     match (data, incoming, outgoing) {
@@ -89,6 +94,8 @@ fn exchange(root: &Root, incoming: &str, outgoing: &str, owner: Option<&Owner>) 
 }
 
 impl Agent {
+    /// Renames `data` to `verb.aside`, and `verb.label` to `data`. With an empty label, it only
+    /// moves `data` aside. The node must be stopped.
     pub(crate) async fn swap_data(&self, verb: SwapData, context: &CallContext) -> Result<Done> {
         self.failover.mark_data_replaced(&verb.plan.id);
         let (label, aside) = parse_labels(&verb.label, &verb.aside)?;
@@ -113,6 +120,7 @@ impl Agent {
         }
         self.record_inactive_dir(id, &aside).await?;
         self.swap_directories(root, &verb.plan, &label, &aside).await?;
+        // Restored data is complete. Other data is too, unless it was recorded as incomplete.
         let record_swap = |record: &mut Record| {
             record.initialised =
                 record.inactive_dirs.remove(label.as_str()).unwrap_or(true) || marker.is_some();
@@ -129,6 +137,8 @@ impl Agent {
         self.registry.change(id, |record| record.record_inactive_dir(aside.as_str())).await
     }
 
+    /// Undoes `swap_data`: `verb.aside` becomes `data` again. The replaced data is renamed to
+    /// `verb.label`, or deleted if the label is empty.
     pub(crate) async fn swap_back(&self, verb: SwapBack, context: &CallContext) -> Result<Done> {
         self.failover.mark_data_replaced(&verb.plan.id);
         let (label, aside) = parse_labels(&verb.label, &verb.aside)?;
@@ -145,6 +155,8 @@ impl Agent {
                 }
                 self.swap_directories(root, &verb.plan, &aside, label).await?;
             }
+            // A rewind has left `aside` incomplete, so it cannot return. `data` stays, and is
+            // fenced.
             None if self.registry.get(&id)?.is_rewound_from(aside.as_str()) => {
                 return self
                     .registry
@@ -179,6 +191,7 @@ impl Agent {
         Ok(root.dir_state(aside.as_str())? == DirectoryState::NonEmpty)
     }
 
+    /// Cancels the node's running restore, if any, and deletes the directory `verb.label`.
     pub(crate) async fn remove_inactive_data(
         &self,
         verb: RemoveInactiveData,
@@ -238,6 +251,8 @@ impl Agent {
                 (_, DirectoryState::Missing) => {
                     root.rename(DATA_DIR_NAME, outgoing.as_str()).map(|()| true)
                 }
+                // `aside` exists from an earlier call, and `data` may have been filled again since
+                // then.
                 (data, _) => Ok(data != DirectoryState::NonEmpty),
             }
         });

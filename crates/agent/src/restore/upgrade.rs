@@ -57,6 +57,8 @@ struct UpgradeChecks {
 }
 
 impl Agent {
+    /// Determines the target version, and whether a restart is enough to reach it. If a copy of the
+    /// data has to be converted, it also checks the free space and asks the engine for obstacles.
     pub(crate) async fn plan_upgrade(
         &self,
         verb: PlanUpgrade,
@@ -65,6 +67,8 @@ impl Agent {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
         // A build and a package sort text with different libraries, and have different extensions.
+        // A pinned version is a build that Mainstay installs. Others are the distribution's
+        // packages.
         let changes_origin =
             engine.info().sorts_by_locale && is_pinned(&verb.plan.version) != is_pinned(&version);
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
@@ -87,6 +91,8 @@ impl Agent {
         Ok(UpgradePlan { version, restart_only, settings, warnings, minor })
     }
 
+    /// Returns the requested version, or else the newest installed one that can run on the
+    /// unchanged data. Fails if that is older than the node's version.
     async fn target_version(&self, engine: &dyn Engine, verb: &PlanUpgrade) -> Result<String> {
         let from = &verb.plan.version;
         let is_successor = |found: &InstalledEngine| {
@@ -114,6 +120,8 @@ impl Agent {
         }
     }
 
+    /// Writes an upgraded copy of the stopped node's data to the directory `verb.label`. A repeated
+    /// call returns the earlier result. After a failure, the directory is deleted.
     pub(crate) async fn stage_upgrade(
         &self,
         verb: StageUpgrade,
@@ -123,6 +131,7 @@ impl Agent {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _staging_lock =
             self.locks.acquire(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        // This only checks that the node is stopped.
         drop(self.stopped_root(&verb.plan).await?);
         if let Some(reply) = self.finished_upgrade(&verb, &label)? {
             return Ok(reply);
@@ -155,6 +164,7 @@ impl Agent {
         })
     }
 
+    /// Converts a copy of the data, runs the new version on it in isolation, and syncs it to disk.
     async fn upgrade(
         &self,
         verb: &StageUpgrade,
@@ -200,6 +210,7 @@ impl Agent {
     async fn old_and_new_nodes(&self, verb: &StageUpgrade, label: &Label) -> Result<(Node, Node)> {
         let mut old = self.node(&verb.plan).await?;
         let mut new = self.node(&verb.to).await?;
+        // `source` names a staged directory that is read in place of the node's own data.
         if !verb.source.is_empty() {
             old.paths.data =
                 self.volumes.staging_paths(&verb.plan.id, &Label::parse(&verb.source)?).data;
@@ -214,6 +225,7 @@ impl Agent {
     async fn require_space_for_copy(&self, node: &Node) -> Result<u64> {
         let data = node.paths.data.clone();
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
+        // The copy gets a margin of a tenth.
         let needed = bytes.saturating_add(bytes / 10).saturating_add(OWN_FILES_BYTES);
         let free = self.config.runtime.host_resources(&self.config.data_dir).await?.disk_free_bytes;
         if free >= needed {
@@ -232,6 +244,8 @@ impl Agent {
         ))
     }
 
+    /// Starts the new version in isolation, lets the engine finish the upgrade, runs the checks of
+    /// a restore test if there is one, and stops the instance.
     async fn run_upgraded(
         &self,
         node: &Node,

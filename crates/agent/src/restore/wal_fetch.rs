@@ -50,6 +50,7 @@ impl<'a> Download<'a> {
         Download { replay, dir: parent.join(FETCH_DIR), progress, is_shown: AtomicBool::new(false) }
     }
 
+    /// From now on, the restore reports this download's progress as its own.
     fn show(&self) {
         self.is_shown.store(true, Ordering::Relaxed);
     }
@@ -102,6 +103,7 @@ impl Agent {
         let archiver = self.wal_archiver(&staged.verb.plan.engine)?;
         let paths = &staged.node.paths;
         let download = Download::new(replay, &paths.data);
+        // If `with_wal_download` has fetched the WAL already, it only has to be moved.
         if staged.is_wal_fetched.swap(false, Ordering::Relaxed) {
             files::rename(paths.run.join(FETCH_DIR), &download.dir)
                 .map_err(|e| Error::from(e).context("moving the downloaded WAL to the data"))?;
@@ -156,6 +158,7 @@ impl Agent {
         }
     }
 
+    /// Downloads the WAL segments of one part to the subdirectory named `number`.
     async fn fetch_part(
         &self,
         staged: &StagedRestore<'_>,

@@ -64,6 +64,8 @@ impl Agent {
         engine.capabilities().wal_archive.ok_or_else(unsupported)
     }
 
+    /// Makes sure that the receiver runs, trims the spool, and returns how far the spooled WAL
+    /// reaches.
     pub(crate) async fn spool_wal(
         &self,
         verb: SpoolWal,
@@ -151,6 +153,9 @@ impl Agent {
         Ok(spool)
     }
 
+    /// Stores the spooled WAL from `verb.from` to `verb.to` as one part in the verb's repository,
+    /// and then deletes the parts that it replaces. It locks only this cluster's writes to that
+    /// storage.
     pub(crate) async fn store_wal_part(
         &self,
         verb: StoreWalPart,
@@ -180,6 +185,7 @@ impl Agent {
             verb.from,
             verb.to.bytes,
         )?;
+        // A file without a range, such as a timeline history file, holds no WAL.
         if segments.iter().all(|segment| segment.range.is_none()) {
             return Err(Error::unavailable(
                 ErrorCode::LogMissing,
@@ -195,6 +201,7 @@ impl Agent {
         describe_stored_part(stored, delete_superseded_parts(&*storage, &verb).await)
     }
 
+    /// Ends the cluster's WAL archiving on this host, and deletes the spool.
     pub(crate) async fn release_wal(
         &self,
         verb: ReleaseWal,

@@ -1,5 +1,8 @@
 //! Moves a spool to the host of a new primary, so that the WAL archive continues there without a
 //! gap.
+//!
+//! A spool is the local directory with a cluster's WAL that is not archived yet. The receiver is
+//! the process that writes it. The spool's record names its chain, a stretch of WAL without a gap.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -25,6 +28,8 @@ use mainstay_rpc::verbs::{Done, ReceiveSpool, SendSpool};
 use std::{io::Read, path::Path};
 
 impl Agent {
+    /// Stops the receiver, and streams the spool's files. Fails unless the spool holds
+    /// `verb.chain`.
     pub(crate) async fn send_spool(&self, verb: SendSpool, context: &CallContext) -> Result<Done> {
         let _lock = self.locks.acquire(wal_lock_key(&verb.cluster), &context.progress).await?;
         let has_chain = self.spools.get(&verb.cluster)?.is_some_and(|s| s.chain == verb.chain);

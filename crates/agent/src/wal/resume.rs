@@ -1,5 +1,7 @@
 //! Continues the WAL archive without a gap when the primary's host is lost with its spool. Replicas
 //! retain the WAL that is not archived yet, and the replica that becomes the primary supplies it.
+//!
+//! A spool is the local directory with a cluster's WAL that is not archived yet.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -18,6 +20,8 @@ use std::time::Duration;
 const RETAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Agent {
+    /// Makes the running replicas on this host keep their WAL from `verb.from` on. The primary is
+    /// on another host, so a spool that is left here is deleted.
     pub(crate) async fn retain_wal(&self, verb: RetainWal, context: &CallContext) -> Result<Done> {
         let _lock = self.locks.acquire(wal_lock_key(&verb.cluster), &context.progress).await?;
         if self.spools.get(&verb.cluster)?.is_some() {

@@ -1,5 +1,6 @@
-//! Spools: one directory for each cluster, with the WAL that is not archived yet. A spool belongs
-//! to the engine's user, so its record is stored in the agent's own directory.
+//! Spools: one directory for each cluster, with the WAL that is not archived yet. The engine's user
+//! owns a spool and could change its files, so the spool's record is stored in the agent's own
+//! directory. [`Spools`] manages the records, and the free functions manage the directories.
 
 use crate::{
     host::{
@@ -48,7 +49,8 @@ impl Spools {
     }
 }
 
-/// Creates the spool's directory if necessary.
+/// Creates the spool's directory if necessary, and returns its path. An existing directory of
+/// another user is given to `owner`. `spools` is the parent directory of all spools.
 pub(crate) async fn ensure(
     spools: Root,
     cluster: &ClusterId,
@@ -69,6 +71,7 @@ pub(crate) fn path(spools: &Root, cluster: &ClusterId) -> Result<Option<PathBuf>
     Ok(exists.then(|| spools.path().join(cluster.as_str())))
 }
 
+/// Deletes the spool's directory with all its files. The record stays.
 pub(crate) async fn clear(spools: Root, cluster: &ClusterId) -> Result<()> {
     let name = cluster.to_string();
     blocking(move || spools.discard(&name)).await
