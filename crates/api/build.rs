@@ -12,8 +12,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// What is made of the sources, and what tests leave.
-const LEFT_OUT: [&str; 3] = ["node_modules", "dist", "out"];
+/// The directories of dependencies, build output and test output, which the copy of `web` omits.
+const NOT_COPIED: [&str; 3] = ["node_modules", "dist", "out"];
 
 const DASHBOARD: &str = "dist";
 const MANUAL: &str = "manual/dist";
@@ -31,19 +31,20 @@ fn main() {
     } else if is_built(DASHBOARD) && is_built(MANUAL) {
         vec![web.join(DASHBOARD), web.join(MANUAL)]
     } else {
-        web = build(&root).unwrap_or(web);
+        web = build_web_copy(&root).unwrap_or(web);
         vec![root.join("docs"), root.join("web/src")]
     };
     println!("cargo::rerun-if-changed=build.rs");
     for path in watched {
         println!("cargo::rerun-if-changed={}", path.display());
     }
-    println!("cargo::rustc-env=MAINSTAY_DASHBOARD={}", from_here(&web.join(DASHBOARD)));
-    println!("cargo::rustc-env=MAINSTAY_MANUAL={}", from_here(&web.join(MANUAL)));
+    println!("cargo::rustc-env=MAINSTAY_DASHBOARD={}", path_from_crate(&web.join(DASHBOARD)));
+    println!("cargo::rustc-env=MAINSTAY_MANUAL={}", path_from_crate(&web.join(MANUAL)));
 }
 
-/// Compressed files are found only by a path that begins in this crate.
-fn from_here(path: &Path) -> String {
+/// Returns `path` in a form that begins with this crate's directory, going up with `..` where
+/// needed. The files are embedded compressed, which works only with such a path.
+fn path_from_crate(path: &Path) -> String {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     // `..` leaves the real directory, which is at another depth if the path has a symbolic link.
     let real = here.canonicalize().unwrap_or_else(|_| here.into());
@@ -56,20 +57,23 @@ fn from_here(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn build(root: &Path) -> Option<PathBuf> {
+/// Builds the dashboard and the manual in `OUT_DIR`, and returns the copy of `web` that has them.
+/// After a failure, it prints a warning and returns `None`.
+fn build_web_copy(root: &Path) -> Option<PathBuf> {
     let copy = PathBuf::from(std::env::var_os("OUT_DIR")?).join("dashboard");
-    let made = made(root, &copy);
-    if let Err(why) = &made {
+    let outcome = run_npm_build(root, &copy);
+    if let Err(why) = &outcome {
         println!(
             "cargo::warning=this binary may lack the dashboard and the manual: {why}; install Node 20.19 or later and npm, then install it again"
         );
     }
-    made.ok()
+    outcome.ok()
 }
 
-fn made(root: &Path, copy: &Path) -> io::Result<PathBuf> {
+/// Copies the sources below `root` to `copy`, and builds them with npm. Returns the copy of `web`.
+fn run_npm_build(root: &Path, copy: &Path) -> io::Result<PathBuf> {
     let web = copy.join("web");
-    copied(&root.join("web"), &web)?;
+    copy_sources(&root.join("web"), &web)?;
     fs::copy(root.join("openapi.json"), copy.join("openapi.json"))?;
     // Pages that were deleted since an earlier build must not stay.
     let _ = fs::remove_dir_all(web.join(MANUAL));
@@ -90,24 +94,24 @@ fn made(root: &Path, copy: &Path) -> io::Result<PathBuf> {
             .output()
             .map_err(|e| io::Error::other(format!("npm: {e}")))?;
         if !out.status.success() {
-            let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat())
+            let npm_output = String::from_utf8_lossy(&[out.stdout, out.stderr].concat())
                 .trim()
                 .replace('\n', " ");
-            return Err(io::Error::other(format!("npm {} failed: {said}", args.join(" "))));
+            return Err(io::Error::other(format!("npm {} failed: {npm_output}", args.join(" "))));
         }
     }
     Ok(web)
 }
 
-fn copied(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let (entry, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
-        if LEFT_OUT.iter().any(|left_out| name == *left_out) {
+        if NOT_COPIED.iter().any(|left_out| name == *left_out) {
             continue;
         }
         if entry.is_dir() {
-            copied(&entry, &to.join(name))?;
+            copy_sources(&entry, &to.join(name))?;
         } else {
             fs::copy(&entry, to.join(name))?;
         }

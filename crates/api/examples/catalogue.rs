@@ -39,15 +39,16 @@ const DAY: i64 = 86_400;
 /// Number of measurements. The median and the slowest are printed.
 const ROUNDS: usize = 11;
 
-struct Hand(AtomicI64);
+/// A clock that moves only when it is set. It holds microseconds since 1970.
+struct ManualClock(AtomicI64);
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn now(&self) -> Time {
         Time::from_micros(self.0.load(Ordering::SeqCst))
     }
 }
 
-impl Hand {
+impl ManualClock {
     fn set(&self, now: Time) {
         self.0.store(now.micros(), Ordering::SeqCst);
     }
@@ -55,10 +56,11 @@ impl Hand {
 
 struct Scale {
     clusters: i64,
+    /// The number of backups of each cluster.
     each: i64,
 }
 
-async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Result<Arc<App>> {
+async fn open(url: &str, dir: &std::path::Path, clock: &Arc<ManualClock>) -> Result<Arc<App>> {
     let parts = AppDependencies {
         store: Store::open(url, Sealer::from_key([5; 32])).await?,
         agent: mainstay_rpc::AgentClient::local(dir.join("nobody.sock"))?,
@@ -104,7 +106,7 @@ fn cluster(app: &App, storage: &StorageRow, n: i64) -> Result<Cluster> {
     })
 }
 
-/// One backup per day, the latest an hour old. Some failed, some are manual.
+/// Returns the cluster's backup number `n`. One in 97 has failed, and one in 31 is manual.
 fn backup(
     cluster: &Cluster,
     schedule: &Schedule,
@@ -179,10 +181,10 @@ async fn fill(app: &App, scale: &Scale) -> Result<()> {
         let mut tx = app.store.begin_write().await?;
         store::clusters::insert(&mut tx, &cluster).await?;
         store::schedules::insert(&mut tx, &schedule).await?;
-        for n in 0..scale.each {
-            let created_at = app.now().plus_seconds(-3600 - DAY * n);
-            store::backups::insert(&mut tx, &backup(&cluster, &schedule, &storage, created_at, n))
-                .await?;
+        for days_ago in 0..scale.each {
+            let created_at = app.now().plus_seconds(-3600 - DAY * days_ago);
+            let row = backup(&cluster, &schedule, &storage, created_at, days_ago);
+            store::backups::insert(&mut tx, &row).await?;
         }
         store::retention::put_notes(
             &mut tx,
@@ -225,7 +227,7 @@ fn schedule(
     })
 }
 
-fn told(what: &str, mut took: Vec<Duration>) {
+fn print_timings(what: &str, mut took: Vec<Duration>) {
     took.sort();
     let median = took[took.len() / 2];
     let worst = took[took.len() - 1];
@@ -236,6 +238,7 @@ fn told(what: &str, mut took: Vec<Duration>) {
     );
 }
 
+/// Runs `work` `rounds` times, prints the timings, and returns the last result.
 async fn timed<T>(what: &str, rounds: usize, mut work: impl AsyncFnMut() -> T) -> T {
     let mut took = Vec::new();
     let mut last = None;
@@ -244,17 +247,17 @@ async fn timed<T>(what: &str, rounds: usize, mut work: impl AsyncFnMut() -> T) -
         last = Some(work().await);
         took.push(begun.elapsed());
     }
-    told(what, took);
+    print_timings(what, took);
     last.expect("at least one round")
 }
 
-struct Served {
+struct ApiClient {
     url: String,
     token: String,
     http: reqwest::Client,
 }
 
-impl Served {
+impl ApiClient {
     async fn get(&self, path: &str) -> serde_json::Value {
         let answer = self
             .http
@@ -268,18 +271,20 @@ impl Served {
     }
 }
 
-/// The cursor of a page near the end.
-async fn near_the_end(app: &App, scale: &Scale) -> String {
+/// Returns the cursor of a page near the end of the backup list. It is built as the store builds
+/// its cursors, from the oldest backup of one cluster.
+async fn late_page_cursor(app: &App, scale: &Scale) -> String {
     let mut conn = app.store.read().await.expect("the store");
-    let all = store::clusters::all_alive(&mut conn).await.expect("clusters");
-    let of = store::backups::of_cluster(&mut conn, &all[all.len() / 2].id).await.expect("backups");
-    let last = &of[of.len() - 1];
-    assert_eq!(of.len() as i64, scale.each);
+    let clusters = store::clusters::all_alive(&mut conn).await.expect("clusters");
+    let middle = &clusters[clusters.len() / 2];
+    let backups = store::backups::of_cluster(&mut conn, &middle.id).await.expect("backups");
+    let last = &backups[backups.len() - 1];
+    assert_eq!(backups.len() as i64, scale.each);
     let key = ("backups", (last.created_at.micros(), last.id.to_string()));
     base64(&serde_json::to_vec(&key).expect("a cursor"))
 }
 
-/// URL-safe, without padding.
+/// Encodes as URL-safe Base64, without padding.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let mut out = String::new();
@@ -292,7 +297,7 @@ fn base64(bytes: &[u8]) -> String {
     out
 }
 
-async fn lists(served: &Served, cursor: &str) {
+async fn measure_lists(client: &ApiClient, cursor: &str) {
     let pages = [
         ("all backups of the project, first page of 100", "/backups?limit=100".to_string()),
         ("all backups, a page near the end", format!("/backups?limit=100&cursor={cursor}")),
@@ -307,11 +312,11 @@ async fn lists(served: &Served, cursor: &str) {
         ("one cluster's schedules", "/schedules?cluster=shop-7".into()),
     ];
     for (what, path) in pages {
-        timed(what, ROUNDS, async || served.get(&path).await).await;
+        timed(what, ROUNDS, async || client.get(&path).await).await;
     }
 }
 
-async fn standing_tasks(app: &App) {
+async fn measure_background_tasks(app: &App) {
     timed("overdue backups of all clusters", 5, async || overdue::all(app).await.expect("a look"))
         .await;
     timed("retention: hourly run for all clusters", 5, async || {
@@ -337,38 +342,40 @@ async fn standing_tasks(app: &App) {
     .await;
 }
 
-/// All schedules are due in the same minute, each at its own second of the first thirty.
-async fn three_o_clock(app: &App, clock: &Hand, scale: &Scale) {
+/// Measures the start of all scheduled backups. The schedules are due in the same minute, each at
+/// its own second of the first thirty, so the clock is moved through these seconds.
+async fn measure_due_schedules(app: &App, clock: &ManualClock, scale: &Scale) {
     let first = {
         let mut conn = app.store.read().await.expect("the store");
         store::schedules::next_at(&mut conn).await.expect("a time").expect("one is due")
     };
-    let slot = Time::from_micros(first.micros() / 60_000_000 * 60_000_000);
-    let mut seconds = Duration::ZERO;
+    let due_minute = Time::from_micros(first.micros() / 60_000_000 * 60_000_000);
+    let mut total = Duration::ZERO;
     let mut slowest = Duration::ZERO;
     for second in 0..=30 {
-        clock.set(slot.plus_seconds(second));
+        clock.set(due_minute.plus_seconds(second));
         let begun = Instant::now();
         tasks::backups::schedule::tick(app).await.expect("a look");
         let took = begun.elapsed();
-        (seconds, slowest) = (seconds + took, slowest.max(took));
+        total += took;
+        slowest = slowest.max(took);
     }
     let mut conn = app.store.read().await.expect("the store");
     let running =
         store::backups::BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
     let mut paging = store::Paging::new(Some(500), None).expect("a page");
-    let mut begun = 0;
+    let mut started_count = 0;
     loop {
         let page = store::backups::list(&mut conn, &running, &paging).await.expect("a page");
-        begun += page.items.len() as i64;
+        started_count += page.items.len() as i64;
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
-    assert_eq!(begun, scale.clusters, "a backup was started for each");
+    assert_eq!(started_count, scale.clusters, "a backup was started for each");
     println!(
         "{:<58} {:>9.1} ms   (slowest second {:.1})",
-        format!("{begun} schedules due in one minute, all started"),
-        seconds.as_secs_f64() * 1e3,
+        format!("{started_count} schedules due in one minute, all started"),
+        total.as_secs_f64() * 1e3,
         slowest.as_secs_f64() * 1e3
     );
 }
@@ -382,7 +389,7 @@ async fn main() {
     let dir = tempfile::tempdir().expect("a directory");
     let url =
         args.next().unwrap_or_else(|| store::sqlite_url(&dir.path().join("db")).expect("a path"));
-    let clock = Arc::new(Hand(AtomicI64::new(
+    let clock = Arc::new(ManualClock(AtomicI64::new(
         Time::parse("2026-11-30T12:00:00Z").expect("a time").micros(),
     )));
     let app = open(&url, dir.path(), &clock).await.expect("a store");
@@ -417,10 +424,10 @@ async fn main() {
         stop.clone(),
     ));
     let http = reqwest::Client::builder().user_agent("catalogue").build().unwrap();
-    let served = Served { url: at, token, http };
-    let cursor = near_the_end(&app, &scale).await;
-    lists(&served, &cursor).await;
-    standing_tasks(&app).await;
-    three_o_clock(&app, &clock, &scale).await;
+    let client = ApiClient { url: at, token, http };
+    let cursor = late_page_cursor(&app, &scale).await;
+    measure_lists(&client, &cursor).await;
+    measure_background_tasks(&app).await;
+    measure_due_schedules(&app, &clock, &scale).await;
     stop.cancel();
 }

@@ -40,20 +40,22 @@ pub struct AuditedRequest<'a> {
     pub peer: IpAddr,
     pub actor: Option<Actor>,
     pub project: Option<Project>,
+    /// The handler sets it through its `Caller` or `Visitor`, which share this cell.
     pub object: Arc<OnceLock<Object>>,
     /// The user who signed in with this request.
     pub became: Arc<OnceLock<String>>,
     pub is_dry_run: bool,
     /// The request body without secrets.
     pub asked: Value,
-    /// Type and name from the path, for when the object was not found.
+    /// The object type that the path names. It is recorded if the object was not found.
     kind: String,
+    /// The values of the path's placeholders, in order.
     named: Vec<String>,
 }
 
 impl<'a> AuditedRequest<'a> {
     pub fn new(endpoint: &'a Endpoint, path: &str, peer: IpAddr) -> Self {
-        let (kind, named) = named(endpoint.path, path);
+        let (kind, named) = parse_path(endpoint.path, path);
         let object = Arc::default();
         let became = Arc::default();
         AuditedRequest {
@@ -88,6 +90,8 @@ impl AuditOutcome {
     }
 }
 
+/// Writes the entry for a request. If the disk is full, it releases the reserved space and tries
+/// once more.
 pub(crate) async fn write(
     app: &App,
     audited: &AuditedRequest<'_>,
@@ -130,7 +134,8 @@ pub(crate) async fn write(
     }
 }
 
-/// A request that was refused for its host name or origin, before routing and authentication.
+/// Returns the entry for a request that was refused for its host name or origin, before routing and
+/// authentication.
 pub fn turned_away(app: &App, request: &Request, peer: IpAddr, error: &Error) -> AuditEntry {
     let header = |name: &str| {
         request.headers().get(name).map(|v| sanitize(&String::from_utf8_lossy(v.as_bytes())))
@@ -155,8 +160,8 @@ pub(crate) async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
     mainstay_store::commit(tx).await
 }
 
-/// A request may be refused before its object is looked up. Its entry should still be listed with
-/// the cluster's others.
+/// Returns the object that the handler has set, or else the cluster that the path names. A request
+/// may be refused before its handler runs, and should still be listed with the cluster's entries.
 async fn resolve_object(app: &App, audited: &AuditedRequest<'_>) -> Option<Object> {
     if let Some(object) = audited.object.get() {
         return Some(object.clone());
@@ -175,6 +180,8 @@ async fn resolve_object(app: &App, audited: &AuditedRequest<'_>) -> Option<Objec
     })
 }
 
+/// Builds the entry's details. Empty values are left out, and so is the first name in the path,
+/// which is the entry's object.
 fn detail(audited: &AuditedRequest<'_>, response: &Response) -> Value {
     let mut detail = serde_json::Map::new();
     let mut put = |name: &str, value: Value| {
@@ -224,8 +231,9 @@ fn result(response: &Response) -> AuditResult {
     }
 }
 
-/// The object type in the path and the names in it, in order.
-fn named(template: &str, path: &str) -> (String, Vec<String>) {
+/// Returns the object type (`cluster` for `/clusters/…`), and the values that `path` has for the
+/// placeholders of `template`.
+fn parse_path(template: &str, path: &str) -> (String, Vec<String>) {
     let noun = template.split('/').find(|s| !s.is_empty()).unwrap_or_default();
     let path = path.strip_prefix(shared::BASE).unwrap_or(path);
     let parts = template.split('/').zip(path.split('/')).filter(|(t, _)| t.starts_with('{'));
@@ -258,7 +266,8 @@ fn percent_decode(segment: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Hides tokens that were sent in place of an ID.
+/// Hides a secret that was sent in place of an ID. The prefixes are those of API tokens, sessions,
+/// links, CLI sessions and CLI login polls, as `mainstay_control::requests::people` defines them.
 fn without_token(text: &str) -> String {
     if ["mst_", "mss_", "msl_", "msc_", "msd_"].iter().any(|prefix| text.contains(prefix)) {
         "(a token)".into()
@@ -273,7 +282,7 @@ mod tests {
 
     #[test]
     fn the_object_is_what_the_path_names() {
-        let of = |template, path| named(template, path);
+        let of = |template, path| parse_path(template, path);
         let node =
             of("/clusters/{id}/nodes/{node}/promote", "/api/v1/clusters/shop/nodes/shop-2/promote");
         assert_eq!(node, ("cluster".into(), vec!["shop".into(), "shop-2".into()]));

@@ -18,6 +18,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+const MAX_TOKEN_BYTES: usize = 256;
+
 /// The caller and the project of a request. Handlers take it as an extension.
 #[derive(Debug, Clone)]
 pub struct Caller {
@@ -66,6 +68,7 @@ pub struct Visitor {
 }
 
 impl Visitor {
+    /// Returns the authenticated user or token. Fails for an anonymous request.
     pub fn known(&self) -> Answer<&Actor> {
         Ok(self.actor.as_ref().ok_or_else(unknown)?)
     }
@@ -80,11 +83,13 @@ impl Visitor {
             .ok_or_else(|| Error::conflict(ErrorCode::NoProfile, message))?)
     }
 
+    /// Sets the object for the audit log, like [`Caller::on`].
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {
         let _ = self.object.set(Object { kind, id: id.into(), name: name.into(), cluster: None });
     }
 }
 
+/// Fails unless `actor` has the access that `need` asks for. An administrator has every role.
 pub fn permitted(actor: &Actor, need: RouteAccess) -> Result<()> {
     let is_permitted = match need {
         RouteAccess::Role(role) => actor.administrator || actor.role.covers(role),
@@ -105,8 +110,9 @@ pub fn permitted(actor: &Actor, need: RouteAccess) -> Result<()> {
     }
 }
 
-/// A valid token is always accepted, regardless of failed attempts from the same address: several
-/// clients can share an address, and a token cannot be guessed.
+/// Identifies the user or token of a request, and limits the attempts with wrong tokens. A valid
+/// token is always accepted, regardless of failed attempts from the same address: several clients
+/// can share an address, and a token cannot be guessed.
 pub(crate) async fn authenticated(
     shared: &ApiState,
     method: &Method,
@@ -132,6 +138,7 @@ pub(crate) async fn authenticated(
     }
 }
 
+/// Returns the error for too many failed attempts. `wait` is in seconds.
 pub fn too_many(wait: u64) -> Error {
     let message = format!("too many failed attempts; try again in {wait} s");
     Error::new(ErrorKind::TooMany, ErrorCode::TooManyFailures, message).with_retry_after(wait)
@@ -150,7 +157,8 @@ fn unknown() -> Error {
     )
 }
 
-/// A token takes precedence over a cookie, which browsers send automatically.
+/// Authenticates by the bearer token, or else by the session cookie. A token takes precedence over
+/// a cookie, which browsers send automatically.
 async fn actor(
     shared: &ApiState,
     method: &Method,
@@ -165,7 +173,7 @@ async fn actor(
     };
     let (scheme, token) =
         authorization.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
-    if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() || token.len() > 256 {
+    if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() || token.len() > MAX_TOKEN_BYTES {
         return Err(unknown());
     }
     if token.starts_with(cli_logins::SESSION_PREFIX) {
@@ -193,7 +201,8 @@ pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
         .with_code(ErrorCode::Csrf))
 }
 
-/// The project of a request. A project that the caller cannot access is reported as not found.
+/// The project of a request. A project that the caller cannot access is reported as not found. If
+/// the request names none, it is the token's own project, or else the user's default project.
 pub(crate) async fn project(app: &App, actor: &Actor, named: Option<&str>) -> Result<Project> {
     let name = match (named, &actor.project, &actor.signed_in) {
         (Some(n), ..) => n.to_string(),

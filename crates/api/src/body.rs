@@ -24,17 +24,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
         if bytes.is_empty() {
             return Ok(Json(parse(b"{}")?));
         }
-        is_json(&parts.headers)?;
+        require_json(&parts.headers)?;
         Ok(Json(parse(&bytes)?))
     }
 }
 
-/// On a route that takes no body, the body must be empty or an empty object.
+/// Checks the body on a route that takes none: it must be empty, `null` or an empty object.
 pub fn nothing(headers: &HeaderMap, bytes: &Bytes) -> Result<()> {
     if bytes.is_empty() {
         return Ok(());
     }
-    is_json(headers)?;
+    require_json(headers)?;
     match parse::<Value>(bytes)? {
         Value::Null => Ok(()),
         Value::Object(fields) => fields
@@ -45,7 +45,7 @@ pub fn nothing(headers: &HeaderMap, bytes: &Bytes) -> Result<()> {
     }
 }
 
-fn is_json(headers: &HeaderMap) -> Result<()> {
+fn require_json(headers: &HeaderMap) -> Result<()> {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
     if kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
@@ -81,11 +81,11 @@ fn hide_secrets(value: &mut Value) {
         Value::Object(fields) => {
             for (name, inner) in fields {
                 let name = name.to_ascii_lowercase();
-                match name == "script"
+                let may_be_secret = name == "script"
                     || ["password", "secret", "token", "key", "credential", "url"]
                         .iter()
-                        .any(|word| name.contains(word))
-                {
+                        .any(|word| name.contains(word));
+                match may_be_secret {
                     true => *inner = Value::from("(hidden)"),
                     false => hide_secrets(inner),
                 }
@@ -96,8 +96,8 @@ fn hide_secrets(value: &mut Value) {
     }
 }
 
-/// Syntax errors and invalid fields have different codes. Values are not repeated in the message,
-/// as they may be secrets in the wrong field.
+/// Parses a JSON body. Syntax errors and invalid fields have different codes. Values are not
+/// repeated in the message, as they may be secrets in the wrong field.
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let mut json = serde_json::Deserializer::from_slice(bytes);
     let value = serde_path_to_error::deserialize(&mut json).map_err(|e| {
@@ -113,6 +113,8 @@ fn not_json(e: &serde_json::Error) -> Error {
     Error::malformed(format!("the request body is not valid JSON: {e}"))
 }
 
+/// Turns serde's error `message` about the value at `path` into an error for users. It depends on
+/// serde's wording, which puts the field's name in backticks.
 fn explain(path: &str, message: &str) -> Error {
     let message = message.rsplit_once(" at line ").map_or(message, |(m, _)| m);
     let quoted = message.split('`').nth(1).unwrap_or_default();
@@ -151,6 +153,7 @@ fn field_path(path: &str, field: &str) -> String {
     }
 }
 
+/// Translates serde's name of an expected type, such as `u16`, into words for users.
 fn in_words(expected: &str) -> String {
     let range = |min: i128, max: i128| format!("a whole number from {min} to {max}");
     match expected {
@@ -180,6 +183,7 @@ impl Query {
             .map_err(|_| Error::malformed("the query string is invalid"))
     }
 
+    /// Fails for a parameter that is repeated, and for a switch that is neither `true` nor `false`.
     /// Unknown parameters are refused: a misspelled `dry_run` must not change anything.
     pub fn check(&self, endpoint: &Endpoint) -> Result<()> {
         for (i, (name, value)) in self.0.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! The session cookie.
+//! Reads and writes the cookies of a session and of a pending single sign-on. In all functions,
+//! `secure` says whether browsers connect with HTTPS.
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use mainstay_model::Secret;
@@ -7,8 +8,8 @@ use mainstay_model::Secret;
 /// headers need CORS permission, which is never given.
 pub const CSRF: &str = "x-mainstay-csrf";
 
-/// The prefix binds the cookie to HTTPS and to this host, so that no other service of the domain
-/// can replace it.
+/// Returns the name of the session cookie. The prefix `__Host-` binds the cookie to HTTPS and to
+/// this host, so that no other service of the domain can replace it.
 fn name(secure: bool) -> &'static str {
     if secure { "__Host-mainstay" } else { "mainstay_session" }
 }
@@ -26,6 +27,7 @@ pub fn pending_sso(headers: &HeaderMap, secure: bool) -> Option<Secret> {
     read(headers, sso_name(secure), 4096)
 }
 
+/// Returns the value of the cookie `name`, unless it is empty or longer than `most_bytes`.
 fn read(headers: &HeaderMap, name: &str, most_bytes: usize) -> Option<Secret> {
     let texts = headers.get_all(header::COOKIE).into_iter().filter_map(|v| v.to_str().ok());
     let mut pairs =
@@ -40,16 +42,19 @@ fn cookie(name: &str, value: &str, seconds: i64, secure: bool) -> HeaderValue {
     HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
+/// Returns the `Set-Cookie` value for a new session that lasts `seconds`.
 pub fn begun(secret: &Secret, seconds: i64, secure: bool) -> HeaderValue {
     let mut value = cookie(name(secure), secret.reveal(), seconds, secure);
     value.set_sensitive(true);
     value
 }
 
+/// Returns the `Set-Cookie` value that deletes the session cookie.
 pub fn ended(secure: bool) -> HeaderValue {
     cookie(name(secure), "", 0, secure)
 }
 
+/// Returns the `Set-Cookie` value for the encrypted state of a sign-in. Zero `seconds` delete it.
 pub fn set_pending_sso(sealed: &str, seconds: i64, secure: bool) -> HeaderValue {
     cookie(sso_name(secure), sealed, seconds, secure)
 }

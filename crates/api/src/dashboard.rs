@@ -51,6 +51,7 @@ async fn page(method: Method, uri: Uri, headers: HeaderMap) -> Response {
         Some(file) => served(name, &file, &headers),
         None if is_page(path) && !is_file => index(&headers),
         None if says(&headers, header::ACCEPT, "text/html") => {
+            // Without the request's headers, the page always has its body, even if it is cached.
             (StatusCode::NOT_FOUND, index(&HeaderMap::new())).into_response()
         }
         None => missing(),

@@ -82,10 +82,11 @@ fn method(m: Method) -> HttpMethod {
     }
 }
 
-/// Restores, which need a higher role if they replace data.
+/// The operation IDs of the restores, whose handlers require the role admin to replace data.
 const REPLACING: [&str; 2] = ["restoreGroup", "runRestore"];
 
-fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
+/// Returns the route's description, followed by who can use the route.
+fn describe(e: &Endpoint) -> String {
     let need = match e.need {
         RouteAccess::Role(r) if REPLACING.contains(&e.id.as_str()) => {
             format!("Requires the role `{}`, or `admin` to replace data.", r.as_str())
@@ -100,8 +101,12 @@ fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     } else {
         ""
     };
-    let description =
-        format!("{} {need}{limited}", descriptions::of(&e.id)).trim_start().to_string();
+    format!("{} {need}{limited}", descriptions::of(&e.id)).trim_start().to_string()
+}
+
+/// Builds the document's entry for one route: its parameters, its request body and its responses.
+fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
+    let description = describe(e);
     let mut op = OperationBuilder::new()
         .operation_id(Some(e.id.as_str()))
         .tag(noun)
@@ -139,6 +144,7 @@ fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     if let Some(schema) = &e.reply {
         reply = reply.content(e.media, ContentBuilder::new().schema(Some(schema.clone())).build());
     }
+    // A response without a schema may have several media types, separated by commas.
     if e.reply.is_none() && e.media != JSON {
         for media in e.media.split(", ") {
             let text = ObjectBuilder::new().schema_type(if media == JSON {

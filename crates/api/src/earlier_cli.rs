@@ -61,8 +61,9 @@ const SUBSTITUTES: [(AlertKind, AlertKind); 10] = [
     (AlertKind::TooFewCopies, AlertKind::SingleCopy),
 ];
 
-/// That command line sends no `User-Agent`. Other HTTP libraries that leave it out mostly send no
-/// `Accept` either.
+/// Whether the request comes from that command line, on a route that may need substitutes. It is
+/// recognised by having `Accept: */*` and no `User-Agent`. Other HTTP libraries that leave out
+/// `User-Agent` mostly send no `Accept` either.
 pub fn needs_substitutes(endpoint: &Endpoint, headers: &HeaderMap) -> bool {
     !headers.contains_key(header::USER_AGENT)
         && headers.get(header::ACCEPT).is_some_and(|accepted| accepted == "*/*")
@@ -81,6 +82,8 @@ pub(crate) async fn with_substitutes(response: Response) -> Result<Response> {
     Ok(Response::from_parts(parts, Body::from(document.to_string())))
 }
 
+/// Replaces the unknown kinds anywhere in a response. Alerts and connections are recognised by
+/// their fields `raised_at` and `tls`.
 fn substitute(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(substitute),
@@ -96,7 +99,8 @@ fn substitute(value: &mut Value) {
     }
 }
 
-/// The message names the real kind too, because that command line does not show `true_kind`.
+/// Replaces an alert's kind if 0.2.0 does not know it. The message names the real kind too, because
+/// that command line does not show `true_kind`.
 fn substitute_kind(alert: &mut Value) {
     let Some(kind) = unknown_value(&alert["kind"], &KNOWN_ALERT_KINDS) else { return };
     let row = SUBSTITUTES.iter().find(|(later, _)| later.as_str() == kind);

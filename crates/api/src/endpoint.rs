@@ -1,4 +1,7 @@
 //! A route as the router, the authorization and the OpenAPI document see it.
+//!
+//! The table of routes in `mainstay_api_types::routes` calls the builder methods of [`Endpoint`] by
+//! name, as the reply and the options of each row.
 
 use crate::shared::ApiState;
 use axum::{
@@ -46,6 +49,7 @@ pub struct Endpoint {
     pub id: String,
     pub summary: &'static str,
     pub need: RouteAccess,
+    /// The HTTP status of a successful response.
     pub status: u16,
     pub body: Option<RefOr<Schema>>,
     pub reply: Option<RefOr<Schema>>,
@@ -66,10 +70,11 @@ pub struct Endpoint {
     /// Whether a token that is limited to copies can use the route. The handler then has to keep it
     /// to its own copies.
     pub allows_copy_tokens: bool,
+    /// The schemas of all types that the route uses, by name.
     pub schemas: Vec<(String, RefOr<Schema>)>,
 }
 
-fn named<T: ToSchema>() -> RefOr<Schema> {
+fn schema_ref<T: ToSchema>() -> RefOr<Schema> {
     RefOr::Ref(Ref::from_schema_name(T::name()))
 }
 
@@ -105,20 +110,21 @@ impl Endpoint {
             allows_copy_tokens: false,
             schemas: vec![],
         };
-        row.note::<mainstay_api_types::Problem>()
+        row.add_schema::<mainstay_api_types::Problem>()
     }
-    fn note<T: ToSchema>(mut self) -> Self {
+    /// Adds the schema of `T`, and those of the types in it, to the document.
+    fn add_schema<T: ToSchema>(mut self) -> Self {
         T::schemas(&mut self.schemas);
         self.schemas.push((T::name().into_owned(), T::schema()));
         self
     }
     pub fn body<T: ToSchema>(mut self) -> Self {
-        self.body = Some(named::<T>());
-        self.note::<T>()
+        self.body = Some(schema_ref::<T>());
+        self.add_schema::<T>()
     }
     pub fn reply<T: ToSchema>(mut self) -> Self {
-        self.reply = Some(named::<T>());
-        self.note::<T>()
+        self.reply = Some(schema_ref::<T>());
+        self.add_schema::<T>()
     }
     /// The response opens a WebSocket to a console.
     pub fn console(self) -> Self {
@@ -126,7 +132,7 @@ impl Endpoint {
             status: 101,
             ..self
                 .reply::<mainstay_api_types::ConsoleOutput>()
-                .note::<mainstay_api_types::ConsoleInput>()
+                .add_schema::<mainstay_api_types::ConsoleInput>()
         }
     }
     pub fn file(self) -> Self {
@@ -149,7 +155,7 @@ impl Endpoint {
             "Cursor of the next page, to send as `cursor`. `null` on the last page.",
         ));
         let items =
-            ArrayBuilder::new().items(named::<T>()).description(Some("Objects on this page."));
+            ArrayBuilder::new().items(schema_ref::<T>()).description(Some("Objects on this page."));
         let list = ObjectBuilder::new()
             .property("items", items)
             .property("next", next)
@@ -160,7 +166,7 @@ impl Endpoint {
             ("limit", "Maximum number of objects on a page, 1 to 500. Default: 100."),
             ("cursor", "Value of `next` on the previous page."),
         ])
-        .note::<T>()
+        .add_schema::<T>()
     }
     pub fn query(mut self, query: &[(&'static str, &'static str)]) -> Self {
         self.query.extend_from_slice(query);
@@ -174,11 +180,11 @@ impl Endpoint {
     pub fn dry(self) -> Self {
         Endpoint { has_plan: true, ..self.checked() }
     }
-    /// Accepts `?dry_run=true` for a handler that knows nothing of it. Its first effect must be a
-    /// commit or a verb of an agent.
+    /// Accepts `?dry_run=true` for a handler that has no plan of its own. A dry run then runs the
+    /// handler up to its first effect, which must be a commit to the store or a call to an agent.
     pub fn checked(self) -> Self {
         self.query(&[("dry_run", "`true` returns the plan with status 200 and changes nothing.")])
-            .note::<mainstay_api_types::Plan>()
+            .add_schema::<mainstay_api_types::Plan>()
     }
     /// Accepts `If-Match` with the ETag of the object.
     pub fn guarded(self) -> Self {
@@ -200,18 +206,23 @@ impl Endpoint {
             Method::Delete => axum::http::Method::DELETE,
         }
     }
+    /// Whether the route accepts this query parameter. Every route accepts `project`.
     pub fn takes(&self, parameter: &str) -> bool {
         parameter == "project" || self.query.iter().any(|(name, _)| *name == parameter)
     }
+    /// Records the request in the audit log, even if it only reads.
     pub fn audited(self) -> Self {
         Endpoint { audited: true, ..self }
     }
+    /// Leaves the request body out of the audit log.
     pub fn discreet(self) -> Self {
         Endpoint { discreet: true, ..self }
     }
+    /// Allows tokens that are limited to copies of a cluster.
     pub fn for_copies(self) -> Self {
         Endpoint { allows_copy_tokens: true, ..self }
     }
+    /// Leaves the request out of the audit log, even if it is not a GET.
     pub fn silent(self) -> Self {
         Endpoint { audited: false, ..self }
     }

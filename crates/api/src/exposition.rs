@@ -28,7 +28,7 @@ use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 
 const MEDIA: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// More clusters than an installation can have.
+/// The most clusters, open alerts and stuck operations that are read for each project.
 const ALL: u32 = 500;
 
 pub(crate) async fn show(
@@ -38,10 +38,10 @@ pub(crate) async fn show(
     headers: HeaderMap,
 ) -> Answer<impl IntoResponse> {
     let mut visible_projects = projects::list(&shared.app).await?;
-    if headers.contains_key(header::AUTHORIZATION)
+    let must_authenticate = headers.contains_key(header::AUTHORIZATION)
         || !peer.ip().to_canonical().is_loopback()
-        || shared.hosts.may_be_forwarded(&headers)
-    {
+        || shared.hosts.may_be_forwarded(&headers);
+    if must_authenticate {
         let actor = auth::authenticated(&shared, &method, &headers, peer.ip()).await?;
         if let Some(scope) = &actor.copy_scope {
             return Err(scope.out_of_scope_error().into());
@@ -66,6 +66,7 @@ pub(crate) async fn show(
     Ok(([(header::CONTENT_TYPE, media)], families.encode(is_openmetrics)?))
 }
 
+/// Adds the series of the background tasks. Crashes are reported as a gauge and as a counter.
 fn add_tasks(shared: &ApiState, families: &mut Families) {
     for (task, result) in shared.app.task_results.all() {
         let labels = vec![("task", task.to_string())];
@@ -99,6 +100,7 @@ fn add_tasks(shared: &ApiState, families: &mut Families) {
     }
 }
 
+/// Adds the series of a project's clusters, storages, open alerts and stuck operations.
 async fn add_project(shared: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
     let project_labels = || vec![("project", project.name.to_string())];
     let paging = Paging { limit: ALL, cursor: None };
@@ -169,6 +171,8 @@ async fn add_project(shared: &ApiState, project: &Project, families: &mut Famili
     Ok(())
 }
 
+/// Adds the availability, restore points and resource use of a cluster and its nodes. The series
+/// with the label `engine` are in the module `databases`.
 fn add_cluster(
     shared: &ApiState,
     project_labels: &Labels,

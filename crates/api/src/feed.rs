@@ -37,7 +37,9 @@ pub struct FeedEvent {
     pub data: Arc<str>,
 }
 
+/// The events of one project.
 struct Channel {
+    /// The sequence number of the next event.
     next: u64,
     history: VecDeque<FeedEvent>,
     live: broadcast::Sender<FeedEvent>,
@@ -58,7 +60,8 @@ struct SentObject {
 #[derive(Default)]
 struct State {
     channels: HashMap<ProjectId, Channel>,
-    shown: HashMap<(String, String), SentObject>,
+    /// The key is the object's type and ID.
+    last_sent: HashMap<(String, String), SentObject>,
 }
 
 /// Collects events and distributes them to clients.
@@ -66,7 +69,7 @@ pub struct EventFeed {
     /// Random for each start of the process, as sequence numbers restart.
     pub run: String,
     state: Mutex<State>,
-    /// A client has connected.
+    /// Wakes the task when a client connects.
     heard: Notify,
     /// Whether the task is following changes.
     following: watch::Sender<bool>,
@@ -94,19 +97,21 @@ pub struct Subscription {
 }
 
 impl EventFeed {
-    /// `last` is the ID of the last event that the client received.
+    /// Subscribes a client to the project's events, and returns those that it has missed. `last` is
+    /// the ID of the last event that the client received.
     pub fn subscribe(&self, project: &ProjectId, last: Option<&str>) -> Subscription {
         let mut state = self.state.lock();
         let channel = state.channels.entry(project.clone()).or_default();
-        let last = last.map(|id| {
+        // `None`: the client is new. `Some(None)`: its ID is invalid, or from another process.
+        let last_seq = last.map(|id| {
             id.split_once('-')
                 .filter(|(run, _)| *run == self.run)
                 .and_then(|(_, seq)| seq.parse::<u64>().ok())
         });
-        let first = channel.history.front().and_then(|t| t.seq).unwrap_or(channel.next);
-        let (missed, is_reset) = match last {
+        let oldest_kept = channel.history.front().and_then(|t| t.seq).unwrap_or(channel.next);
+        let (missed, is_reset) = match last_seq {
             None => (vec![], false),
-            Some(Some(seq)) if seq + 1 >= first && seq < channel.next => (
+            Some(Some(seq)) if seq + 1 >= oldest_kept && seq < channel.next => (
                 channel
                     .history
                     .iter()
@@ -124,6 +129,7 @@ impl EventFeed {
         subscription
     }
 
+    /// Returns the event ID for a sequence number. `subscribe` parses this format.
     pub fn id(&self, seq: u64) -> String {
         format!("{}-{seq}", self.run)
     }
@@ -138,10 +144,11 @@ impl EventFeed {
         self.state.lock().channels.values().map(|c| c.live.receiver_count()).sum()
     }
 
-    /// No client is connected: kept events are outdated from now on.
+    /// Drops the kept events and states. It is called when the task stops following changes, as
+    /// they are incomplete from then on.
     fn forget(&self) {
         let mut state = self.state.lock();
-        state.shown.clear();
+        state.last_sent.clear();
         for channel in state.channels.values_mut() {
             // Clients that reconnect notice the gap in the sequence numbers.
             channel.history.clear();
@@ -154,23 +161,24 @@ impl EventFeed {
         let hash = hash(object);
         let mut state = self.state.lock();
         let key = (noun.to_string(), id.to_string());
-        if state.shown.get(&key).is_some_and(|shown| shown.hash == hash) {
+        if state.last_sent.get(&key).is_some_and(|last_sent| last_sent.hash == hash) {
             return;
         }
-        state.shown.insert(key, SentObject { project: project.clone(), hash });
-        state.channels.entry(project.clone()).or_default().tell(noun, id, "put", object);
+        state.last_sent.insert(key, SentObject { project: project.clone(), hash });
+        state.channels.entry(project.clone()).or_default().publish(noun, id, "put", object);
     }
 
     fn remove(&self, noun: &str, id: &str, project: &ProjectId) {
         let mut state = self.state.lock();
-        let shown = state.shown.remove(&(noun.to_string(), id.to_string()));
-        let project = shown.map_or_else(|| project.clone(), |s| s.project);
-        state.channels.entry(project).or_default().tell(noun, id, "remove", &Value::Null);
+        let last_sent = state.last_sent.remove(&(noun.to_string(), id.to_string()));
+        let project = last_sent.map_or_else(|| project.clone(), |s| s.project);
+        state.channels.entry(project).or_default().publish(noun, id, "remove", &Value::Null);
     }
 }
 
 impl Channel {
-    fn tell(&mut self, noun: &str, id: &str, action: &str, object: &Value) {
+    /// Numbers an event, keeps it for clients that reconnect, and sends it to the connected ones.
+    fn publish(&mut self, noun: &str, id: &str, action: &str, object: &Value) {
         let seq = self.next;
         self.next += 1;
         let data = serde_json::json!({ "seq": seq, "noun": noun, "id": id, "action": action, "object": object }).to_string();

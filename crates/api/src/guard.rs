@@ -1,5 +1,8 @@
 //! Checks of every request (host, origin, authentication, permissions, idempotency) and common
 //! response headers.
+//!
+//! A request passes these functions in order: `outermost` (host and origin), `guard` (finds the
+//! route), `guarded` (audit log), `admit` (all other checks), and then its handler.
 
 use crate::{
     Endpoint, RouteAccess,
@@ -102,6 +105,8 @@ const SECURITY_HEADERS: [(&str, &str); 5] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
+/// Checks the host and the origin of every request. It turns errors into problem documents, and
+/// adds the request ID and the security headers to every response.
 async fn outermost(State(shared): State<ApiState>, request: Request, next: Next) -> Response {
     let id = hex::encode(rand::random::<[u8; 8]>());
     let answer = match shared.hosts.check(request.method(), request.uri(), request.headers()) {
@@ -126,8 +131,8 @@ async fn outermost(State(shared): State<ApiState>, request: Request, next: Next)
     response
 }
 
-/// Refused before authentication. Recorded like every refused request, but only the first ones of a
-/// flood.
+/// Writes the audit entry of a request with a wrong host or origin, and returns the refusal.
+/// `entry` is `None` if the address has sent too many such requests to record them all.
 async fn turned_away(shared: &ApiState, entry: Option<AuditEntry>, e: Error) -> Response {
     let Some(entry) = entry else { return error_response(e) };
     match audit::append(&shared.app, &entry).await {
@@ -147,8 +152,9 @@ fn peer_of(request: &Request) -> IpAddr {
 
 // ---- every route of the API ----
 
-/// Runs in a separate task, so that a client that disconnects leaves neither a missing audit log
-/// entry nor an idempotency key in progress.
+/// Finds the route's entry in the table, and handles the request. Runs in a separate task, so that
+/// a client that disconnects leaves neither a missing audit log entry nor an idempotency key in
+/// progress.
 async fn guard(
     State(guard_state): State<GuardState>,
     matched: MatchedPath,
@@ -172,6 +178,8 @@ async fn guard(
     })
 }
 
+/// Handles the request, and writes its audit entry before the response is sent. A successful dry
+/// run is not recorded.
 async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next: Next) -> Response {
     let peer = peer_of(&request);
     let mut audited = AuditedRequest::new(endpoint, request.uri().path(), peer);
@@ -180,13 +188,13 @@ async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next:
         admit(shared, &mut audited, parts, content, next).await.unwrap_or_else(error_response);
     let response = crate::remedies::add_to_refusal(&shared.app, &audited, response).await;
     let response = revocation::while_allowed(&shared.app, &audited, response);
-    let planned = audited.is_dry_run && response.status().is_success();
+    let is_accepted_dry_run = audited.is_dry_run && response.status().is_success();
     // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are
     // recorded.
     let is_anonymous = audited.actor.is_none() && audited.became.get().is_none();
     let is_flood =
         endpoint.audited && is_anonymous && shared.strangers.note(counted(peer)).is_some();
-    if !endpoint.audited || planned || is_flood {
+    if !endpoint.audited || is_accepted_dry_run || is_flood {
         return redaction::redact_refusal(audited.actor.as_ref(), response);
     }
     let outcome = AuditOutcome::of(&audited, &response);
@@ -196,7 +204,8 @@ async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next:
     }
 }
 
-/// Adds what becomes known to `audited`, so that a refusal is recorded with it.
+/// Authenticates, authorizes and validates the request, and then runs its handler. It adds what
+/// becomes known to `audited`, so that a refusal is recorded with it.
 async fn admit(
     shared: &ApiState,
     audited: &mut AuditedRequest<'_>,
@@ -215,16 +224,15 @@ async fn admit(
     audited.actor = actor.clone();
     let query = Query::read(&parts.uri)?;
     audited.is_dry_run = query.is_true("dry_run");
+    // Routes for any known user have no project, so their handlers get only a `Visitor`.
     let caller = match actor.clone() {
         Some(actor) if !matches!(endpoint.need, RouteAccess::Known) => {
             Some(caller(shared, audited, actor, &query).await?)
         }
         _ => None,
     };
-    if let Some(scope) = actor
-        .as_ref()
-        .and_then(|actor| actor.copy_scope.as_deref())
-        .filter(|_| !endpoint.allows_copy_tokens)
+    if let Some(scope) = actor.as_ref().and_then(|actor| actor.copy_scope.as_deref())
+        && !endpoint.allows_copy_tokens
     {
         return Err(scope.out_of_scope_error());
     }
@@ -270,14 +278,15 @@ async fn admit(
     }
 }
 
-/// A replaced control plane still lets users sign in and read.
+/// Whether the route still works after another control plane has taken over from this one. Users
+/// can then still sign in and read.
 fn is_served_when_replaced(endpoint: &Endpoint) -> bool {
     endpoint.method == endpoint::Method::Get
         || matches!(endpoint.need, RouteAccess::Open | RouteAccess::Known)
         || ["takeOver", "acknowledgeAlert"].contains(&endpoint.id.as_str())
 }
 
-/// The caller in the project of the request, if permitted.
+/// Finds the project of the request, and fails unless the actor has the required role in it.
 async fn caller(
     shared: &ApiState,
     audited: &mut AuditedRequest<'_>,
@@ -304,8 +313,8 @@ async fn caller(
     Ok(Caller { actor, project, object: audited.object.clone() })
 }
 
-/// An operation can be requested by its ID alone, without its project. `None` if the caller cannot
-/// access it.
+/// Returns the project of the operation in the path, so that an operation can be requested by its
+/// ID alone. It is `None` if the caller cannot access that project.
 async fn project_of_operation(
     shared: &ApiState,
     audited: &AuditedRequest<'_>,
@@ -316,7 +325,7 @@ async fn project_of_operation(
     auth::seen(&shared.app, actor, &project).await.ok().map(|p| p.id.to_string())
 }
 
-/// A panic in a handler is an internal error.
+/// Runs the handler. A panic in a handler is an internal error.
 async fn run(next: Next, request: Request) -> Response {
     let run = AssertUnwindSafe(next.run(request)).catch_unwind();
     run.await.unwrap_or_else(|_| error_response(Error::internal("a handler panicked")))

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 pub struct Hosts {
     /// Listen address and `--public-url`, both with their port, in lower case.
     own: Vec<String>,
+    /// The whole `--public-url`, without a trailing slash.
     public: Option<String>,
     /// Whether the server listens on all addresses. All IP addresses are allowed then, as they
     /// cannot be rebound like names.
@@ -45,7 +46,8 @@ impl Hosts {
                 .any(|name| headers.contains_key(*name))
     }
 
-    /// Loopback is allowed with any port, as the port may be forwarded.
+    /// Whether `named`, a host with an optional port, is an address of this server. Loopback is
+    /// allowed with any port, as the port may be forwarded.
     fn is_ours(&self, named: &str) -> bool {
         if self.own.iter().any(|own| own.eq_ignore_ascii_case(named)) {
             return true;
@@ -76,7 +78,9 @@ impl Hosts {
         authority_of(origin).is_some_and(same)
     }
 
+    /// Fails if the request names an unknown host, or if a page of another site requests a change.
     pub fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<()> {
+        // A header that is not text becomes "?", which matches no host and no origin.
         let text = |name: &str| headers.get(name).map(|v| v.to_str().unwrap_or("?"));
         let absolute = uri.authority().map(Authority::as_str);
         let host = text(header::HOST.as_str()).or(absolute).unwrap_or_default();

@@ -15,6 +15,8 @@ use sha2::{Digest, Sha256};
 /// Maximum size of a stored response in bytes. Responses are usually a few kilobytes.
 const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
+/// A client's key. It is valid for one actor (token or user) and for one request, whose hash is
+/// `fingerprint`.
 pub struct Key {
     key: String,
     actor: String,
@@ -57,7 +59,8 @@ fn fingerprint(parts: &Parts, body: &Bytes) -> String {
 }
 
 impl Key {
-    /// The stored response, or `None` if the request must be executed.
+    /// Returns the stored response of a repeated request. For a new key, it marks the key as in
+    /// progress and returns `None`: the caller must then run the request and call [`Key::finish`].
     pub async fn begin(&self, app: &App) -> Result<Option<Response>> {
         let mut tx = app.store.begin_write().await?;
         let begin = store::idempotency::begin(

@@ -1,4 +1,8 @@
 //! Creates the document of a recovery kit.
+//!
+//! A recovery kit is a file with the recovery key and the storages' credentials, which restores
+//! backups on another machine. A project's kit opens its clusters' backups, and the control-plane
+//! kit opens the backups of Mainstay's own data.
 
 use mainstay_api_types as dto;
 use mainstay_control::{
@@ -87,6 +91,7 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
             ca: p.ca,
             ..base
         },
+        // The stored secret is an SSH key, or a password if it begins with `PASSWORD_PREFIX`.
         StorageLocation::Sftp(p) => dto::AddStorage {
             host: Some(p.host),
             port: Some(p.port),
@@ -132,6 +137,7 @@ fn borg_key(key: recovery_kit::BorgKey) -> dto::KitBorgKey {
     }
 }
 
+/// Converts the commands that restore one cluster without Mainstay.
 fn by_hand(guide: recovery_kit::KitRestoreGuide) -> dto::KitCommands {
     let copies = guide.copies.into_iter().map(commands).collect();
     let engine = Some(guide.engine);

@@ -70,7 +70,8 @@ pub fn openapi() -> utoipa::openapi::OpenApi {
     docs::document(&routes::all())
 }
 
-/// `listen` is the address that the API is served at. It is an allowed host.
+/// Builds the router of the whole server, and starts the task behind the event stream. `listen` is
+/// the address that the API is served at. It is an allowed host.
 pub fn router(
     app: Arc<App>,
     options: &Options,
@@ -131,6 +132,8 @@ async fn serve_until(
     shutdown: CancellationToken,
 ) -> Result<()> {
     {
+        // Requests that an earlier process left in progress will never finish, so their keys are
+        // freed.
         let mut tx = app.store.begin_write().await?;
         mainstay_store::idempotency::abandon_all(&mut tx).await?;
         mainstay_store::commit(tx).await?;
@@ -146,6 +149,7 @@ async fn serve_until(
     served
 }
 
+/// Serves until `shutdown`, and then waits at most [`LINGER`] for the running responses.
 async fn run<L>(listener: L, router: Router, shutdown: CancellationToken) -> Result<()>
 where
     L: Listener<Addr = SocketAddr>,

@@ -1,4 +1,8 @@
 //! Converts errors to responses.
+//!
+//! This takes two steps. A handler returns a [`Fault`], whose response has no body, and carries the
+//! error as an extension that middleware can read. The outermost middleware then calls [`render`],
+//! which writes the problem document. A remedy is a suggested repair of a cluster.
 
 use axum::{
     body::Body,
@@ -8,6 +12,7 @@ use axum::{
 use mainstay_api_types::{Problem, Remedy};
 use mainstay_model::{Action, Error, ErrorCode, ErrorKind, Message, remedy};
 
+/// Returns the error that a response carries, until [`render`] has consumed it.
 pub fn fault(response: &Response) -> Option<&Error> {
     response.extensions().get::<ErrorExtension>().map(|c| &c.0)
 }
@@ -95,7 +100,7 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
             "a request failed: {error}"
         );
     }
-    // That message already says what to do about the operation.
+    // The message of `OperationInProgress` already says what to do, so it gets no further advice.
     let advice = remedy::advice(&remedies).filter(|_| error.code != ErrorCode::OperationInProgress);
     let mut parts = vec![Message::from(error)];
     if let Some(advice) = advice {
@@ -139,10 +144,11 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
     response
 }
 
-/// Messages may contain text from clients. Control characters are replaced.
+/// Replaces control characters other than line breaks, and direction marks, as messages may contain
+/// text from clients.
 fn plain(text: &str) -> String {
     text.chars()
-        .map(|c| if c.is_control() && c != '\n' || is_steering(c) { '\u{fffd}' } else { c })
+        .map(|c| if c.is_control() && c != '\n' || is_direction_mark(c) { '\u{fffd}' } else { c })
         .collect()
 }
 
@@ -156,7 +162,7 @@ fn plain_action(action: Action) -> Action {
 }
 
 /// Characters that change the text direction.
-fn is_steering(c: char) -> bool {
+fn is_direction_mark(c: char) -> bool {
     matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
 }
 
@@ -173,6 +179,7 @@ impl IntoResponse for Fault {
 #[derive(Debug, Clone)]
 pub struct OfferedRemedies(pub Vec<Remedy>);
 
+/// The error of a response that is not rendered yet.
 #[derive(Debug, Clone)]
 pub struct ErrorExtension(pub Error);
 

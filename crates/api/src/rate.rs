@@ -38,23 +38,25 @@ impl<K: Eq + Hash + Clone> Rate<K> {
                 counts.remove(&quietest);
             }
         }
-        let entry = counts.entry(key).or_insert((0, Instant::now()));
-        if entry.1.elapsed() >= WINDOW {
-            *entry = (0, Instant::now());
+        let (count, since) = counts.entry(key).or_insert((0, Instant::now()));
+        if since.elapsed() >= WINDOW {
+            *count = 0;
+            *since = Instant::now();
         }
-        entry.0 = entry.0.saturating_add(1);
-        (entry.0 > self.limit).then(|| WINDOW.saturating_sub(entry.1.elapsed()).as_secs().max(1))
+        *count = count.saturating_add(1);
+        (*count > self.limit).then(|| WINDOW.saturating_sub(since.elapsed()).as_secs().max(1))
     }
 
     /// Takes back one counted request of this key.
     pub fn forgive(&self, key: &K) {
-        if let Some(entry) = self.counts.lock().get_mut(key) {
-            entry.0 = entry.0.saturating_sub(1);
+        if let Some((count, _)) = self.counts.lock().get_mut(key) {
+            *count = count.saturating_sub(1);
         }
     }
 }
 
-/// Limits apply to the /64 network of an IPv6 address.
+/// Returns the address under which a peer's requests are counted: the /64 network of an IPv6
+/// address, and an IPv4 address itself.
 pub fn counted(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from(u128::from(v6) >> 64 << 64)),

@@ -9,7 +9,7 @@ use mainstay_control::Actor;
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 use mainstay_operations::OperationView;
 
-/// These conflicts are about the request or the token's own copy.
+/// The conflicts that are shown unredacted, as they are about the request or the token's own copy.
 const OWN_CONFLICTS: [ErrorCode; 8] = [
     ErrorCode::ClusterCreating,
     ErrorCode::ClusterDeleted,
@@ -21,6 +21,7 @@ const OWN_CONFLICTS: [ErrorCode; 8] = [
     ErrorCode::TooManyCopies,
 ];
 
+/// Replaces the message with a fixed one. `details_in` says where an admin finds the original.
 fn redact_error(error: &Error, details_in: &str) -> Error {
     let summary = match &error.code {
         ErrorCode::ScriptFailed => "the masking script failed",
@@ -37,7 +38,8 @@ fn redact_error(error: &Error, details_in: &str) -> Error {
     )
 }
 
-/// Call it after the audit log has got the whole reason.
+/// Hides the reason of an error from a limited token, unless it is about the request itself. Call
+/// it only after the audit log has got the whole reason.
 pub fn redact_refusal(actor: Option<&Actor>, response: Response) -> Response {
     let is_limited = actor.is_some_and(|actor| actor.copy_scope.is_some());
     let Some(error) = problem::fault(&response).filter(|_| is_limited) else { return response };
@@ -59,7 +61,8 @@ pub fn redact_refusal(actor: Option<&Actor>, response: Response) -> Response {
     }
 }
 
-/// Other callers get the operation unchanged.
+/// Removes the errors, progress texts and most results of an operation for a limited token. Other
+/// callers get the operation unchanged.
 pub fn redact_operation(actor: &Actor, mut view: OperationView) -> OperationView {
     if actor.copy_scope.is_none() {
         return view;
@@ -78,7 +81,8 @@ pub fn redact_operation(actor: &Actor, mut view: OperationView) -> OperationView
     view
 }
 
-/// Other callers get the cluster unchanged.
+/// Removes the reasons, notes, warnings and alerts of a cluster for a limited token. Other callers
+/// get the cluster unchanged.
 pub fn redact_cluster(actor: &Actor, mut cluster: dto::Cluster) -> dto::Cluster {
     if actor.copy_scope.is_none() {
         return cluster;

@@ -1,5 +1,6 @@
-//! Adds remedies to responses that are about something else. They are left out if they cannot be
-//! computed, and for limited tokens.
+//! Adds remedies, the suggested repairs of an unhealthy cluster, to responses about clusters,
+//! alerts, operations and refusals. They are left out if they cannot be computed, and for tokens
+//! that are limited to copies.
 
 use crate::{audit::AuditedRequest, problem};
 use axum::response::Response;
@@ -22,6 +23,7 @@ const CLUSTERS_PER_PAGE: usize = 20;
 /// seconds after its failure.
 const RECENT_SECONDS: f64 = 300.0;
 
+/// The alerts that are about the health of the cluster.
 const ALERTS: [AlertKind; 4] = [
     AlertKind::NodeDown,
     AlertKind::PrimaryLost,
@@ -54,6 +56,8 @@ pub(crate) async fn for_view(app: &App, actor: &Actor, view: &ClusterView) -> Ve
     if actor.copy_scope.is_some() { vec![] } else { or_none(remedies::find(app, view).await) }
 }
 
+/// Attaches the remedies of the request's cluster to a response, if that is one of the
+/// [`REFUSALS`].
 pub(crate) async fn add_to_refusal(
     app: &App,
     audited: &AuditedRequest<'_>,
@@ -74,6 +78,7 @@ pub(crate) async fn add_to_refusal(
     response
 }
 
+/// Returns the remedies of the operation's cluster, if the operation is stuck or failed recently.
 pub(crate) async fn for_operation(
     app: &App,
     actor: &Actor,
@@ -99,6 +104,7 @@ pub(crate) async fn for_operation(
 
 /// Converts alerts, and gives the open ones about a cluster's health its remedies.
 pub(crate) async fn with_alerts(app: &App, alerts: Vec<Alert>) -> Vec<dto::Alert> {
+    // Returns the cluster whose remedies the alert gets, if any.
     let subject = |alert: &Alert| {
         alert
             .condition
@@ -138,6 +144,7 @@ async fn for_cluster(app: &App, id: &ClusterId) -> Vec<Remedy> {
     or_none(Box::pin(lookup).await)
 }
 
+/// Turns a failure into an empty list, so that the response is sent without remedies.
 fn or_none(lookup: Result<Vec<Remedy>>) -> Vec<Remedy> {
     lookup.unwrap_or_else(|e| {
         // A cluster whose creation failed is gone, and needs none.

@@ -44,6 +44,7 @@ pub fn while_allowed(app: &Arc<App>, audited: &AuditedRequest<'_>, response: Res
         .headers()
         .get(CONTENT_TYPE)
         .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
+    // A route that requires no role in the project is checked against the highest one.
     let role = if let RouteAccess::Role(role) = audited.endpoint.need { role } else { Role::Owner };
     let recipient =
         Recipient { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
@@ -51,6 +52,7 @@ pub fn while_allowed(app: &Arc<App>, audited: &AuditedRequest<'_>, response: Res
     access_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     access_checks.reset();
     response.map(|body| {
+        // The state becomes `None` after the error was sent, which ends the stream.
         let start = Some((body.into_data_stream(), access_checks, recipient));
         Body::from_stream(futures::stream::unfold(start, move |state| async move {
             let (mut chunks, mut access_checks, recipient) = state?;

@@ -24,10 +24,13 @@ pub fn not_built() -> Response {
     ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], NOT_BUILT).into_response()
 }
 
+/// Whether the request's header `name` contains the text `needle`.
 pub fn says(request_headers: &HeaderMap, name: header::HeaderName, needle: &str) -> bool {
     request_headers.get(name).and_then(|v| v.to_str().ok()).is_some_and(|v| v.contains(needle))
 }
 
+/// Responds with the file, compressed if it is text and the client accepts gzip. The response is
+/// 304 if the client has the current version.
 pub fn served(name: &str, file: &EmbeddedFile, request_headers: &HeaderMap) -> Response {
     let tag = format!("\"{}\"", hex::encode(&file.metadata.sha256_hash()[..12]));
     let mut headers = HeaderMap::new();
@@ -54,11 +57,13 @@ pub fn served(name: &str, file: &EmbeddedFile, request_headers: &HeaderMap) -> R
     (headers, body.as_ref().clone()).into_response()
 }
 
-/// Files with a hash in their name never change.
+/// The files in `assets/` have a hash in their name, so they never change and are cached for a
+/// year.
 fn cache_control(name: &str) -> &'static str {
     if name.starts_with("assets/") { "public, max-age=31536000, immutable" } else { "no-cache" }
 }
 
+/// Returns the media type for a file name.
 fn kind(name: &str) -> &'static str {
     match name.rsplit_once('.').map_or("", |(_, end)| end) {
         "html" => "text/html; charset=utf-8",

@@ -63,7 +63,7 @@ pub(crate) async fn run(mut session: TerminalSession, mut socket: WebSocket) {
         () = shutdown.cancelled() => ConsoleEnded::new(ErrorCode::ServerStops, "Mainstay is stopping; the databases keep running"),
     };
     let TerminalSession { app, caller, cluster, peer, terminal, .. } = session;
-    let entry = entry(
+    let entry = closing_audit_entry(
         &app,
         &caller,
         &cluster,
@@ -95,7 +95,7 @@ struct TerminalStats {
 
 /// The audit log entry for the end of a console, without the input.
 #[allow(clippy::too_many_arguments, reason = "they are the entry")]
-fn entry(
+fn closing_audit_entry(
     app: &App,
     caller: &Caller,
     cluster: &Cluster,
@@ -144,6 +144,8 @@ fn ticker(period: Duration) -> Interval {
     ticks
 }
 
+/// Relays input and output, checks the caller's access and pings the client, until the console
+/// ends. Returns why it ended. An `Err` in the loop is that reason, and not always a failure.
 async fn serve(
     session: &mut TerminalSession,
     socket: &mut WebSocket,

@@ -1,4 +1,7 @@
 //! Converts objects to their format in responses.
+//!
+//! A message becomes three fields: its text `x`, the commands that it suggests in `x_actions`, and
+//! the times that it mentions in `x_times`.
 
 mod cluster;
 mod message;
@@ -75,6 +78,7 @@ pub fn backup(stored: Backup, retention: RetentionExplanation) -> dto::Backup {
     }
 }
 
+/// Converts a backup's copy in one storage. `undelete` is the action that a keep reason may quote.
 fn copy(
     stored: mainstay_model::backup::StoredCopy,
     keep_reasons: &BTreeMap<StorageId, String>,
@@ -412,7 +416,7 @@ fn in_words(detail: &serde_json::Value) -> String {
     let Some(parts) = detail.as_object() else { return String::new() };
     let part = |(name, value): (&String, &serde_json::Value)| match (name.as_str(), value.as_str())
     {
-        // The name of the object already says this.
+        // The message and the name of the object already say this.
         ("code" | "cluster", _) => None,
         ("message", Some(text)) => Some(text.to_string()),
         (_, Some(text)) => Some(format!("{name} {text}")),
@@ -431,6 +435,8 @@ fn detail_parts(detail: &serde_json::Value) -> BTreeMap<String, serde_json::Valu
     shown.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
+/// Converts a repository that a search of a storage has found. Its backups are listed newest first,
+/// and the engine is that of the newest readable one.
 pub fn found(repository: DiscoveredRepository) -> dto::FoundRepositoryView {
     let newest = repository.backups.iter().rev().find(|b| b.error.is_none());
     let mut doubts = suspicious::find_suspicious(&repository.backups);
@@ -458,6 +464,7 @@ pub fn found(repository: DiscoveredRepository) -> dto::FoundRepositoryView {
     }
 }
 
+/// Converts a backup, and takes the reason why it is suspicious, if any, out of `doubts`.
 fn found_backup(
     discovered: DiscoveredBackup,
     doubts: &mut BTreeMap<BackupId, String>,

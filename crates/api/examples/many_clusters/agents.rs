@@ -30,31 +30,36 @@ use std::{
     },
 };
 
-/// The file with all clusters, and the one that says that every host has got the route of each.
+/// The file in which the main process lists all clusters for the agents.
 pub const PLACED: &str = "placed.json";
+/// The file that the agents create once every host has received the route of every cluster.
 pub const TOLD: &str = "told";
 
+/// A cluster, and where its nodes are.
 #[derive(Serialize, Deserialize)]
 pub struct Placed {
     pub cluster: ClusterId,
-    /// With their hosts. The first is the primary.
+    /// Each node with the index of its host. The first is the primary.
     pub nodes: [(NodeId, usize); 3],
 }
 
 /// Replies that are the same on all hosts are computed once: real agents have processors of their
 /// own.
 struct Shared {
+    /// The leader records of all clusters.
     keys: Polled<VersionedRecord>,
     routes: Polled<RouteState>,
-    routes_to_come: AtomicUsize,
+    /// The number of `SetRoute` calls that all hosts together still expect.
+    routes_missing: AtomicUsize,
+    /// The path of the file [`TOLD`].
     told: PathBuf,
 }
 
-struct Simulated {
+struct SimulatedAgent {
     shared: Arc<Shared>,
     nodes: Vec<NodeId>,
     members_of_etcd: Mutex<Vec<String>>,
-    /// The name in each version of a plan that was sent.
+    /// The node's name, by node and version of its plan. Later polls send only the version.
     names: Mutex<HashMap<(NodeId, u64), String>>,
 }
 
@@ -62,6 +67,7 @@ fn position(bytes: u64) -> Option<WalPosition> {
     Some(WalPosition::from_bytes("7723647405424201183/1", format!("0/{bytes:X}"), bytes))
 }
 
+/// Returns the fixed measurement of every node, on a host with plenty of resources.
 pub fn measured() -> NodeMeasurement {
     let host = HostResources {
         cpus: 64,
@@ -80,6 +86,7 @@ pub fn measured() -> NodeMeasurement {
     }
 }
 
+/// Returns a healthy observation. The node whose name ends in `-1` is the primary.
 fn observed(name: &str) -> NodeObservation {
     let now = SystemClock.now();
     let is_primary = name.ends_with("-1");
@@ -95,7 +102,8 @@ fn observed(name: &str) -> NodeObservation {
     }
 }
 
-impl Simulated {
+impl SimulatedAgent {
+    /// Returns `None` if the plan of one of the polled versions was never sent.
     fn poll_nodes(&self, verb: PollNodes) -> Result<Option<Vec<NodeObservation>>> {
         let mut names = self.names.lock().map_err(Error::internal)?;
         names.extend(
@@ -106,7 +114,7 @@ impl Simulated {
 }
 
 #[async_trait::async_trait]
-impl VerbHandler for Simulated {
+impl VerbHandler for SimulatedAgent {
     async fn perform(&self, call: IncomingCall, _: Progress, _: CallStreams) -> Result<String> {
         let mut members = self.members_of_etcd.lock().map_err(Error::internal)?;
         let Shared { keys, routes, .. } = &*self.shared;
@@ -175,7 +183,7 @@ impl VerbHandler for Simulated {
                 Ok("{}".into())
             }
             "SetRoute" => {
-                if self.shared.routes_to_come.fetch_sub(1, Ordering::Relaxed) == 1 {
+                if self.shared.routes_missing.fetch_sub(1, Ordering::Relaxed) == 1 {
                     std::fs::write(&self.shared.told, "")?;
                 }
                 to_string(&RouteStatus::default())
@@ -188,7 +196,8 @@ impl VerbHandler for Simulated {
     }
 }
 
-/// Each host on a socket of its name, until the input ends.
+/// Serves one agent for each host, on the sockets `h0`, `h1` and so on in `dir`, until standard
+/// input ends.
 pub async fn serve(dir: &Path) -> Result<()> {
     let all: Vec<Placed> =
         serde_json::from_slice(&std::fs::read(dir.join(PLACED))?).map_err(Error::internal)?;
@@ -214,7 +223,7 @@ pub async fn serve(dir: &Path) -> Result<()> {
     let shared = Arc::new(Shared {
         keys: Polled::from_leaders(all.iter().map(record).collect()),
         routes: Polled::from_routes(all.iter().map(route).collect()),
-        routes_to_come: (hosts * all.len()).into(),
+        routes_missing: (hosts * all.len()).into(),
         told: dir.join(TOLD),
     });
     for host in 0..hosts {
@@ -224,7 +233,7 @@ pub async fn serve(dir: &Path) -> Result<()> {
             .filter(|(_, on)| *on == host)
             .map(|(node, _)| node.clone())
             .collect();
-        let agent = Arc::new(Simulated {
+        let agent = Arc::new(SimulatedAgent {
             shared: shared.clone(),
             nodes,
             members_of_etcd: Mutex::default(),

@@ -34,8 +34,8 @@ use std::{
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// What clients ask, in turn, twenty times a second. `N` is a cluster.
-const ASKED: [&str; 8] = [
+/// The paths that clients request in turn, twenty a second. `N` stands for a cluster's name.
+const REQUEST_PATHS: [&str; 8] = [
     "/clusters?limit=50",
     "/clusters/N",
     "/clusters/N/nodes",
@@ -46,6 +46,7 @@ const ASKED: [&str; 8] = [
     "/coordination",
 ];
 
+/// Reaches each simulated agent by the socket with its host's name in this directory.
 struct Sockets(PathBuf);
 
 impl HostNetwork for Sockets {
@@ -95,7 +96,7 @@ fn address(n: usize) -> SocketAddress {
     SocketAddress { host: format!("127.64.{}.{}", n / 250, n % 250 + 1), port: 5432 }
 }
 
-/// As they are after they were created one by one, and have run for an hour.
+/// Stores `count` clusters in the state that they would have after running for an hour.
 async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Placed>> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let password = Secret::new("x".repeat(28));
@@ -167,6 +168,7 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
             hosts[..3].iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     })
     .await?;
+    // Fill the metrics with an hour of samples, five seconds apart.
     let began = app.now().plus_seconds(-3600);
     let measured = agents::measured();
     for at in (0..3600)
@@ -179,16 +181,18 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
             .flat_map(|placed| &placed.nodes)
             .for_each(|(node, _)| app.metrics.record(node.clone(), sample.clone()));
     }
+    // The averages count as stored, up to the start of the last complete period of five minutes.
     app.metrics.mark_stored(app.now().micros() / 300_000_000 * 300 - 300);
     Ok(all)
 }
 
-fn own(file: &str) -> String {
+fn read_proc_self(file: &str) -> String {
     std::fs::read_to_string(Path::new("/proc/self").join(file)).expect("Linux")
 }
 
+/// Returns the CPU time of this process: `utime` plus `stime`, which count 100 ticks a second.
 fn processor_seconds() -> f64 {
-    let stat = own("stat");
+    let stat = read_proc_self("stat");
     stat.rsplit(") ")
         .next()
         .into_iter()
@@ -199,15 +203,16 @@ fn processor_seconds() -> f64 {
 }
 
 fn peak_mib() -> f64 {
-    own("status")
+    read_proc_self("status")
         .lines()
         .find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok())
         .unwrap_or(f64::NAN)
         / 1024.0
 }
 
-/// Milliseconds by path. A request is sent on time even if earlier ones are still under way.
-async fn ask(
+/// Sends requests for `seconds`, and returns their latencies in milliseconds by path. A request is
+/// sent on time even if earlier ones are still under way.
+async fn send_requests(
     url: &str,
     token: &str,
     clusters: usize,
@@ -215,16 +220,17 @@ async fn ask(
 ) -> BTreeMap<&'static str, Vec<f64>> {
     let http = reqwest::Client::builder().user_agent("many_clusters").build().unwrap();
     let mut tick = tokio::time::interval(Duration::from_millis(50));
-    let mut asked = vec![];
-    for (n, path) in ASKED.into_iter().cycle().take(20 * seconds as usize).enumerate() {
+    let mut in_flight = vec![];
+    for (n, path) in REQUEST_PATHS.into_iter().cycle().take(20 * seconds as usize).enumerate() {
         let due = tick.tick().await;
+        // Multiplying by a prime scatters the requests over the clusters.
         let request = http
             .get(format!(
                 "{url}/api/v1{}",
                 path.replace('N', &format!("shop-{}", n * 7919 % clusters))
             ))
             .bearer_auth(token);
-        asked.push(tokio::spawn(async move {
+        in_flight.push(tokio::spawn(async move {
             request
                 .send()
                 .await
@@ -237,7 +243,7 @@ async fn ask(
         }));
     }
     let mut took = BTreeMap::<_, Vec<_>>::new();
-    for answer in asked {
+    for answer in in_flight {
         let (path, ms) = answer.await.expect("an answer");
         took.entry(path).or_default().push(ms);
     }
@@ -249,7 +255,8 @@ fn quantile(mut all: Vec<f64>, share: f64) -> f64 {
     all[((all.len() - 1) as f64 * share).round() as usize]
 }
 
-/// Of the node that was probed longest ago, in seconds. `None` unless all are ready.
+/// Returns the age in seconds of the oldest probe, among the nodes of every twentieth cluster. It
+/// is `None` unless all these nodes are ready.
 fn oldest_probe(app: &App, all: &[Placed]) -> Option<f64> {
     let age = |node| {
         Some(app.observed(node))
@@ -279,8 +286,8 @@ async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
     .await
 }
 
-/// Sends requests for so many seconds, and prints the figures. Returns whether the goals that
-/// decide are met.
+/// Sends requests for `seconds`, and prints the figures. Returns whether the goals for probes,
+/// memory and alerts are met.
 async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64) -> Result<bool> {
     let before = processor_seconds();
     let mut oldest = 0.0_f64;
@@ -290,7 +297,7 @@ async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64
             sleep(Duration::from_secs(1)).await;
         }
     };
-    let (took, ()) = tokio::join!(ask(url, token, all.len(), seconds), watch);
+    let (took, ()) = tokio::join!(send_requests(url, token, all.len(), seconds), watch);
     let cores = (processor_seconds() - before) / seconds as f64;
     for (path, ms) in &took {
         println!(
@@ -311,9 +318,12 @@ async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64
         println!("{what:<24} {is:7.2} (at most {most}){}", if is <= most { "" } else { " MISSED" })
     });
     alerts.iter().take(3).for_each(|alert| println!("{}", alert.condition.sentence));
+    // The first two goals depend too much on the machine, so they are only printed.
     Ok(goals[2..].iter().all(|(_, is, most)| is <= most))
 }
 
+/// Starts the agents and the control plane, and measures twice: right after the start, and at rest.
+/// Returns whether both measurements met the goals.
 async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
     let temporary = tempfile::tempdir()?;
     let dir = temporary.path();

@@ -11,13 +11,16 @@ use utoipa::openapi::{RefOr, Schema, schema::ArrayItems};
 
 #[derive(Clone, Copy)]
 enum FieldConstraint {
+    /// A regular expression that the text must match.
     Form(&'static str),
+    /// The least and the greatest number of characters.
     Length(usize, usize),
     Range(isize, isize),
 }
 
 const DAYS: FieldConstraint = Range(1, 36_500);
 const PATH: FieldConstraint = Length(1, 1024);
+/// Visible ASCII characters, without spaces.
 const WORD: FieldConstraint = Form("^[!-~]+$");
 
 /// Schema, field and limit. For a list, the limit applies to its items.
@@ -79,6 +82,7 @@ pub fn of_parameter(name: &str) -> Option<&'static str> {
     })
 }
 
+/// Adds the limits of [`ROWS`] to the schemas. A row whose schema or field is missing is skipped.
 pub fn apply(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
     for (schema, field, bound) in ROWS {
         let Some(RefOr::T(Schema::Object(request))) = schemas.get_mut(schema) else { continue };

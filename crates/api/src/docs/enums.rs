@@ -1,4 +1,6 @@
-//! Fields that hold one of a fixed set of words: enums in the document.
+//! Lists the allowed values of string fields as enums in the OpenAPI document. Nothing here
+//! enforces them, so the literal lists must be kept in step with the code that reads or writes each
+//! field.
 
 use mainstay_control::plan::monitoring::doctor::checks::CHECKS;
 use mainstay_model::{
@@ -118,6 +120,7 @@ fn words<T: Serialize>(all: impl IntoIterator<Item = T>) -> Words {
     all.into_iter().map(|word| json!(word)).collect()
 }
 
+/// Adds the words of [`rows`] to the schemas. A row whose schema or field is missing is skipped.
 pub fn apply(schemas: &mut BTreeMap<String, RefOr<Schema>>) {
     for (schema, field, words) in rows() {
         let Some(RefOr::T(Schema::Object(object))) = schemas.get_mut(schema) else { continue };

@@ -8,7 +8,8 @@ use mainstay_model::objects::{
 /// A name, a help text and a value. A value that is unknown gets no series.
 type Figure = (&'static str, &'static str, Option<u64>);
 
-/// `objects` is `None` if the last reading failed or is too old.
+/// Adds the series of one cluster's topics, queues or indices. `objects` is `None` if the last
+/// reading failed or is too old.
 pub(super) fn add_objects(
     objects: Option<&ClusterObjects>,
     labels: &Labels,
@@ -18,6 +19,7 @@ pub(super) fn add_objects(
     let help = "Whether the topics, queues or indices were read recently and without a failure";
     families.set("objects_read_successful", help, labels, f64::from(is_complete));
     let Some(objects) = objects else { return };
+    // Adds one series for each known figure, with `names` as further labels.
     let mut add = |names: &[(&'static str, &str)], figures: &[Figure]| {
         let mut labels = labels.clone();
         labels.extend(names.iter().map(|(label, name)| (*label, name.to_string())));

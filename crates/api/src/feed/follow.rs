@@ -1,4 +1,7 @@
 //! The task behind the event stream: it watches for changed objects and renders them.
+//!
+//! A change note is a row that the store writes when an object changes. It names the object, and
+//! has a sequence number.
 
 use crate::{
     feed::{EventFeed, objects},
@@ -19,6 +22,7 @@ const LINGER: Duration = Duration::from_secs(60);
 /// Number of change notes read at once.
 const BATCH: i64 = 500;
 
+/// The objects to send again, each as its type, its ID and the ID of its project.
 type Dirty = BTreeSet<(String, String, String)>;
 
 pub(crate) async fn run(shared: ApiState) {
@@ -55,9 +59,11 @@ async fn listen(shared: &ApiState) {
                 Err(_) => break,
             }
         }
+        // The progress of an active operation can change without a notification, so all are sent.
         if let Ok(running) = shared.app.runner.list(objects::active(), None, 500).await {
             changed_operations.extend(running.items.into_iter().map(|v| v.id));
         }
+        // A probe or an alert has changed these clusters.
         while let Ok((cluster, project)) = observed.try_recv() {
             dirty.insert(("cluster".into(), cluster.to_string(), project.to_string()));
         }
@@ -79,7 +85,8 @@ async fn latest_seq(shared: &ApiState) -> Result<i64> {
     changes::head(&mut *shared.app.store.read().await?).await
 }
 
-/// A changed operation is sent immediately, everything else at the next interval.
+/// Waits for the next round. A changed operation ends the wait early, and is added to
+/// `changed_operations`.
 async fn wait(
     operations: &mut tokio::sync::broadcast::Receiver<OperationId>,
     changed_operations: &mut BTreeSet<OperationId>,
@@ -95,6 +102,7 @@ async fn wait(
     }
 }
 
+/// Adds the objects of all change notes after `seq` to `dirty`, and advances `seq`.
 async fn read_changes(shared: &ApiState, seq: &mut i64, dirty: &mut Dirty) -> Result<()> {
     let mut conn = shared.app.store.read().await?;
     if changes::head(&mut conn).await? == *seq {
@@ -108,6 +116,7 @@ async fn read_changes(shared: &ApiState, seq: &mut i64, dirty: &mut Dirty) -> Re
     }
 }
 
+/// Whether no client has been connected for [`LINGER`]. It keeps `idle_since` up to date.
 fn is_idle_too_long(feed: &EventFeed, idle_since: &mut Option<Instant>) -> bool {
     if feed.listeners() > 0 {
         *idle_since = None;

@@ -1,4 +1,5 @@
-//! Objects in the format of their routes.
+//! Loads changed objects, and sends them to the event stream in the format that their own routes
+//! return. A noun is the name of an object type, such as `cluster`.
 
 use crate::{routes, shared::ApiState, views};
 use mainstay_control::{
@@ -15,11 +16,12 @@ use mainstay_operations::OperationFilter;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Operations that may change without a notification.
+/// Returns the filter for active operations, which may change without a notification.
 pub fn active() -> OperationFilter {
     OperationFilter { active_only: true, ..OperationFilter::default() }
 }
 
+/// Sends the current state of an operation. One that cannot be read or has no project is skipped.
 pub(crate) async fn operation(shared: &ApiState, id: &OperationId) {
     let Ok(view) = shared.app.runner.get(id).await else { return };
     let Some(project) = view.project.as_deref().and_then(ProjectId::parse) else { return };
@@ -28,7 +30,8 @@ pub(crate) async fn operation(shared: &ApiState, id: &OperationId) {
     }
 }
 
-/// Sends the current state of an object. If it cannot be read, the next change tries again.
+/// Sends the current state of an object, or its removal if it no longer exists. If it cannot be
+/// read, the next change tries again.
 pub(crate) async fn tell(shared: &ApiState, noun: &str, id: &str, project: &ProjectId) {
     match object(shared, noun, id, project).await {
         Ok(Some(object)) => shared.feed.put(noun, id, project, &object),
@@ -42,7 +45,7 @@ fn to_json(view: impl Serialize) -> Result<Value> {
     serde_json::to_value(view).map_err(Error::internal)
 }
 
-/// All object types of the event stream. `None` for types that are not sent.
+/// Loads an object as JSON. Returns `None` for a type that the event stream does not send.
 async fn object(
     shared: &ApiState,
     noun: &str,

@@ -1,4 +1,4 @@
-//! The handlers for alerts.
+//! The handlers for alerts, and for the thresholds at which they are raised.
 
 use crate::{
     auth::Caller,
@@ -24,6 +24,7 @@ use mainstay_control::requests::{
 use mainstay_model::{Error, Result, alert::Alert, cluster::Cluster, error::sanitize};
 use mainstay_store::alerts::AlertFilter;
 
+/// Returns whether to list open (`true`) or cleared (`false`) alerts, or `None` for both.
 fn parse_state_filter(query: &Query) -> Result<Option<bool>> {
     match query.get("state") {
         None | Some("open") => Ok(Some(true)),

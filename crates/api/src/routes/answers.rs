@@ -84,6 +84,7 @@ pub(crate) struct DryRunPlan<'a> {
 }
 
 impl<'a> DryRunPlan<'a> {
+    /// Starts a plan with the steps of the operation `O`. `summary` is its first sentence.
     pub(crate) fn of<O: Operation>(summary: impl Into<Message>) -> Self {
         DryRunPlan {
             kind: O::KIND,
@@ -100,9 +101,12 @@ impl<'a> DryRunPlan<'a> {
         self.steps.retain(|step| !steps.contains(&step.name));
         self
     }
+    /// Names the object that the operation locks, so that the plan warns if another operation holds
+    /// it.
     pub(crate) fn locking(self, key: &'a str) -> Self {
         DryRunPlan { locks: Some(key), ..self }
     }
+    /// Adds a sentence to the summary.
     pub(crate) fn also(mut self, sentence: impl Into<Message>) -> Self {
         self.summary.push(sentence.into());
         self
@@ -152,6 +156,7 @@ impl<'a> DryRunPlan<'a> {
     }
 }
 
+/// Converts a page that the store has returned.
 pub(crate) fn page<T, U>(
     page: mainstay_store::Page<T>,
     view: impl Fn(T) -> U,
@@ -159,7 +164,8 @@ pub(crate) fn page<T, U>(
     Json(dto::List { items: page.items.into_iter().map(view).collect(), next: page.next })
 }
 
-/// A page of a list that is read completely. The cursor is the key of the last item.
+/// Cuts the requested page out of a complete list. The cursor is the `key` of the last item of the
+/// previous page.
 pub(crate) fn part<T>(
     query: &Query,
     items: Vec<T>,

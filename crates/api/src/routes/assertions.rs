@@ -39,6 +39,7 @@ fn to_requests(requested: Vec<dto::Assertion>) -> Vec<AssertionRequest> {
         .collect()
 }
 
+/// Returns the ETag of a cluster's assertions.
 fn list_tag(requested: &[Assertion]) -> String {
     etag(
         &requested
@@ -112,6 +113,7 @@ fn dry_run_response(cluster: &Cluster, current: &[Assertion], requested: &[Asser
     Ok(Json(crate::views::dry_run_plan("assertions", summary, vec![])).into_response())
 }
 
+/// Runs the given assertions, or else the saved ones, on the cluster's live data. Nothing is saved.
 pub(crate) async fn try_now(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -1,4 +1,4 @@
-//! Clusters that run without Mainstay, which only backs them up.
+//! The handlers for attached clusters: those that run without Mainstay, which only backs them up.
 
 use crate::{
     auth::Caller,
@@ -26,6 +26,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Secret};
 
+/// Attaches a cluster, or changes the settings of one that is attached already.
 pub(crate) async fn attach(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -70,6 +71,7 @@ pub(crate) async fn attach(
     ))
 }
 
+/// Returns the steps with which a user restores the backup of an attached cluster.
 pub(crate) async fn restore_steps(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

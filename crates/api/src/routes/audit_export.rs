@@ -15,6 +15,7 @@ use mainstay_store::{
     audit::{self, AuditFilter, ObjectFilter},
 };
 
+/// Builds the filter from the query parameters. The list of entries uses it too.
 pub(crate) async fn filter(
     shared: &ApiState,
     caller: &Caller,
@@ -44,8 +45,8 @@ pub(crate) async fn filter(
     })
 }
 
-/// Entries have IDs, but users enter names. If there is no such object, the text is compared as it
-/// is.
+/// Resolves the name of a cluster or storage to its ID. Entries have IDs, but users enter names. If
+/// there is no such object, the text is compared as it is.
 async fn object_filter(shared: &ApiState, caller: &Caller, name_or_id: &str) -> ObjectFilter {
     if let Ok(cluster) = clusters::resolve(&shared.app, &caller.project.id, name_or_id).await {
         return ObjectFilter::Cluster(cluster.id);

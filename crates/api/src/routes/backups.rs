@@ -112,6 +112,8 @@ pub(crate) async fn of_cluster(
     list_filtered(&shared, &caller, &query, Some(cluster)).await
 }
 
+/// Converts the request. If it gives no retention, `by_policy` lets the cluster's backup policy
+/// replace the default number of days.
 pub(crate) fn new_backup(body: dto::CreateBackup) -> Result<NewBackup> {
     if body.keep && body.retention_days.is_some() {
         return Err(Error::invalid(
@@ -149,10 +151,12 @@ pub(crate) async fn create(
     let new = new_backup(body)?;
     let retention_days = new.retention_days;
     let is_running = services::clusters::require_running(&cluster).is_ok();
+    // A cold backup reads the nodes while they are stopped. `stop` forecasts that downtime.
     let stop = match is_running && backups::is_cold(&shared.app, &cluster, &new).await? {
         true => Some(cold::expected_stop(&shared.app, &cluster.id).await?),
         false => None,
     };
+    // The user is warned of the downtime, or else of what a backup of running nodes lacks.
     let note = match &stop {
         Some(stop) => Some(stop.sentence.clone()),
         None => services::hosts::engines::backup_note(&shared.app, &cluster.engine)
@@ -311,6 +315,7 @@ pub(crate) async fn verify(
     accepted(&shared, &backups::verify(&shared.app, &caller.actor, &backup).await?, None).await
 }
 
+/// Starts a restore test of the backup.
 pub(crate) async fn drill(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -367,7 +372,8 @@ async fn set_pinned(shared: &ApiState, caller: &Caller, id: &str, pinned: bool) 
     respond_with(shared, backup).await
 }
 
-/// The file name consists of the cluster name and an ID. Nothing in it needs escaping.
+/// Streams the backup as one file. The file name consists of the cluster name and an ID. Nothing in
+/// it needs escaping.
 pub(crate) async fn download(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -383,6 +389,8 @@ pub(crate) async fn download(
     Ok((headers, Stream::from_stream(chunks)).into_response())
 }
 
+/// Returns the commands that restore each copy of the backup without Mainstay. The field `commands`
+/// repeats those of the first copy without an error.
 pub(crate) async fn commands(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -1,4 +1,7 @@
 //! The handlers for builds of engines that Mainstay installs.
+//!
+//! A build is a set of packages that runs one engine, and the channel is the repository that they
+//! come from. The first host runs the control plane.
 
 use crate::{
     auth::Caller,
@@ -29,6 +32,7 @@ use mainstay_model::{
     {Error, ErrorCode},
 };
 
+/// A verification lists at most this many changed files for each host.
 const MAX_DETAILS: usize = 100;
 
 pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer {
@@ -81,6 +85,7 @@ pub(crate) async fn install(
     ))
 }
 
+/// Starts a search of the channel for newer builds. No cluster is changed.
 pub(crate) async fn update(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -144,6 +149,7 @@ async fn find(shared: &ApiState, caller: &Caller, id: &str) -> Answer<BuildPlace
     Ok(placement)
 }
 
+/// Checks on each host whether the build's files have changed since they were installed.
 pub(crate) async fn verify(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -212,6 +218,7 @@ pub(crate) async fn remove(
     ))
 }
 
+/// Stores one part of an uploaded bundle or archive. `id` names the upload, not a build.
 pub(crate) async fn upload(
     State(shared): State<ApiState>,
     Path(id): Path<String>,
@@ -221,6 +228,7 @@ pub(crate) async fn upload(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// Adds the builds in the completed upload `id`.
 pub(crate) async fn import(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

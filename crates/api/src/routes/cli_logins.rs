@@ -55,6 +55,7 @@ pub(crate) async fn poll(
     Ok(Json(dto::CliLoginState { session }).into_response())
 }
 
+/// Shows a signed-in user which client has started the login with this code.
 pub(crate) async fn look(
     State(shared): State<ApiState>,
     Extension(visitor): Extension<Visitor>,
@@ -98,7 +99,7 @@ fn decide(shared: &ApiState, visitor: &Visitor, code: &str, approves: bool) -> A
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Wrong codes count like wrong passwords.
+/// Looks up a login by its code. A wrong code counts against the address like a wrong password.
 fn with_attempt_limit(
     shared: &ApiState,
     visitor: &Visitor,
@@ -113,7 +114,8 @@ fn with_attempt_limit(
     Ok(login)
 }
 
-/// The audit entry leaves out the code, with which a reader of the log could decide first.
+/// Names the login in the audit log by the start of its secret's hash. The entry leaves out the
+/// code, with which a reader of the log could approve or deny the login first.
 fn set_audit_object(visitor: &Visitor, login: &PendingLogin) {
     visitor.on(
         "cli-login",

@@ -58,6 +58,7 @@ use mainstay_model::{
     text::pluralize,
 };
 
+/// Responds with the cluster and its remedies (suggested repairs), redacted for a limited token.
 async fn respond_with(shared: &ApiState, caller: &Caller, cluster: &Cluster) -> Answer {
     let view = clusters::show(&shared.app, cluster).await?;
     let hosts = on_cluster::host(shared).await;
@@ -89,6 +90,7 @@ pub(crate) async fn list(
     Ok(page(cluster_page, |view| views::cluster(view, &host)).into_response())
 }
 
+/// Parses an allow list. One entry of the request may hold several addresses.
 pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>> {
     let lists = list.iter().enumerate().map(|(i, e)| AllowEntry::parse_list(&e.cidr, &e.note, i));
     Ok(lists.collect::<Result<Vec<_>>>()?.concat())
@@ -125,60 +127,7 @@ pub(crate) async fn create(
         storages: body.storages,
     };
     if query.is_true("dry_run") {
-        let (planned, ordered) = create::plan_create(&shared.app, &caller.project, &new).await?;
-        let size =
-            planned.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
-        let replicas = pluralize(planned.replicas, "replica");
-        let replicas = planned
-            .shards
-            .map(|shards| format!("{} with {replicas} each", pluralize(shards, "shard")))
-            .unwrap_or(replicas);
-        let mode = planned.mode.label(engines::needs_quorum(&shared.app, &planned.engine).await?);
-        let summary = format!(
-            "{} {} cluster {}, mode {mode}, {replicas}{size}",
-            planned.engine,
-            plain_version(&planned.version),
-            planned.name
-        );
-        let backups = create::plan_backups(&shared.app, &caller.project, &planned, &new).await?;
-        let recommended = create::recommended_settings(&shared.app, &planned, &new).await?;
-        let unit_warnings =
-            settings::assumed_units(&shared.app, &planned.engine, &new.settings).await?;
-        let dry_run = match ordered {
-            Some(ordered) => DryRunPlan::of::<OnMachines<create_cluster::CreateCluster>>(summary)
-                .also(ordered.sentence),
-            None if shared.app.agent.is_single_host() => {
-                DryRunPlan::of::<create_cluster::CreateCluster>(summary)
-            }
-            None => DryRunPlan::of::<create_cluster::CreateCluster>(summary).also(format!(
-                "hosts of the nodes: {}",
-                create::choose_hosts(&shared.app, &caller.project, &planned, &new)
-                    .await?
-                    .names
-                    .join(", ")
-            )),
-        };
-        let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
-        let dry_run = backups
-            .into_iter()
-            .chain(new.require_tls.then(|| "clients must use TLS".into()))
-            .fold(dry_run, DryRunPlan::also);
-        let window = maintenance_window::for_new_cluster(
-            &shared.app,
-            &planned.engine,
-            &new.maintenance_window,
-        )
-        .await?;
-        let dry_run =
-            window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
-        let sentence = |setting: mainstay_model::engine::RecommendedSetting| {
-            format!("{}={}: {}", setting.name, setting.value, setting.reason)
-        };
-        return recommended
-            .into_iter()
-            .fold(dry_run, |dry_run, setting| dry_run.also(sentence(setting)))
-            .planned(&shared)
-            .await;
+        return plan_creation(&shared, &caller, &new).await;
     }
     let requested_settings = new.settings.clone();
     let (cluster, operation) =
@@ -197,6 +146,64 @@ pub(crate) async fn create(
             .into_iter()
             .chain(experimental),
     ))
+}
+
+/// Answers the dry run of a creation with the hosts, backups and settings that the cluster gets.
+async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> Answer {
+    let (planned, ordered) = create::plan_create(&shared.app, &caller.project, new).await?;
+    let size =
+        planned.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
+    let replicas = pluralize(planned.replicas, "replica");
+    let replicas = planned
+        .shards
+        .map(|shards| format!("{} with {replicas} each", pluralize(shards, "shard")))
+        .unwrap_or(replicas);
+    let mode = planned.mode.label(engines::needs_quorum(&shared.app, &planned.engine).await?);
+    let summary = format!(
+        "{} {} cluster {}, mode {mode}, {replicas}{size}",
+        planned.engine,
+        plain_version(&planned.version),
+        planned.name
+    );
+    let backups = create::plan_backups(&shared.app, &caller.project, &planned, new).await?;
+    let recommended = create::recommended_settings(&shared.app, &planned, new).await?;
+    let unit_warnings =
+        settings::assumed_units(&shared.app, &planned.engine, &new.settings).await?;
+    let dry_run = match ordered {
+        Some(ordered) => DryRunPlan::of::<OnMachines<create_cluster::CreateCluster>>(summary)
+            .also(ordered.sentence),
+        None if shared.app.agent.is_single_host() => {
+            DryRunPlan::of::<create_cluster::CreateCluster>(summary)
+        }
+        None => DryRunPlan::of::<create_cluster::CreateCluster>(summary).also(format!(
+            "hosts of the nodes: {}",
+            create::choose_hosts(&shared.app, &caller.project, &planned, new)
+                .await?
+                .names
+                .join(", ")
+        )),
+    };
+    let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
+    let dry_run = backups
+        .into_iter()
+        .chain(new.require_tls.then(|| "clients must use TLS".into()))
+        .fold(dry_run, DryRunPlan::also);
+    let window = maintenance_window::for_new_cluster(
+        &shared.app,
+        &planned.engine,
+        &new.maintenance_window,
+    )
+    .await?;
+    let dry_run =
+        window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
+    let sentence = |setting: mainstay_model::engine::RecommendedSetting| {
+        format!("{}={}: {}", setting.name, setting.value, setting.reason)
+    };
+    recommended
+        .into_iter()
+        .fold(dry_run, |dry_run, setting| dry_run.also(sentence(setting)))
+        .planned(shared)
+        .await
 }
 
 pub(crate) async fn show(
@@ -272,6 +279,7 @@ pub(crate) async fn patch(
     respond_with(&shared, &caller, &changed.await?).await
 }
 
+/// Deletes a cluster. With `body.now`, it instead purges a cluster that is in the recycle bin.
 pub(crate) async fn delete(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -322,6 +330,8 @@ pub(crate) async fn delete(
     ))
 }
 
+/// Warns about the final backup, the groups that lose a member, and the rented machines that stay.
+/// `machines` is `None` unless the request asks to destroy them.
 async fn deletion_warnings(
     shared: &ApiState,
     cluster: &Cluster,
@@ -352,6 +362,8 @@ async fn deletion_warnings(
         .collect())
 }
 
+/// Answers the dry run of a deletion. An attached cluster, which Mainstay only backs up, gets a
+/// shorter plan.
 async fn plan_deletion(
     shared: &ApiState,
     cluster: &Cluster,
@@ -531,11 +543,14 @@ pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
     .await
 }
 
+/// Rebuilds replicas from the primary. With `body.rewind`, a fenced former primary copies only what
+/// differs.
 pub(crate) async fn resync(on: OnCluster, Body(body): Body<dto::Resync>) -> Answer {
     let app = &on.shared.app;
     let cluster = on.cluster().await?;
     require_running(&cluster)?;
     let topology = super::nodes::topology(&on.shared, &cluster).await?;
+    // This only checks that each named node exists and may be rebuilt.
     for node in &body.nodes {
         super::nodes::replica(&topology, node)?;
     }

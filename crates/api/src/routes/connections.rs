@@ -78,6 +78,7 @@ pub(crate) async fn set_tls(on: OnCluster, Body(body): Body<dto::SetTls>) -> Ans
     }
     let view = tls::show(&shared.app, &cluster).await?;
     let clients = view.plain_text_clients;
+    // `left_out` has a sentence for each host whose clients are unknown.
     let is_complete = view.left_out.is_empty();
     let mut dry_run = dry_run(format!(
         "every endpoint of {} will refuse clients without TLS; their open connections will be closed",
@@ -97,6 +98,7 @@ pub(crate) async fn set_tls(on: OnCluster, Body(body): Body<dto::SetTls>) -> Ans
         .await
 }
 
+/// Returns warnings that name the clients that will be refused once TLS is required.
 fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<Message> {
     let sentence = |client: &PlainTextClient| match client.last_at.filter(|_| client.open == 0) {
         Some(at) => format!(

@@ -1,4 +1,7 @@
 //! The handlers for copies of clusters for tests.
+//!
+//! A limited token has a `copy_scope`: it can only create, read and delete its own copies of one
+//! cluster. A script masks the sensitive data of such copies.
 
 use crate::{
     auth::Caller,
@@ -41,6 +44,8 @@ use mainstay_model::{
     cluster_copy::{CopyScope, parse_lifetime},
 };
 
+/// Creates a copy of the cluster. If the same request has created it before, the copy keeps its
+/// data and only its expiry is extended.
 pub(crate) async fn copy(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -79,6 +84,7 @@ pub(crate) async fn copy(
     Ok(warned(answer, repeated))
 }
 
+/// Converts the request, and applies the limits of a limited token.
 fn new_copy(caller: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
     let dto::CopyCluster {
         name,
@@ -90,6 +96,7 @@ fn new_copy(caller: &Caller, body: dto::CopyCluster) -> Result<NewCopy> {
         plan,
         expires,
     } = body;
+    // `None`: the request gives no expiry. `Some(None)`: it asks for a copy that never expires.
     let lifetime = expires.as_deref().map(parse_lifetime).transpose()?;
     let new = NewCopy {
         name,
@@ -209,7 +216,8 @@ pub(super) async fn delete_own(
     accepted_for(shared, &caller.actor, &operation, None).await
 }
 
-/// A limited token gets no password before the script has run.
+/// Fails while the copy is being created, or if it was deleted, so that a limited token gets no
+/// password before the script has run.
 pub(super) fn check_masked(copy: &Cluster) -> Result<()> {
     if copy.phase == Some(ClusterStatus::Creating) {
         return Err(Error::conflict(
@@ -220,6 +228,7 @@ pub(super) fn check_masked(copy: &Cluster) -> Result<()> {
     require_not_deleted(copy)
 }
 
+/// Replaces the data of a copy with newer data of its source.
 pub(crate) async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
     let cluster = on.cluster().await?;

@@ -23,6 +23,7 @@ use mainstay_control::{
 };
 use mainstay_model::{amount::approximate_size, error::sanitize};
 
+/// The cluster and the name of the database or slot in the path.
 type Named = Path<(String, String)>;
 
 pub(crate) async fn list(
@@ -49,6 +50,7 @@ pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDatabase>)
             sanitize(&body.name),
             cluster.name
         ));
+        // One operation both creates and deletes databases. The steps of a deletion are left out.
         return dry_run
             .without(&["back_up", "delete"])
             .locking(cluster.id.as_str())

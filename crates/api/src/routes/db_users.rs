@@ -22,6 +22,7 @@ use mainstay_control::{
 };
 use mainstay_model::{amount::format_duration, cluster::Cluster, db_user::DbUser, error::sanitize};
 
+/// The cluster and the name of the user in the path.
 type Named = Path<(String, String)>;
 
 pub(crate) async fn list(
@@ -98,6 +99,7 @@ pub(crate) async fn set(
     .await
 }
 
+/// Gives the user a new password. With `overlap_seconds`, the old one keeps working for that long.
 /// The body may be `null`, as for every route without one.
 pub(crate) async fn rotate(
     on: OnCluster,
@@ -109,6 +111,8 @@ pub(crate) async fn rotate(
     };
     let cluster = on.cluster().await?;
     let state = db_users::plan_overlap(&on.shared.app, &cluster, &name, seconds).await?;
+    // Some engines allow one password for each login, so rotations alternate between two logins.
+    // `user.login` is set while the second one is current.
     let notes = Vec::from_iter(state.overlap.as_ref().and_then(|overlap| overlap.second_login.as_ref()).map(|second| {
         let next = if state.user.login.is_some() { &state.user.name } else { second };
         let current = sanitize(state.user.login_name());
@@ -120,6 +124,7 @@ pub(crate) async fn rotate(
     submit_or_plan(&on, &cluster, (state, notes), None).await
 }
 
+/// Ends the overlap of a rotation early, so that the old password stops working.
 pub(crate) async fn end_overlap(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::EndOverlap, None).await
 }
@@ -151,6 +156,8 @@ async fn change(on: &OnCluster, name: &str, change: Change, confirm: Option<&str
     .await
 }
 
+/// Starts the operation that changes the user, or describes it for a dry run. `notes` are warnings
+/// for the dry run only.
 async fn submit_or_plan(
     on: &OnCluster,
     cluster: &Cluster,

@@ -31,7 +31,7 @@ fn use_view(disk_use: DiskUse) -> dto::DiskUse {
     }
 }
 
-fn view(usage: DiskUsage, tenant: ProjectOnDisk, uses: Option<Vec<DiskUse>>) -> dto::Disk {
+fn view(usage: DiskUsage, project_on_disk: ProjectOnDisk, uses: Option<Vec<DiskUse>>) -> dto::Disk {
     dto::Disk {
         path: usage.disk.path.display().to_string(),
         total_bytes: usage.disk.total_bytes,
@@ -39,8 +39,8 @@ fn view(usage: DiskUsage, tenant: ProjectOnDisk, uses: Option<Vec<DiskUse>>) -> 
         used_percent: used_percent(&usage.disk),
         days_to_full: usage.days_to_full,
         reserve_bytes: usage.disk.reserve_bytes,
-        clusters: tenant.clusters.into_iter().map(|(_, name)| name).collect(),
-        storages: tenant.storages,
+        clusters: project_on_disk.clusters.into_iter().map(|(_, name)| name).collect(),
+        storages: project_on_disk.storages,
         uses: uses.map(|uses| uses.into_iter().map(use_view).collect()),
     }
 }
@@ -51,13 +51,14 @@ pub(crate) async fn list(
     query: Query,
 ) -> Answer {
     let mut items: Vec<dto::Disk> = vec![];
-    for (usage, tenant) in disks::of_project(&shared.app, &caller.project.id).await? {
-        let uses = disk_use::on_disk(&shared.app, &usage.disk, &tenant).await?;
-        items.push(view(usage, tenant, uses));
+    for (usage, project_on_disk) in disks::of_project(&shared.app, &caller.project.id).await? {
+        let uses = disk_use::on_disk(&shared.app, &usage.disk, &project_on_disk).await?;
+        items.push(view(usage, project_on_disk, uses));
     }
     Ok(part(&query, items, |d| &d.path)?.into_response())
 }
 
+/// Releases the disk space that Mainstay reserves for the case that a disk is full.
 pub(crate) async fn release(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -67,6 +68,7 @@ pub(crate) async fn release(
         .into_response())
 }
 
+/// Frees disk space that a cluster uses, and returns how many bytes that was.
 pub(crate) async fn free(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

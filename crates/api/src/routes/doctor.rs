@@ -19,6 +19,7 @@ pub(crate) async fn show(
     Extension(caller): Extension<Caller>,
     query: Query,
 ) -> Answer {
+    // The guard has resolved `?project` to the caller's project. Without it, all are checked.
     let project = query.get("project").map(|_| &caller.project.id);
     let findings = doctor::examine(&shared.app, &caller.actor, project).await?;
     let report = dto::DoctorReport {
@@ -49,6 +50,7 @@ pub(crate) async fn reopen(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// Finds the check `code` and the object `name` that a finding is about, and sets the audit object.
 async fn resolve_target(
     shared: &ApiState,
     caller: &Caller,

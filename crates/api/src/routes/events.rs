@@ -25,11 +25,13 @@ const MAX_LISTENERS: usize = 1_000;
 
 struct Listener {
     shared: ApiState,
+    /// The events that are sent before any live one: `hello`, and `reset` or the missed events.
     ready: VecDeque<Event>,
     live: Receiver<FeedEvent>,
     heartbeat: Interval,
 }
 
+/// Streams the changes in the caller's project as server-sent events, until the server stops.
 pub(crate) async fn follow(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

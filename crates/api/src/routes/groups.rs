@@ -1,4 +1,6 @@
-//! The handlers for groups and their backups.
+//! The handlers for groups and their backups. A group is a set of clusters that are backed up
+//! together at one consistent point in time. A group backup (`whole`) has one backup of each
+//! member.
 
 use crate::{
     auth::Caller,
@@ -49,6 +51,7 @@ pub(crate) async fn create(
     Ok((StatusCode::CREATED, with_etag(&tag, Json(views::group(group)))).into_response())
 }
 
+/// Finds a group by ID or name, and sets it as the object for the audit log.
 pub(crate) async fn get(shared: &ApiState, caller: &Caller, id: &str) -> Result<Group> {
     let group = groups::resolve(&shared.app, &caller.project.id, id).await?;
     caller.on("group", group.id.as_str(), group.name.as_str());
@@ -178,6 +181,8 @@ pub(crate) async fn show_backup(
     Ok(Json(views::group_backup(find_group_backup(&shared, &caller, &id).await?)).into_response())
 }
 
+/// Restores all parts of a group backup, either to new clusters or in place. Replacing the members'
+/// data requires the role admin and a confirmation.
 pub(crate) async fn restore(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -30,6 +30,7 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 
+/// Converts the SSH login of a request, with its optional key or password.
 pub(super) fn access(
     dto::SshAccess { login, fingerprint, ssh_key, password }: dto::SshAccess,
 ) -> Result<Access> {
@@ -45,6 +46,7 @@ pub(super) fn access(
     })
 }
 
+/// Adds a host: either an existing machine that `ssh` reaches, or a new one that is rented for it.
 pub(crate) async fn add(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -114,6 +116,7 @@ pub(crate) async fn add(
     accepted(&shared, &operation, Some(("host", host.host.as_str()))).await
 }
 
+/// Builds the plan for adding a host. `summary` must have at least one sentence.
 fn dry_run_plan<'a>(state: &add_host::State, summary: &[String]) -> DryRunPlan<'a> {
     let skipped_steps = AddHost.skipped_steps(state);
     summary[1..]
@@ -158,6 +161,7 @@ pub(crate) async fn upgrade(
     ))
 }
 
+/// Returns the public SSH key with which Mainstay logs in to hosts.
 pub(crate) async fn key(State(shared): State<ApiState>) -> Answer {
     Ok(Json(dto::SshKey { public_key: ssh::public_key(&shared.app).await?.line }).into_response())
 }

@@ -25,6 +25,8 @@ use mainstay_model::{
     provider::Machine,
 };
 
+/// Converts a host. The actor sees only the nodes of accessible projects, and the SSH login only as
+/// an administrator. `host.member` is `None` for the first host, which runs the control plane.
 fn view(host_view: HostView, actor: &Actor) -> dto::Host {
     let HostView {
         host,
@@ -139,6 +141,7 @@ pub(crate) async fn show(
     .into_response())
 }
 
+/// Creates a token with which a new host can join.
 pub(crate) async fn token(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -203,6 +206,8 @@ pub(crate) async fn replace_gateway(
     Ok(Json(view(hosts::show(&shared.app, host).await?, &caller.actor)).into_response())
 }
 
+/// Replaces a host by the host `body.with`. If the old host answers, its nodes move and it stays.
+/// Otherwise it is removed, and its nodes are rebuilt on the new host where possible.
 pub(crate) async fn replace(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -256,6 +261,7 @@ pub(crate) async fn replace(
     Ok(warned(Json(replacement).into_response(), cost_warning))
 }
 
+/// Splits the results by cluster into the moves that have started and the refusals.
 async fn drain_view(
     shared: &ApiState,
     results: Vec<(Cluster, Result<OperationId>)>,
@@ -275,6 +281,8 @@ async fn drain_view(
     Ok(dto::HostDrain { moves, refused, refused_messages })
 }
 
+/// Removes a host. With `body.destroy`, its rented machine is destroyed too. Otherwise the response
+/// warns that the machine still costs money.
 pub(crate) async fn remove(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

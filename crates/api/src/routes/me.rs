@@ -57,7 +57,8 @@ pub(crate) async fn view(shared: &ApiState, actor: &Actor, peer: IpAddr) -> Resu
     })
 }
 
-/// A user who has accepted a link, and has no rights before signing in with a second factor.
+/// Describes a user who has accepted a link, and has no rights before signing in with a second
+/// factor.
 pub(super) fn without_session(shared: &ApiState, user: User, peer: IpAddr) -> dto::Me {
     dto::Me {
         kind: "user".into(),
@@ -94,11 +95,13 @@ pub(crate) async fn show(
     Ok(Json(view(&shared, visitor.known()?, visitor.peer).await?).into_response())
 }
 
+/// Sets the current user as the object for the audit log.
 pub(super) fn on(visitor: &Visitor, person: &SignedInUser) {
     visitor.on("user", person.user_id().as_str(), &person.user.name);
 }
 
-/// Password attempts are limited as for signing in.
+/// Runs `work`, which checks a password or code, under the same limit per address as signing in.
+/// Only a failed authentication counts as an attempt.
 pub(super) async fn counting<T>(
     shared: &ApiState,
     visitor: &Visitor,
@@ -137,6 +140,7 @@ pub(crate) async fn patch(
     };
     let user = counting(&shared, &visitor, people::set_profile(&shared.app, person.user_id(), new))
         .await?;
+    // The actor was loaded before the change, so the response needs the changed user in it.
     let mut actor = visitor.known()?.clone();
     if let Some(person) = &mut actor.signed_in {
         person.user = user;
@@ -158,6 +162,7 @@ pub(crate) async fn password(
         &body.current,
         &body.new,
     );
+    // In this request, the field with the old password is called `current`.
     let ended = counting(&shared, &visitor, set).await.map_err(|e| match e.0.field.as_deref() {
         Some("password") => e.0.with_field("current").into(),
         _ => e,

@@ -36,7 +36,9 @@ fn view(member: Member) -> dto::Member {
     }
 }
 
-/// The members who were added by hand, and then those who are members only through a group.
+/// The members who were added by hand, and then those who are members only through a group. Such a
+/// group belongs to the identity provider of single sign-on. A user who is a member in both ways
+/// has the higher role.
 async fn all_members(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
     let mut members: Vec<dto::Member> =
         people::list_members(app, project).await?.into_iter().map(view).collect();
@@ -108,6 +110,7 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// Returns `None` for a link without an e-mail address or a role, which is not an invitation.
 fn invitation_view(link: OneTimeLink) -> Option<dto::Invitation> {
     let email = link.email?;
     let role = link.role?;

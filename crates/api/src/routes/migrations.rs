@@ -1,4 +1,6 @@
-//! Migrations. A migration starts only with the hash of the checks that the caller confirmed.
+//! The handlers for migrations, which copy an outside database or an uploaded dump into a cluster.
+//! `check` returns its findings with a hash, and `start` requires that hash as `If-Match`. So a
+//! migration starts only with the checks that the caller has confirmed.
 
 use crate::{
     auth::Caller,
@@ -97,6 +99,7 @@ pub(crate) async fn start(
     let request = to_request(body);
     if query.is_true("dry_run") {
         let checked = migrations::check(&shared.app, &caller.project.id, &request).await?;
+        // The plan leaves out the steps of the other methods. Without a method, a dump is loaded.
         let unneeded: &[&str] = match checked.method {
             Some(MigrationMethod::Live) => &["copy", "drop_dump"],
             Some(MigrationMethod::Once) => &["follow", WAIT, "clean_source", "drop_dump"],
@@ -132,6 +135,7 @@ pub(crate) async fn start(
     accepted(&shared, &operation, None).await
 }
 
+/// Ends a live migration: the source becomes read-only, and the cluster takes over.
 pub(crate) async fn cut_over(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -141,6 +145,7 @@ pub(crate) async fn cut_over(
     accepted(&shared, &migrations::cut_over(&shared.app, &cluster).await?, None).await
 }
 
+/// Stores one part of a dump, at its offset in the file.
 pub(crate) async fn upload(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

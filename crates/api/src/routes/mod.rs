@@ -76,6 +76,9 @@ use crate::{
 use axum::Router;
 use mainstay_api_types::{self as dto, routes::parameters::*};
 
+// Defines `NOUNS` and `handlers` from the table of routes, whose rows `with_routes!` passes to it.
+// The syntax of a row is described in `routes/table.rs` of `api-types`. A noun is an object type
+// with its routes. `$kind` and each `$option` are builder methods of `Endpoint`.
 macro_rules! nouns {
     ($($tag:literal in $module:ident {$(
         $name:ident($($parameter:ident),*) $(with $body:ident)? -> $kind:ident $(<$reply:ident>)? $(($result:ident))?:

@@ -44,9 +44,10 @@ pub(crate) async fn show(
     .await?;
     let mut lines: Vec<String> =
         log_page.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
-    if LOG_FILTERS.iter().all(|(name, _)| query.get(name).is_none())
-        && query.get("cursor").is_none()
-    {
+    let is_unfiltered = LOG_FILTERS.iter().all(|(name, _)| query.get(name).is_none())
+        && query.get("cursor").is_none();
+    if is_unfiltered {
+        // The limit has counted entries, which can have several lines. Only the last lines stay.
         lines.drain(..lines.len().saturating_sub(limit as usize));
     }
     Ok(Json(dto::Logs {

@@ -83,6 +83,7 @@ pub(crate) async fn list(
     Ok(part(&query, items, |node| &node.id)?.into_response())
 }
 
+/// The cluster and the node in the path.
 type Named = Path<(String, String)>;
 
 pub(crate) async fn show(
@@ -97,6 +98,7 @@ pub(crate) async fn show(
     Ok(with_etag(&tag, Json(views::node(view, &host(&shared).await))))
 }
 
+/// Adds a node, either on a machine that is rented for it (`body.machine`) or on an existing host.
 pub(crate) async fn add(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -198,6 +200,7 @@ pub(crate) async fn add(
     accepted(&shared, &operation, Some(("node", node.as_str()))).await
 }
 
+/// Replaces a node by a new one on another host.
 pub(crate) async fn move_to(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -261,6 +264,7 @@ async fn load_unchanged(
     Ok((cluster, topology))
 }
 
+/// Deletes a node and its data. With `body.destroy`, its rented machine is destroyed too.
 pub(crate) async fn remove(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -345,41 +349,7 @@ pub(crate) async fn promote(
 ) -> Answer {
     let (cluster, topology) = load_unchanged(&shared, &caller, &id, &node, &headers).await?;
     if query.is_true("dry_run") {
-        require_running(&cluster)?;
-        multi_primary::require_single_primary(&cluster)?;
-        let node = nodes::find(&topology, &node)?;
-        if cluster.is_sharded() {
-            let dry_run = plan_shard_promotion(
-                node,
-                &nodes::choose_promotion(&shared.app, &topology, node, body.allow_data_loss)
-                    .await?,
-            );
-            return dry_run.locking(cluster.id.as_str()).planned(&shared).await;
-        }
-        let keeps_sessions = nodes::keeps_sessions(&shared.app, &cluster).await?;
-        let promotion =
-            nodes::choose_promotion(&shared.app, &topology, node, body.allow_data_loss).await?;
-        let lost_slots = match &promotion {
-            Promotion::Planned(_) => slots::promotion_warning(&shared.app, &topology).await,
-            Promotion::Forced(_) | Promotion::Reinstated => {
-                slots::forced_promotion_warning(&shared.app, &topology, &node.id).await?
-            }
-        };
-        let dry_run = match promotion {
-            // The old primary becomes a replica.
-            Promotion::Planned(lag) => plan_switchover(&cluster, node, lag, keeps_sessions)
-                .number("replicas_left", Some(topology.replicas().count() as u64)),
-            Promotion::Forced(loss) => plan_forced_promotion(&topology, node, &loss)?
-                .number("replicas_left", Some(impact::replicas_without(&topology, &node.id))),
-            Promotion::Reinstated => plan_reinstatement(&cluster, node),
-        };
-        let unlogged_warning = unlogged::warning(&shared.app, &topology).await?;
-        let dry_run =
-            dry_run.warning(unlogged_warning.into_iter().chain(lost_slots).collect()).number(
-                "connections_cut",
-                impact::count_endpoint_sessions(&shared.app, &cluster.id, true).await,
-            );
-        return dry_run.locking(cluster.id.as_str()).planned(&shared).await;
+        return plan_promotion(&shared, &cluster, &topology, &node, body.allow_data_loss).await;
     }
     let operation = nodes::promote(
         &shared.app,
@@ -391,6 +361,49 @@ pub(crate) async fn promote(
     )
     .await?;
     accepted(&shared, &operation, None).await
+}
+
+/// Answers the dry run of a promotion, with the plan for the kind of promotion that is possible.
+async fn plan_promotion(
+    shared: &ApiState,
+    cluster: &Cluster,
+    topology: &Topology,
+    node_name: &str,
+    allow_data_loss: bool,
+) -> Answer {
+    require_running(cluster)?;
+    multi_primary::require_single_primary(cluster)?;
+    let node = nodes::find(topology, node_name)?;
+    if cluster.is_sharded() {
+        let dry_run = plan_shard_promotion(
+            node,
+            &nodes::choose_promotion(&shared.app, topology, node, allow_data_loss).await?,
+        );
+        return dry_run.locking(cluster.id.as_str()).planned(shared).await;
+    }
+    let keeps_sessions = nodes::keeps_sessions(&shared.app, cluster).await?;
+    let promotion = nodes::choose_promotion(&shared.app, topology, node, allow_data_loss).await?;
+    let lost_slots = match &promotion {
+        Promotion::Planned(_) => slots::promotion_warning(&shared.app, topology).await,
+        Promotion::Forced(_) | Promotion::Reinstated => {
+            slots::forced_promotion_warning(&shared.app, topology, &node.id).await?
+        }
+    };
+    let dry_run = match promotion {
+        // The old primary becomes a replica.
+        Promotion::Planned(lag) => plan_switchover(cluster, node, lag, keeps_sessions)
+            .number("replicas_left", Some(topology.replicas().count() as u64)),
+        Promotion::Forced(loss) => plan_forced_promotion(topology, node, &loss)?
+            .number("replicas_left", Some(impact::replicas_without(topology, &node.id))),
+        Promotion::Reinstated => plan_reinstatement(cluster, node),
+    };
+    let unlogged_warning = unlogged::warning(&shared.app, topology).await?;
+    let writers_only = true;
+    let dry_run = dry_run.warning(unlogged_warning.into_iter().chain(lost_slots).collect()).number(
+        "connections_cut",
+        impact::count_endpoint_sessions(&shared.app, &cluster.id, writers_only).await,
+    );
+    dry_run.locking(cluster.id.as_str()).planned(shared).await
 }
 
 fn plan_shard_promotion(node: &Node, promotion: &Promotion) -> DryRunPlan<'static> {
@@ -411,6 +424,7 @@ fn plan_shard_promotion(node: &Node, promotion: &Promotion) -> DryRunPlan<'stati
     }
 }
 
+/// Plans a promotion without data loss. `lag` is how many bytes the node is behind.
 fn plan_switchover(
     cluster: &Cluster,
     node: &Node,
@@ -432,6 +446,7 @@ fn plan_switchover(
         .number("bytes_lost", Some(0))
 }
 
+/// Plans to start a node as the primary with the data that it has, while all others are fenced.
 fn plan_reinstatement(cluster: &Cluster, node: &Node) -> DryRunPlan<'static> {
     DryRunPlan::of::<forced::ForcePromote>(format!(
         "{} will be started as the primary of {}, with the data that it has",
@@ -441,6 +456,7 @@ fn plan_reinstatement(cluster: &Cluster, node: &Node) -> DryRunPlan<'static> {
     .warning(vec![format!("writes that {} lacks will be lost; how many is unknown", node.name)])
 }
 
+/// Plans a promotion that does not wait for the old primary, and may lose its last writes.
 fn plan_forced_promotion(
     topology: &Topology,
     node: &Node,

@@ -77,6 +77,8 @@ pub(crate) async fn list(
         .into_response())
 }
 
+/// Builds the channel for `body.kind`, and refuses the fields of other kinds. Chat services are
+/// webhooks with their own message format.
 fn parse_channel(body: &dto::AddNotifier) -> Result<NotificationChannel> {
     let missing_field = |field: &str| {
         Error::invalid(
@@ -171,15 +173,16 @@ pub(crate) async fn set(
 ) -> Answer {
     let row = find_notifier(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    let (secret, other) = if row.kind == "email" {
+    // An e-mail channel has a password, and all others have a secret. Both are stored alike.
+    let (secret, (wrong_field, wrong_value)) = if row.kind == "email" {
         (body.password, ("secret", body.secret))
     } else {
         (body.secret, ("password", body.password))
     };
-    if other.1.is_some() {
+    if wrong_value.is_some() {
         return Err(Error::invalid(
-            other.0,
-            format!("a notification channel of kind {} has no {}", row.kind, other.0),
+            wrong_field,
+            format!("a notification channel of kind {} has no {}", row.kind, wrong_field),
         )
         .into());
     }
@@ -206,7 +209,7 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// A refused notification is a result of the test, not an error.
+/// Sends a test notification. A refused notification is a result of the test, not an error.
 pub(crate) async fn test(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

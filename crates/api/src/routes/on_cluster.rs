@@ -19,6 +19,8 @@ use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host};
 use mainstay_operations::Operation;
 use serde::Deserialize;
 
+/// Finds a cluster by ID or name, and sets it as the object for the audit log. A token that is
+/// limited to copies finds only its own.
 pub(crate) async fn find(shared: &ApiState, caller: &Caller, id: &str) -> Result<Cluster> {
     let cluster = match &caller.actor.copy_scope {
         Some(scope) => {
@@ -110,7 +112,8 @@ impl OnCluster {
         still(&self.headers, &[&tag(&cluster)]).map(|()| cluster)
     }
 
-    /// `check` also runs for a dry run, so that it fails like the request itself.
+    /// Starts the operation `O` with `submit`, or answers a dry run with its steps and `summary`.
+    /// `check` runs first in both cases, so that a dry run fails like the request itself.
     pub async fn run<O, C, A>(&self, summary: &str, check: C, submit: A) -> Answer
     where
         O: Operation,

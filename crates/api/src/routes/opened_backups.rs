@@ -1,4 +1,7 @@
 //! Opened backups: listing their contents, running queries, and exporting tables.
+//!
+//! An opened backup runs as a temporary instance. The `id` in the paths is that of the operation
+//! that keeps it open.
 
 use crate::{
     auth::Caller,
@@ -68,6 +71,7 @@ pub(crate) async fn query(
         .into_response())
 }
 
+/// Streams one table as a CSV or SQL file.
 pub(crate) async fn file(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -27,6 +27,8 @@ use mainstay_model::{ActionKind, Error, OperationId, OptionalExtension, Result};
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView};
 use std::{convert::Infallible, time::Duration};
 
+/// Finds an operation that the caller may see, and redacts it for a token that is limited to
+/// copies. Only administrators see operations without a project.
 async fn find_operation(shared: &ApiState, caller: &Caller, id: &str) -> Result<OperationView> {
     let missing = || Error::no_such_id("operation", id, ActionKind::ShowOperations.action());
     let view = shared
@@ -101,6 +103,7 @@ async fn with_remedies(shared: &ApiState, caller: &Caller, view: OperationView) 
     dto::Operation { remedies, ..views::operation(view) }
 }
 
+/// Streams the operation as a server-sent event whenever it changes.
 pub(crate) async fn events(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -23,6 +23,7 @@ use mainstay_control::{
 use mainstay_model::{OperationId, ProjectId, Result, Secret, project::Project};
 use mainstay_store as store;
 
+/// Returns the store's key for the time at which the project's recovery key was exported.
 fn export_marker_key(project: &ProjectId) -> String {
     format!("recovery_key_exported/{project}")
 }
@@ -63,6 +64,7 @@ pub(crate) async fn list(
     Ok(part(&query, items, |p| &p.id)?.into_response())
 }
 
+/// Finds a project that the caller can access, and sets it as the object for the audit log.
 pub(crate) async fn seen(shared: &ApiState, caller: &Caller, id: &str) -> Result<Project> {
     let project = auth::seen(&shared.app, &caller.actor, id).await?;
     caller.on("project", project.id.as_str(), project.name.as_str());
@@ -78,6 +80,7 @@ pub(crate) async fn show(
     Ok(with_etag(&etag(&project), Json(view(&shared, project).await?)))
 }
 
+/// Returns the secret recovery key, and records that it was exported.
 pub(crate) async fn recovery_key(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -107,6 +110,7 @@ pub(crate) async fn export_kit(
     Ok(Json(kit::project_kit(&project, contents)).into_response())
 }
 
+/// Lists the names of the recovery keys, without their secrets.
 pub(crate) async fn keys(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

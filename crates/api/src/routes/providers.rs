@@ -24,7 +24,8 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Result, provider::ProviderAccount};
 
-/// Machines cost money, whichever route orders them.
+/// Converts an order for machines, and fails unless the caller is an administrator. Every route
+/// that rents machines uses it, as they cost money.
 pub(super) fn order(
     caller: &Caller,
     dto::MachineOrder { provider, region, plan, price_per_month, no_etcd }: dto::MachineOrder,
@@ -162,6 +163,7 @@ pub(crate) async fn remove(
     Ok(warned(StatusCode::NO_CONTENT.into_response(), warnings))
 }
 
+/// Tries the provider's read-only calls, and returns the result of each.
 pub(crate) async fn check(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -209,6 +211,8 @@ pub(crate) async fn plans(
     Ok(part(&query, plans, |plan| &plan.name)?.into_response())
 }
 
+/// Converts a machine. `row` is Mainstay's record of it, and `found` is what the provider lists.
+/// The record is preferred, except for the address. Returns `None` if both are missing.
 fn machine_view(
     MachineView { row, found, provider, host, status, reason }: MachineView,
 ) -> Option<dto::Machine> {

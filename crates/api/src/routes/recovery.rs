@@ -30,6 +30,7 @@ use mainstay_model::{
     Error, Result, amount::approximate_size, cluster::ClusterMode, secret::parse_recovery_key,
 };
 
+/// Returns where to search for backups: a `storage` of the project, or another location (`place`).
 async fn resolve_source(
     shared: &ApiState,
     caller: &Caller,
@@ -53,6 +54,7 @@ async fn resolve_source(
     }
 }
 
+/// With a `time`, returns the source as it was then, which needs a bucket with versioning.
 async fn source_as_of(
     shared: &ApiState,
     from: RecoverySource,
@@ -66,6 +68,7 @@ async fn source_as_of(
     }
 }
 
+/// Lists the times at which backups in a bucket were deleted or overwritten.
 pub(crate) async fn deletions(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -83,6 +86,7 @@ pub(crate) async fn deletions(
     Ok(Json(dto::StorageDeletions { items }).into_response())
 }
 
+/// Searches a storage for repositories and backups with a recovery key.
 pub(crate) async fn look(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -99,6 +103,7 @@ pub(crate) async fn look(
         .into_response())
 }
 
+/// Restores a backup that the recovery key opens to a new cluster.
 pub(crate) async fn recover(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -120,47 +125,7 @@ pub(crate) async fn recover(
         name: body.name,
     };
     if query.is_true("dry_run") {
-        let repositories = recovery::list(&shared.app, &request.from, &request.key).await?;
-        let (repository, backup) =
-            recovery::choose(&repositories, &request.cluster, request.backup.as_deref())?;
-        let name = request.name.unwrap_or_else(|| repository.name.clone());
-        let summary = format!(
-            "backup {} of {}, made {}, will be restored to a new cluster {name}",
-            backup.backup, repository.name, backup.created_at
-        );
-        let import_note = format!(
-            "{} backups of that cluster will be added to the project",
-            repository.backups.iter().filter(|backup| backup.error.is_none()).count()
-        );
-        if !request.use_installed {
-            services::hosts::found_builds::learn_from_backup(&shared.app, &backup.facts).await?;
-        }
-        let engine = &backup.facts.engine;
-        let version = backup.facts.pinned_version();
-        let install = match services::hosts::engines::choose_for_data(
-            &shared.app,
-            engine,
-            &version,
-            ClusterMode::Single,
-            request.use_installed,
-        )
-        .await
-        {
-            Ok(_) => None,
-            Err(e) => Some(e.install.clone().ok_or(e)?),
-        };
-        let install = install.map(|offer| {
-            format!(
-                "{} must be installed first: {} to download",
-                offer.label(),
-                approximate_size(offer.download_bytes())
-            )
-        });
-        return DryRunPlan::of::<RecoverCluster>(summary)
-            .also(import_note)
-            .warning(Vec::from_iter(install))
-            .planned(&shared)
-            .await;
+        return plan_recovery(&shared, request).await;
     }
     let (restore, operation) =
         recovery::recover(&shared.app, &caller.actor, &caller.project.id, request).await?;
@@ -168,17 +133,67 @@ pub(crate) async fn recover(
     accepted(&shared, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
+/// Answers the dry run of a recovery with the chosen backup, and a warning if its engine must be
+/// installed first.
+async fn plan_recovery(shared: &ApiState, request: Request) -> Answer {
+    let repositories = recovery::list(&shared.app, &request.from, &request.key).await?;
+    let (repository, backup) =
+        recovery::choose(&repositories, &request.cluster, request.backup.as_deref())?;
+    let name = request.name.unwrap_or_else(|| repository.name.clone());
+    let summary = format!(
+        "backup {} of {}, made {}, will be restored to a new cluster {name}",
+        backup.backup, repository.name, backup.created_at
+    );
+    let import_note = format!(
+        "{} backups of that cluster will be added to the project",
+        repository.backups.iter().filter(|backup| backup.error.is_none()).count()
+    );
+    if !request.use_installed {
+        services::hosts::found_builds::learn_from_backup(&shared.app, &backup.facts).await?;
+    }
+    let engine = &backup.facts.engine;
+    let version = backup.facts.pinned_version();
+    // A missing engine is only a warning if Mainstay can offer to install it.
+    let install = match services::hosts::engines::choose_for_data(
+        &shared.app,
+        engine,
+        &version,
+        ClusterMode::Single,
+        request.use_installed,
+    )
+    .await
+    {
+        Ok(_) => None,
+        Err(e) => Some(e.install.clone().ok_or(e)?),
+    };
+    let install = install.map(|offer| {
+        format!(
+            "{} must be installed first: {} to download",
+            offer.label(),
+            approximate_size(offer.download_bytes())
+        )
+    });
+    DryRunPlan::of::<RecoverCluster>(summary)
+        .also(import_note)
+        .warning(Vec::from_iter(install))
+        .planned(shared)
+        .await
+}
+
+/// Lists the state of Mainstay's own backups in each storage.
 pub(crate) async fn copies(State(shared): State<ApiState>) -> Answer {
     let items = self_backup::list(&shared.app).await?.into_iter().map(backup_view).collect();
     let key_saved_at = services::backups::control_plane_key::saved_at(&shared.app).await?;
     Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
+/// Deletes Mainstay's own backups from before the control-plane kit.
 pub(crate) async fn delete_earlier(State(shared): State<ApiState>) -> Answer {
     control_plane_kit::delete_earlier_backups(&shared.app).await?;
     copies(State(shared)).await
 }
 
+/// Wakes the task that backs up Mainstay's own data. The response does not wait for that backup.
 pub(crate) async fn copy_now(State(shared): State<ApiState>) -> Answer {
     shared.app.signals.control_plane_changed.notify_one();
     copies(State(shared)).await

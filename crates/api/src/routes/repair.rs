@@ -1,4 +1,5 @@
-//! The handlers for the remedies of a cluster.
+//! The handlers that show the remedies of a cluster, which are its suggested repairs, and that
+//! perform one of them.
 
 use crate::{
     auth::Caller,

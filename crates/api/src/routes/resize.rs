@@ -25,6 +25,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
 
+/// Converts the size that a request asks for.
 pub(crate) fn wish(
     dto::NodeSize { plan, cpus, memory_bytes, storage_bytes }: dto::NodeSize,
 ) -> SizeRequest {
@@ -68,11 +69,10 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
     let cluster = on.cluster().await?;
     let planned = plan_resize(shared, &cluster, size).await?;
     if on.is_dry_run() {
-        let is_planned =
+        let has_waiting_resize =
             cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
-        let replaced = Vec::from_iter(
-            is_planned.then_some("this cancels the resize that waits for its maintenance window"),
-        );
+        let replaced = has_waiting_resize
+            .then_some("this cancels the resize that waits for its maintenance window");
         return resize_dry_run(&cluster, planned)
             .warning(Vec::from_iter(replaced))
             .locking(cluster.id.as_str())
@@ -83,13 +83,15 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
         .await
 }
 
-/// Planning or cancelling a resize requires the role admin.
+/// Requires the role admin if the request plans a resize (`is_resize`), or if it replaces or
+/// cancels a planned one. An operator may plan and cancel restarts only.
 fn require_admin_for_resize(caller: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
     let has_resize =
         cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
     if is_resize || has_resize { caller.require(Role::Admin) } else { Ok(()) }
 }
 
+/// Schedules a resize, or a restart if no size is given, for the next maintenance window.
 pub(crate) async fn plan(on: OnCluster, Body(body): Body<dto::PlanMaintenance>) -> Answer {
     let shared = &on.shared;
     let cluster = on.cluster().await?;

@@ -1,4 +1,5 @@
-//! Restores. A restore runs exactly the plan that was confirmed.
+//! The handlers for restores, their undo, and the extraction of single tables. `plan` returns a
+//! hash that `run` requires as `If-Match`, so a restore runs exactly the plan that was confirmed.
 
 use crate::{
     auth::Caller,
@@ -110,6 +111,7 @@ pub(crate) async fn run(
             Some(_) => DryRunPlan::of::<restore_in_place::RestoreInPlace>(summary),
             None => DryRunPlan::of::<restore_new::RestoreNew>(summary),
         };
+        // `GATHER` and `MEET` are steps that only the restore of a group needs.
         let dry_run =
             plan.notes.into_iter().fold(dry_run.without(&[GATHER, MEET]), DryRunPlan::also);
         return dry_run.warning(plan.loses).warning(plan.warnings).planned(&shared).await;
@@ -126,6 +128,7 @@ pub(crate) async fn run(
     accepted(&shared, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
+/// Copies one table, some keys or a database from a backup into a running cluster.
 pub(crate) async fn extract(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -235,6 +238,7 @@ pub(crate) async fn show(
     Ok(with_etag(&tag(&restore), Json(views::restore(restore))))
 }
 
+/// Returns to the data that the restore replaced. A second undo reverses the first.
 pub(crate) async fn undo(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -257,6 +261,7 @@ pub(crate) async fn undo(
             "data written since {since} will be kept for {} days; undo again to return to it",
             shared.app.options.replaced_data_days
         );
+        // A delta restore has overwritten the old data, so its undo restores the safety backup.
         if let Some(planned) = restores::plan_undo_by_backup(&shared.app, &restore).await? {
             let dry_run = DryRunPlan::of::<DeltaRestore>(summary)
                 .also(kept_note)

@@ -91,6 +91,7 @@ fn summarize_deletions(preview: &Preview) -> String {
     )
 }
 
+/// Replaces the backup policy. It needs a confirmation only if the new policy deletes something.
 pub(crate) async fn set(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -125,6 +126,7 @@ pub(crate) async fn set(
     Ok(with_etag(&policy_tag(&policy), Json(policy_view(&cluster, &policy))))
 }
 
+/// Marks everything for deletion that the policy no longer keeps, even above the deletion limit.
 pub(crate) async fn apply(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -184,7 +186,8 @@ pub(crate) async fn undelete(
     accepted(&shared, &operation, Some(("cluster", cluster.id.as_str()))).await
 }
 
-/// `DELETE /clusters/{id}` of a cluster in the recycle bin.
+/// Deletes a cluster in the recycle bin permanently. It is not a handler of its own: that of
+/// `DELETE /clusters/{id}` calls it.
 pub(crate) async fn purge(
     shared: &ApiState,
     caller: &Caller,

@@ -227,8 +227,8 @@ pub(crate) async fn set(
     Ok(warned(respond_with(saved), stop))
 }
 
-/// How long each backup stops the nodes, if it does. A schedule is also saved while its backup
-/// could not be made.
+/// Returns a note on how long each backup stops the nodes, or `None` if it does not stop them. If
+/// such a backup would fail now, the note says so, as that must not prevent saving the schedule.
 async fn stop_note(shared: &ApiState, schedule: &Schedule) -> Option<String> {
     let cluster = schedule.owner.cluster().filter(|_| schedule.stop_nodes)?;
     Some(match cold::expected_stop(&shared.app, cluster).await {
@@ -274,6 +274,7 @@ pub(crate) async fn preview_of_group(
     .await
 }
 
+/// Shows the next runs of a schedule, and how many backups it keeps after a year. Nothing is saved.
 async fn preview_for(
     shared: &ApiState,
     owner: ScheduleOwner,

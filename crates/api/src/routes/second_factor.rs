@@ -1,4 +1,7 @@
 //! Second factors: the user's own, and what administrators require and reset.
+//!
+//! `me::counting` and `session::counting` limit the attempts with a wrong password or code.
+//! `me::on` sets the current user as the object for the audit log.
 
 use crate::{
     auth::{Caller, Visitor},
@@ -49,6 +52,7 @@ pub(crate) async fn set_up(
     Ok(setup_view(&enrolment))
 }
 
+/// Sets up a required second factor for a user who cannot sign in without one.
 pub(crate) async fn set_up_at_sign_in(
     State(shared): State<ApiState>,
     Extension(visitor): Extension<Visitor>,

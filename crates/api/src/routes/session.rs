@@ -1,4 +1,5 @@
-//! Signing in and out, and links.
+//! The handlers for signing in and out, and for one-time links: invitations, the setup of the first
+//! administrator, and new passwords.
 
 use crate::{
     auth::{self, Visitor},
@@ -23,8 +24,9 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-/// Counted before the password is checked, so that concurrent attempts are limited like sequential
-/// ones.
+/// Runs `work`, which checks a password or link, under the limits per address and per user `name`.
+/// The attempt is counted beforehand, so that concurrent attempts are limited like sequential ones.
+/// It is taken back unless the credentials were wrong. Links pass the address as `name`.
 pub(super) async fn counting<T>(
     shared: &ApiState,
     visitor: &Visitor,
@@ -84,12 +86,14 @@ pub(crate) async fn sign_in(
     );
     let (sign_in_result, proof) = counting(&shared, &visitor, &body.user, sign_in_result).await?;
     let mut response = respond_signed_in(&shared, &visitor, StatusCode::OK, sign_in_result).await?;
+    // The audit log records which kind of second factor was used.
     if let Some(proof) = proof {
         response.extensions_mut().insert(proof);
     }
     Ok(response)
 }
 
+/// Responds with the user and the session cookie, and names the user in the audit log.
 async fn respond_signed_in(
     shared: &ApiState,
     visitor: &Visitor,
@@ -120,6 +124,7 @@ pub(crate) async fn sign_out(
         .into_response())
 }
 
+/// Shows what a link is for, without using it up.
 pub(crate) async fn look(
     State(shared): State<ApiState>,
     Extension(visitor): Extension<Visitor>,
@@ -153,6 +158,7 @@ pub(crate) async fn look(
     .into_response())
 }
 
+/// Uses a link, and signs the user in, unless the user has or needs a second factor.
 pub(crate) async fn accept(
     State(shared): State<ApiState>,
     Extension(visitor): Extension<Visitor>,

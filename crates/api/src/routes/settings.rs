@@ -85,7 +85,8 @@ pub(crate) async fn show_settings(
 pub(crate) async fn patch_settings(on: OnCluster, Body(body): Body<dto::PatchSettings>) -> Answer {
     let change =
         settings::SettingsChange { settings: body.settings, recommended: body.recommended };
-    let set = change
+    // A setting without a value is reset to its default.
+    let new_values = change
         .settings
         .iter()
         .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
@@ -93,7 +94,8 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(body): Body<dto::PatchSet
     let shared = &on.shared;
     let cluster = on.cluster().await?;
     let planned = settings::plan_change(&shared.app, &cluster, &change).await?;
-    let unit_warnings = settings::assumed_units(&shared.app, &cluster.engine, &set).await?;
+    let unit_warnings = settings::assumed_units(&shared.app, &cluster.engine, &new_values).await?;
+    // There is one warning for each primary whose data does not fit the new settings.
     let warnings = settings::data_warnings(&shared.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
     names.extend(change.recommended.then_some("the values recommended for this machine"));
@@ -138,6 +140,8 @@ pub(crate) async fn show_allow_list(
 const LOCKED_OUT: &str =
     "your own IP address is not on this list: you can no longer connect to the cluster from here";
 
+/// Replaces the allow list, and warns if that locks out the caller. `check` also corrects
+/// `client_ip` for that warning, as only it has the cluster.
 pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllowList>) -> Answer {
     if body.allow_list.len() > MAX_ENTRIES {
         return Err(Error::invalid(

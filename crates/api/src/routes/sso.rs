@@ -101,7 +101,8 @@ pub(crate) async fn require(
     show(State(shared), headers).await
 }
 
-/// `None` for a mapping to administrator.
+/// Returns the project that a group of the identity provider is mapped to, or `None` if its members
+/// become administrators.
 async fn mapped_project(
     shared: &ApiState,
     caller: &Caller,
@@ -119,6 +120,7 @@ async fn mapped_project(
     }
 }
 
+/// Gives the members of a group a role in a project, or makes them administrators.
 pub(crate) async fn map(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -39,6 +39,7 @@ fn check_rate_limit(rate: &Rate<IpAddr>, visitor: &Visitor) -> Answer<()> {
     }
 }
 
+/// Tells the sign-in page whether there is single sign-on, and whether it is required.
 pub(crate) async fn offer(State(shared): State<ApiState>) -> Answer {
     let settings = sso_settings::get(&shared.app).await?;
     let required = settings.as_ref().is_some_and(|settings| settings.required);
@@ -68,6 +69,7 @@ pub(crate) async fn show_link(
     Ok(Json(dto::SsoLink { linked }).into_response())
 }
 
+/// Starts to link the signed-in user to the identity provider, after checking the password.
 pub(crate) async fn link(
     State(shared): State<ApiState>,
     Extension(visitor): Extension<Visitor>,
@@ -82,6 +84,8 @@ pub(crate) async fn link(
     send_to_provider(&shared, &headers, "/sso", purpose).await
 }
 
+/// Responds with the provider's sign-in URL, and sets the cookie of the pending sign-in. `next` is
+/// the page to which the browser goes afterwards.
 async fn send_to_provider(
     shared: &ApiState,
     headers: &HeaderMap,
@@ -94,6 +98,7 @@ async fn send_to_provider(
     Ok(([(header::SET_COOKIE, cookie)], Json(dto::SsoRedirect { location })).into_response())
 }
 
+/// Completes a sign-in with the provider's code, and replaces the pending cookie with a session.
 pub(crate) async fn finish(
     State(shared): State<ApiState>,
     Extension(visitor): Extension<Visitor>,

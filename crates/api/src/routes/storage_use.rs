@@ -1,4 +1,4 @@
-//! Makes a cluster use a storage, and all clusters stop using one.
+//! The handlers that change which backup storages clusters use.
 
 use crate::{
     auth::Caller,
@@ -24,6 +24,7 @@ use mainstay_control::{
 };
 use mainstay_model::Message;
 
+/// Adds a storage to a cluster, and starts a backup.
 pub(crate) async fn add(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -47,6 +48,7 @@ pub(crate) async fn add(
     accepted(&shared, &operation, Some(("backup", backup.as_str()))).await
 }
 
+/// Forgets a lost storage and what it holds. Everything that used it then uses the storage `local`.
 pub(crate) async fn retire(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -85,6 +85,7 @@ pub fn new_storage(body: dto::AddStorage) -> Result<NewStorage> {
             ));
         }
     };
+    // Fields that are not set are not serialised, so the keys are the fields that were given.
     let given = serde_json::to_value(&body).map_err(Error::internal)?;
     let fields = given.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
     if let Some(unknown_field) = fields
@@ -114,6 +115,7 @@ pub fn new_storage(body: dto::AddStorage) -> Result<NewStorage> {
     Ok(NewStorage { place, name: body.name, region, secret, limits, offsite: body.offsite })
 }
 
+/// Joins an S3 secret key and its optional session token into the one secret that is stored.
 fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
     match key {
         None if token.is_some() => {
@@ -219,6 +221,7 @@ fn tag(row: &StorageRow) -> String {
     etag(&StorageRow { last_check: None, ..row.clone() })
 }
 
+/// Validates a region label, and returns it unchanged.
 fn region(region: Option<String>) -> Result<Option<String>> {
     let is_valid = |name: &String| {
         (1..=64).contains(&name.chars().count()) && !name.chars().any(char::is_control)
@@ -277,6 +280,7 @@ pub(crate) async fn show(
 ) -> Answer {
     let row =
         health::one_with_uploads(&shared.app, find_storage(&shared, &caller, &id).await?).await?;
+    // Numbers of requests are shown only for S3.
     let requests = |count| (row.kind == "s3").then_some(count);
     let day = services::storages::traffic::last_day(&shared.app, &row.id).await?;
     let month = services::storages::traffic::last_month(&shared.app, &row.id).await?;
@@ -316,6 +320,8 @@ fn storage_reads(report: &reads::ReadReport) -> dto::StorageReads {
     }
 }
 
+/// Changes the credentials, the off-site flag, the region and the limits, one after the other. If
+/// one change fails, the earlier ones stay.
 pub(crate) async fn set(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -374,6 +380,7 @@ pub(crate) async fn set(
     Ok(with_etag(&tag(&row), Json(views::storage(&row))))
 }
 
+/// Starts new repositories with new master keys. Existing backups stay in the old ones.
 pub(crate) async fn rekey(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -419,6 +426,7 @@ pub(crate) async fn repair(
         .await
 }
 
+/// Makes the objects that a versioned bucket had at a past time current again.
 pub(crate) async fn undelete(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

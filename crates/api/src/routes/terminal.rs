@@ -24,6 +24,7 @@ const MAX_MESSAGE_BYTES: usize = 4 * MAX_STATEMENT_BYTES;
 
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
+/// Opens a console on the node, and upgrades the connection to a WebSocket that serves it.
 pub(crate) async fn open(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -33,6 +34,7 @@ pub(crate) async fn open(
     upgrade: Upgrade,
 ) -> Answer<Response> {
     let cluster = find(&shared, &caller, &id).await?;
+    // These two calls only validate the node, so that its errors come before that of the upgrade.
     nodes::find(&topology(&shared, &cluster).await?, &node)?;
     terminals::resolve_node(&shared.app, &cluster, &node).await?;
     let not_a_websocket = |_| {
@@ -65,6 +67,7 @@ pub(crate) async fn open(
         full: options.full,
         terminal,
     };
+    // At shutdown, the server waits for the tracked connections.
     let tracker = shared.app.terminals.connections.clone();
     let upgrade = upgrade
         .protocols([PROTOCOL])

@@ -52,6 +52,8 @@ pub(crate) async fn list(
     Ok(part(&query, items, |t: &dto::Token| &t.id)?.into_response())
 }
 
+/// Creates a token that has either a role in the project, or limits within which it manages copies
+/// of one cluster. The second kind is stored with the role admin, and its scope restricts it.
 pub(crate) async fn create(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

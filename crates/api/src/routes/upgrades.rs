@@ -1,4 +1,7 @@
 //! The handlers for upgrades of clusters to another version of their engine.
+//!
+//! An upgrade either restarts the nodes with the new version, or converts a copy of the data. A
+//! rehearsal tries that conversion on a backup first.
 
 use crate::{
     auth::Caller,
@@ -60,6 +63,8 @@ pub(crate) async fn upgrade(
     if !body.rehearse_only && (is_copy || planned.is_one_way()) {
         confirmed(body.confirm.as_deref(), "name", cluster.name.as_str())?;
     }
+    // With a window, only the rehearsal starts now. If it succeeds, the upgrade follows in the
+    // window. The last argument of `upgrades::upgrade` asks for a rehearsal before the upgrade.
     let operation = match body.rehearse_only || window.is_some() {
         true => {
             upgrades::rehearse(
@@ -76,12 +81,14 @@ pub(crate) async fn upgrade(
     accepted(&shared, &operation, None).await
 }
 
+/// Parses a maintenance window. Without a time zone, that of the default backup schedule applies.
 pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<RecurringWindow> {
     let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
     schedule::find_time_zone(&zone)?;
     RecurringWindow::parse(window, &zone)
 }
 
+/// Answers the dry run of an upgrade or of its rehearsal.
 async fn plan_upgrade(
     shared: &ApiState,
     cluster: &Cluster,
@@ -218,6 +225,7 @@ pub(crate) async fn undo(
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
+    // A pending minor upgrade is undone by restarts. Otherwise the old data has to return.
     if let Some(version) = minor_upgrades::plan_undo(&shared.app, &cluster).await? {
         if query.is_true("dry_run") {
             let old = plain_version(&version);

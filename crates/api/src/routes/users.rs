@@ -46,6 +46,7 @@ pub(crate) async fn list(State(shared): State<ApiState>, query: Query) -> Answer
     Ok(part(&query, items, |u: &dto::User| &u.id)?.into_response())
 }
 
+/// Finds a user by ID, name or e-mail address, and sets it as the object for the audit log.
 pub(super) async fn found(shared: &ApiState, caller: &Caller, id: &str) -> Result<User> {
     let user = people::find_user(&shared.app, id).await?;
     caller.on("user", user.id.as_str(), &user.name);
@@ -90,7 +91,8 @@ pub(crate) async fn delete(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// The secret is in the fragment, which browsers do not send and proxies do not log.
+/// Builds the response for a new one-time link. The secret is in the fragment, which browsers do
+/// not send and proxies do not log.
 pub(crate) fn made(
     shared: &ApiState,
     headers: &HeaderMap,
@@ -118,6 +120,7 @@ pub(crate) async fn password_link(
         .into_response())
 }
 
+/// Creates the link with which the first administrator signs up. Fails once there are users.
 pub(crate) async fn first_link(State(shared): State<ApiState>, headers: HeaderMap) -> Answer {
     let users_exist = || {
         Error::conflict(

@@ -34,6 +34,7 @@ pub(crate) async fn sessions(
     .into_response())
 }
 
+/// The cluster, the node and the number of the database session in the path.
 type Session = Path<(String, String, String)>;
 
 pub(crate) async fn cancel(
@@ -52,6 +53,7 @@ pub(crate) async fn terminate(
     end(&shared, &caller, path, true).await
 }
 
+/// Cancels the session's running query, or with `terminates` closes the session.
 async fn end(
     shared: &ApiState,
     caller: &Caller,
@@ -71,6 +73,7 @@ async fn end(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// Returns `since` and `until`. The period ends now at the latest, and lasts an hour by default.
 fn parse_period(query: &Query, now: Time) -> Result<(Time, Time)> {
     let until = query.time("until", now)?.map_or(now, |until| until.min(now));
     let since = query.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
@@ -175,6 +178,7 @@ fn page_request(query: &Query, name: &str) -> PageRequest {
     }
 }
 
+/// Lists a page of the tables or keys that match `pattern`.
 pub(crate) async fn items(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -192,6 +196,7 @@ pub(crate) async fn items(
     .into_response())
 }
 
+/// Returns a page of a table's rows, or of a key's value.
 pub(crate) async fn rows(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -31,6 +31,9 @@ use mainstay_model::{
 /// The host of a node whose machine is not ready yet.
 const UNKNOWN: &str = "unknown";
 
+/// Converts a cluster. `remedies` stays empty for the caller to fill. A deleted cluster shows no
+/// shards, and an attached one, which Mainstay only backs up, no nodes. The read-only endpoint is
+/// shown only if there is a replica.
 pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = view.nodes.len() > 1;
     let endpoint = |a: &SocketAddress| dto::Endpoint {
@@ -338,6 +341,8 @@ fn notes(view: &ClusterView) -> Vec<Message> {
     own_warnings(view).into_iter().filter(|warning| unscheduled.as_ref() != Some(warning)).collect()
 }
 
+/// Returns the messages that both `notes` and `warnings` start from. A deleted cluster has only
+/// those about retention.
 fn own_warnings(view: &ClusterView) -> Vec<Message> {
     let mut messages = view.retention_warnings.clone();
     if view.cluster.deleted_at.is_some() {
@@ -353,17 +358,19 @@ fn own_warnings(view: &ClusterView) -> Vec<Message> {
     messages
 }
 
+/// Returns all warnings, including those about shared hosts and an open allow list.
 fn warnings(view: &ClusterView, hosts: &[Host]) -> Vec<Message> {
     let mut messages = own_warnings(view);
     if view.cluster.deleted_at.is_some() {
         return messages;
     }
     let host_names: Vec<&str> = view.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
+    let are_hosts_known = !host_names.contains(&UNKNOWN);
+    let is_on_one_host = host_names.iter().all(|host| *host == host_names[0]);
     // Nodes of different shards are meant to share hosts.
-    messages.extend(shared_host_warning(&host_names).map(Message::from).filter(|_| {
-        !host_names.contains(&UNKNOWN)
-            && (!view.cluster.is_sharded() || host_names.iter().all(|host| *host == host_names[0]))
-    }));
+    if are_hosts_known && (!view.cluster.is_sharded() || is_on_one_host) {
+        messages.extend(shared_host_warning(&host_names).map(Message::from));
+    }
     if view.cluster.is_open_to_all() {
         let allow = ActionKind::ChangeAllowList.on(&view.cluster.name).short();
         let warning =
@@ -422,6 +429,7 @@ fn node_status(status: NodeStatus) -> dto::NodeStatus {
     }
 }
 
+/// Converts a shard. Its figures come from the last observation of its primary.
 fn shard(view: &ClusterView, shard: &Shard) -> dto::Shard {
     let name =
         |id: &NodeId| view.nodes.iter().find(|n| n.node.id == *id).map(|n| n.node.name.clone());
