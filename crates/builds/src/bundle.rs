@@ -49,7 +49,8 @@ fn packages(builds: &[Build]) -> BTreeMap<&str, &Package> {
         .collect()
 }
 
-/// Imports the builds of a bundle or an archive into the cache. `file` may be moved there.
+/// Imports the builds of a bundle or an archive into the cache. The first real entry tells which of
+/// the two the file is. An archive is moved into the cache.
 pub fn import(file: &Path, engines: &[EngineInfo], cache: &Cache) -> Result<Vec<Build>> {
     let mut tar = tar::Archive::new(decompressed(File::open(file)?)?);
     let mut entries = tar.entries().map_err(damaged_archive_error)?;
@@ -60,6 +61,7 @@ pub fn import(file: &Path, engines: &[EngineInfo], cache: &Cache) -> Result<Vec<
             .ok_or_else(|| unknown_format_error(engines))?;
         let path = relative_path(&first.path().map_err(damaged_archive_error)?)?;
         match path.iter().next().and_then(|top| top.to_str()) {
+            // These entries are metadata of tar or of macOS, and are skipped.
             None | Some("pax_global_header") => {}
             Some(top) if top.starts_with("._") => {}
             Some(BUILD_LIST_FILE) => {
@@ -76,6 +78,8 @@ pub fn import(file: &Path, engines: &[EngineInfo], cache: &Cache) -> Result<Vec<
     builds.iter().try_for_each(|build| cache.save_entry(build)).map(|()| builds)
 }
 
+/// Copies the packages of the builds for this architecture from the bundle to the cache, and
+/// returns these builds. Nothing is stored if a package is missing.
 fn import_packages(
     mut builds: Vec<Build>,
     entries: tar::Entries<'_, impl Read>,
@@ -108,6 +112,8 @@ fn import_packages(
     Ok(builds)
 }
 
+/// Makes a build of an engine maker's archive. The name of its top `folder` tells the engine and
+/// the version. The unpacked size is estimated as twice that of the file.
 fn import_archive(
     file: &Path,
     folder: &str,

@@ -52,9 +52,10 @@ impl Cache {
     }
 
     pub fn open(&self, sha256: &str) -> Result<File> {
-        let path = Some(self.dir.join(sha256))
-            .filter(|_| is_sha256(sha256))
-            .ok_or_else(|| Error::not_found("file", sha256))?;
+        if !is_sha256(sha256) {
+            return Err(Error::not_found("file", sha256));
+        }
+        let path = self.dir.join(sha256);
         File::open(&path).map_err(|e| io_error(&path, e))
     }
 
@@ -79,6 +80,7 @@ impl Cache {
         Ok(())
     }
 
+    /// Starts a new file under a temporary name.
     pub fn begin(&self) -> Result<PartialFile> {
         self.create()?;
         let file = NamedTempFile::with_prefix_in(PARTIAL_PREFIX, &self.dir)
@@ -106,6 +108,7 @@ impl Cache {
         file.persist(self.entry_path(build)).map(drop).map_err(|e| e.error.into())
     }
 
+    /// Returns the builds that have a saved entry. Unreadable entries are skipped.
     pub fn entries(&self) -> Vec<Build> {
         let files = self
             .file_names()

@@ -69,7 +69,8 @@ pub(crate) fn read(json: &[u8]) -> Result<Vec<Build>> {
     builds.into_iter().map(validate).collect()
 }
 
-/// Validates the entry, and computes its ID.
+/// Validates the entry, and computes its ID. The ID is the start of a hash over the name, the
+/// version and the checksums of the files, in their order.
 pub(crate) fn validate(build: Build) -> Result<Build> {
     let is_word = |text: &str| {
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);

@@ -58,6 +58,7 @@ fn is_install_script(path: &str) -> bool {
             .any(|end| path.ends_with(end))
 }
 
+/// Opens and decompresses the zip's `.tar.zst` whose name begins with `start`.
 fn open_member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Read + 'a> {
     let is_wanted = |name: &str| name.starts_with(start) && name.ends_with(".tar.zst");
     let index = (0..zip.len()).find(|index| {
@@ -68,6 +69,7 @@ fn open_member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Re
     Ok(zstd::Decoder::new(zip.by_index(index).map_err(damaged_archive_error)?)?)
 }
 
+/// Reads `info/paths.json`, the list of the package's files, from the tar of its metadata.
 fn paths(info: impl Read) -> Result<PathsJson> {
     for entry in tar::Archive::new(info).entries().map_err(damaged_archive_error)? {
         let entry = entry.map_err(damaged_archive_error)?;

@@ -65,6 +65,7 @@ fn client() -> Result<Client> {
 
 pub(crate) struct ChannelClient<'a> {
     client: Client,
+    /// The addresses to try, in order. There is at least one.
     channels: Vec<Url>,
     pub progress: &'a Progress,
 }
@@ -111,6 +112,7 @@ impl<'a> ChannelClient<'a> {
         }
     }
 
+    /// Makes one attempt to download the bytes that `file` still lacks.
     async fn receive_rest(&self, package: &Package, file: &mut PartialFile) -> Result<()> {
         let mut response = self.request(&package.path, file.size()).await?;
         // A server without support for ranges sends the whole file again.
@@ -139,6 +141,8 @@ impl<'a> ChannelClient<'a> {
         }
     }
 
+    /// Requests `path` from `offset` on. After 403 or 404, the next address of the channel is
+    /// tried. The error is transient for a network failure, 429 and server errors.
     pub async fn request(&self, path: &str, offset: u64) -> Result<Response> {
         let mut status = 0;
         for channel in &self.channels {
@@ -165,6 +169,7 @@ impl<'a> ChannelClient<'a> {
     }
 }
 
+/// Returns a transient error with the text of the innermost cause.
 pub(crate) fn download_error(e: &(dyn std::error::Error + 'static)) -> Error {
     let cause = std::iter::successors(Some(e), |e| e.source()).last().unwrap_or(e);
     Error::unavailable(ErrorCode::DownloadFailed, cause.to_string())

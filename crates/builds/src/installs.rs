@@ -40,7 +40,8 @@ pub struct Installs {
 
 impl Installs {
     /// Opens the directory, and deletes what an interrupted install or removal left. The first
-    /// install creates the directory.
+    /// install creates the directory. Installed builds get the lines of `amendments` that they
+    /// still lack.
     pub fn open(dir: PathBuf) -> Installs {
         let installs = Installs { cache: Installs::cache_in(&dir), dir };
         installs.cache.sweep();
@@ -136,7 +137,8 @@ impl Installs {
         manifest::differences(&self.home(build))
     }
 
-    /// Deletes the build's folder, and keeps its packages.
+    /// Deletes the build's folder, and keeps its packages. The folder is renamed first, so that an
+    /// interruption leaves no partial build under its name.
     pub fn discard(&self, build: &Build) -> Result<()> {
         let home = self.home(build);
         remove_tree(&staging_path(&home))?;
@@ -229,6 +231,7 @@ fn destination(archive: &VendorArchive, path: &Path) -> Result<Option<PathBuf>> 
         .then(|| Path::new(archive.home).join(rest)))
 }
 
+/// Returns the hidden folder beside `home` in which a build is unpacked or deleted.
 fn staging_path(home: &Path) -> PathBuf {
     home.with_file_name(format!(
         ".{}.partial",

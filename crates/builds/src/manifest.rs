@@ -43,8 +43,8 @@ pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
         .collect())
 }
 
-/// Amends a build that an earlier version installed. A file that somebody has changed is left
-/// alone, and is still reported.
+/// Adds the missing lines of `amendments` to the files of an installed build, and updates the
+/// manifest. A file that somebody has changed is left alone, and is still reported as changed.
 pub(crate) fn amend(dir: &Path) -> Result<()> {
     for (name, content) in amendments::pending_amendments(dir)? {
         let path = dir.join(name);
@@ -101,7 +101,8 @@ fn describe_file(path: &Path, metadata: &fs::Metadata) -> std::io::Result<String
 pub(crate) fn make_readable(path: &Path) -> std::io::Result<()> {
     let metadata = path.symlink_metadata()?;
     let mode = metadata.permissions().mode() & 0o7777;
-    let wanted = if metadata.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
+    let is_executable = mode & 0o100 != 0;
+    let wanted = if is_executable { 0o755 } else { 0o644 };
     if !metadata.is_symlink() && mode != wanted {
         fs::set_permissions(path, fs::Permissions::from_mode(wanted))?;
     }

@@ -33,7 +33,8 @@ impl fmt::Debug for Mirror {
     }
 }
 
-/// The addresses to try for the channel, in order.
+/// The addresses to try for the channel, in order. A mirror whose path ends in the channel's name
+/// is the channel. Any other is tried first with that name appended, and then as it is.
 pub(crate) fn channel_urls(mirror: Option<&Mirror>) -> Vec<Url> {
     let mut config = ChannelConfig::default_with_root_dir("/".into());
     if let Some(Mirror(url)) = mirror {

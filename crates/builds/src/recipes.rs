@@ -25,6 +25,7 @@ pub(crate) struct Recipe {
     /// The first one is `NAME=VERSION` of the engine's own package, which gives the build its
     /// version and licence.
     pub specs: Vec<String>,
+    /// A program of the build and its arguments, which must succeed after the install.
     pub check: Vec<String>,
     pub extensions: Vec<String>,
 }
@@ -46,6 +47,7 @@ impl Recipe {
         self.names().next().unwrap_or_default()
     }
 
+    /// Whether this recipe makes `build`: the engine, the extensions and the version agree.
     fn matches_build(&self, build: &Build) -> bool {
         let version = self
             .specs
@@ -80,6 +82,7 @@ impl Recipes {
         let base = self.base_for(build)?;
         let is_later =
             |next: &Build, best: &Build| match compare_versions(&next.version, &best.version) {
+                // Among builds of one version, `next` wins unless `best` has newer packages.
                 Ordering::Equal => {
                     !self.base_for(next).is_some_and(|next| next.is_replaced_by(best))
                 }
@@ -108,6 +111,8 @@ impl BaseBuild<'_> {
                 && release.compare(current).is_some_and(Ordering::is_ge)
     }
 
+    /// Whether `version` is a plain release in the same series as this build, such as 18.7 for
+    /// 18.6.
     pub fn is_patch_version(&self, version: &str) -> bool {
         version.bytes().all(|b| b.is_ascii_digit() || b == b'.')
             && series(version) == series(&self.build.version)

@@ -138,7 +138,10 @@ async fn save_response(
 
 type RecordVisitor<'a> = &'a mut dyn FnMut(&str, Value) -> Result<(), String>;
 
-/// Calls `visit` with each wanted file name and its record.
+/// Calls `visit` with each wanted file name and its record. The index is read in chunks. The last
+/// `MAX_RECORD_BYTES` of the buffer wait for the next chunk, so that a record is complete when it
+/// is parsed. `MAX_FILE_NAME_BYTES` before them stay too, so that a key that began there can still
+/// be read.
 fn scan(json: impl Read, is_wanted: Filter<'_>, visit: RecordVisitor<'_>) -> Result<(), String> {
     let mut json = json.take(MAX_JSON_BYTES);
     let mut buffer = vec![];

@@ -67,6 +67,7 @@ pub(crate) fn find_newest_build(
     Ok((SearchOutcome::Failed { why: held_back.unwrap_or_else(missing) }, None))
 }
 
+/// Returns the outcome for a found update, with the list of its new or changed packages.
 fn found_outcome(base: &BaseBuild<'_>, build: Build) -> SearchOutcome {
     let change = |new: &PackageRelease<'_>| match base.packages.get(new.name) {
         Some(current) if current == new => None,
@@ -211,6 +212,7 @@ fn solve_version(base: &BaseBuild<'_>, records: &[RepoDataRecord], version: &str
             .map_err(|e| unsupported_error(e.to_string()))
     };
     let specs = base.recipe.specs.iter().chain([&exact]).map(parse).collect::<Result<Vec<_>>>()?;
+    // Virtual packages describe the machine to the solver: the oldest one that is supported.
     let machine =
         [("__glibc", base.recipes.glibc.as_str()), ("__linux", OLDEST_KERNEL), ("__unix", "0")];
     let virtual_packages = machine.into_iter().map(virtual_package).collect::<Result<Vec<_>>>()?;

@@ -16,8 +16,10 @@ use std::{
 };
 use tar::EntryType;
 
+/// A directory into which archives are unpacked. Call [`Tree::finish`] after the last one.
 pub(crate) struct Tree<'a> {
     dir: Dir,
+    /// The symbolic links that were created, which `finish` checks.
     links: Vec<PathBuf>,
     progress: &'a Progress,
 }
@@ -53,6 +55,8 @@ impl<'a> Tree<'a> {
             .map_err(damaged_archive_error)
     }
 
+    /// Creates one entry at `path` below the directory. `name` is its path in the archive, for
+    /// errors.
     fn unpack_entry(
         &mut self,
         entry: &mut tar::Entry<'_, impl Read>,
@@ -146,6 +150,7 @@ impl<'a> Tree<'a> {
     /// Checks the links again, because a chain of links can leave the directory even if no single
     /// one does.
     pub fn finish(self) -> Result<()> {
+        // `cap_std` reports a path that leaves the directory as `PermissionDenied`.
         let escapes = |link: &&PathBuf| {
             self.dir.metadata(link).is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied)
         };
@@ -189,6 +194,8 @@ pub(crate) fn relative_path(path: &Path) -> Result<PathBuf> {
     }
 }
 
+/// Whether `target`, followed from the folder of `link`, never rises above the directory. It looks
+/// only at the text of the paths.
 fn link_stays_inside(link: &Path, target: &Path) -> bool {
     let step = |depth: usize, part| match part {
         Component::Normal(_) => Some(depth + 1),

@@ -91,6 +91,7 @@ impl<'a> Channel<'a> {
                     .base_for(build)
                     .is_some_and(|base| solve::is_plausible_update(&base, paths))
         };
+        // Of the builds that fit, the one with the most extensions is the base.
         let Some(base_build) = self
             .catalogue
             .builds
@@ -144,6 +145,8 @@ impl<'a> Channel<'a> {
         )
     }
 
+    /// Downloads the packages that `old` does not have, and fails for a wrong checksum or an
+    /// install script. The files are not kept.
     async fn verify_new_packages(&self, new: &Build, old: &Build) -> Result<()> {
         for package in new.files.iter().filter(|package| !old.files.contains(package)) {
             self.installs.require_space(&package.path, package.size)?;

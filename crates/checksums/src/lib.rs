@@ -7,7 +7,9 @@ pub mod rabin;
 pub mod sha256;
 
 const LANES: usize = 32;
+/// The prime of the 32-bit FNV hash.
 const PRIME: u32 = 16_777_619;
+/// The start value of each lane, as in PostgreSQL's `checksum_impl.h`.
 const INITIAL_SUMS: [u32; LANES] = [
     0x5B1F_36E9,
     0xB852_5960,
@@ -51,13 +53,16 @@ pub fn page(page: &[u8], number: u32) -> u16 {
     let (head, rest) = page.split_at(LANES * 4);
     let mut first = [0; LANES * 4];
     first.copy_from_slice(head);
+    // These two bytes are the page's checksum field.
     first[8..10].fill(0);
     mix(&mut sums, &first);
+    // The remaining rows follow, and then two rows of zeros that mix the last one in fully.
     rest.chunks_exact(LANES * 4).for_each(|row| mix(&mut sums, row));
     mix(&mut sums, &[0; LANES * 4]);
     mix(&mut sums, &[0; LANES * 4]);
-    let all = sums.iter().fold(0u32, |all, sum| all ^ sum) ^ number;
-    (all % 65_535 + 1) as u16
+    let folded = sums.iter().fold(0u32, |folded, sum| folded ^ sum) ^ number;
+    // The checksum is never zero.
+    (folded % 65_535 + 1) as u16
 }
 
 #[inline(always)]
@@ -68,7 +73,7 @@ fn mix(sums: &mut [u32; LANES], row: &[u8]) {
     }
 }
 
-/// Jones' polynomial, reflected.
+/// The polynomial of Redis' CRC-64 (Jones), with its bits reflected.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
 /// Tables for eight bytes a step: `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes.

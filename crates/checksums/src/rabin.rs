@@ -2,8 +2,11 @@
 //! depends on the previous one, so libraries stall on a table lookup at every byte. This code
 //! searches four parts of the stream at once.
 
+/// The number of bytes that a fingerprint covers.
 pub const WINDOW: usize = 64;
+/// The number of parts that are searched at once.
 const LANES: usize = 4;
+/// The length in bytes of each such part.
 const STRIDE: usize = 4096;
 
 pub struct Rabin {
@@ -11,10 +14,13 @@ pub struct Rabin {
     leaving: [u64; 256],
     /// Reduces a fingerprint that has this byte above its degree.
     reducing: [u64; 256],
+    /// Shifting a fingerprint right by this many bits leaves its top byte.
     shift: u32,
+    /// The bits of a fingerprint that are zero at a boundary.
     mask: u64,
 }
 
+/// Returns `value` modulo `polynomial`. Both are polynomials over GF(2), one bit for each term.
 fn remainder(mut value: u64, polynomial: u64) -> u64 {
     while value.leading_zeros() <= polynomial.leading_zeros() {
         value ^= polynomial << (polynomial.leading_zeros() - value.leading_zeros());
@@ -41,6 +47,7 @@ impl Rabin {
     /// Returns the first boundary in `bytes`, which is after [`WINDOW`] bytes at the earliest.
     #[inline(never)]
     pub fn find(&self, bytes: &[u8]) -> Option<usize> {
+        // Blocks without a boundary are skipped quickly. The rest is searched byte by byte.
         let mut from = 0;
         while bytes[from..].first_chunk().is_some_and(|block| !self.may_cut(block)) {
             from += LANES * STRIDE;
@@ -79,6 +86,7 @@ impl Rabin {
         window.iter().fold(0, |fingerprint, byte| self.slide(fingerprint, 0, *byte))
     }
 
+    /// Moves the window on by one byte: `old` leaves it and `new` enters.
     #[inline(always)]
     fn slide(&self, fingerprint: u64, old: u8, new: u8) -> u64 {
         let rest = fingerprint ^ self.leaving[usize::from(old)];

@@ -4,8 +4,9 @@
 /// How many messages are hashed at once.
 pub const LANES: usize = 16;
 
-/// The digests of the [`LANES`] equal parts of `bytes`. The result is `None` unless each part is a
-/// whole number of blocks of 64 bytes, and where this processor hashes single messages faster.
+/// Returns the digests of the [`LANES`] equal parts of `bytes`. The result is `None` if a part is
+/// not a whole number of 64-byte blocks, or if this processor has no suitable vector instructions
+/// or hashes single messages faster. The caller then has to hash each part itself.
 #[inline(never)]
 pub fn digests(bytes: &[u8]) -> Option<[[u8; 32]; LANES]> {
     if !bytes.len().is_multiple_of(64 * LANES) {
@@ -21,6 +22,7 @@ pub fn digests(bytes: &[u8]) -> Option<[[u8; 32]; LANES]> {
 mod x86 {
     use super::LANES;
 
+    /// One word of each message.
     type Words = [u32; LANES];
     type Digests = [[u8; 32]; LANES];
 
@@ -70,6 +72,8 @@ mod x86 {
     fn hash(bytes: &[u8]) -> Digests {
         let blocks = bytes.as_chunks::<64>().0;
         let count = blocks.len() / LANES;
+        // All messages fill whole blocks and are equally long, so they share one block of padding:
+        // a set bit, zeros, and the length in bits.
         let mut padding = [0; 64];
         padding[0] = 0x80;
         padding[56..].copy_from_slice(&(count as u64 * 512).to_be_bytes());
@@ -89,8 +93,9 @@ mod x86 {
         })
     }
 
-    /// The compiler turns the loop over the lanes into vector instructions, as long as it has no
-    /// other loop inside.
+    /// Adds one block of each message to `state`. The words of `message` are still big-endian. The
+    /// compiler turns the loop over the lanes into vector instructions, as long as it has no other
+    /// loop inside.
     #[inline(always)]
     fn compress(state: &mut [Words; 8], message: &[Words; 16]) {
         for lane in 0..LANES {
@@ -117,7 +122,8 @@ mod x86 {
         unrolled!(0 1 2 3 4 5 6 7);
     }
 
-    /// The names are those of FIPS 180-4.
+    /// Performs round `t`. `w` holds the last 16 words of the message schedule. The names are those
+    /// of FIPS 180-4.
     #[inline(always)]
     fn round(working: &mut [u32; 8], w: &mut [u32; 16], t: usize) {
         if t >= 16 {

@@ -40,6 +40,7 @@ fn add_project(text: &str, project: &str) -> String {
     for part in parts.iter_mut().skip(1) {
         let command = part.split(['`', ';', '\n']).next().unwrap_or_default();
         let noun = command.split(' ').next().unwrap_or_default();
+        // The backups of the control plane belong to the installation, not to a project.
         if NOUNS.contains(&noun)
             && !command.contains("--project")
             && !command.starts_with("backup control-plane")

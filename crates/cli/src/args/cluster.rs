@@ -275,6 +275,7 @@ impl Pitr {
     }
 }
 
+/// Accepts the selectable modes, and `cluster` as another name for `multi-primary`.
 fn mode_parser() -> PossibleValuesParser {
     PossibleValuesParser::new(
         ClusterMode::SELECTABLE
@@ -378,6 +379,7 @@ pub struct FirstSchedule {
     pub backup_storages: Vec<List>,
 }
 
+/// Returns the help of `--engine`. It leaves out the engines that can only be attached.
 fn engine_help() -> String {
     let names: Vec<&str> = mainstay_engines::all()
         .iter()
