@@ -68,7 +68,8 @@ SELECT
 FROM (SELECT pg_is_in_recovery() AS recovering) r LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// Selects the client connections, the connected replicas, the lost slots and the connection
-/// limits.
+/// limits. `taken` counts towards the limit; unlike `clients`, it includes Mainstay's own sessions
+/// that are older than 10 seconds.
 const CONNECTIONS: &str = "
 SELECT
     (
@@ -109,6 +110,7 @@ const IS_PAUSED: &str =
 /// The role, timeline and WAL positions of a running server.
 pub(super) struct ServerStatus {
     pub is_in_recovery: bool,
+    /// The system identifier, which `initdb` chooses and every physical copy of the data keeps.
     pub system: String,
     pub timeline: Option<u32>,
     /// The end of the WAL that the server has: flushed on a primary, received or replayed on a
@@ -168,7 +170,9 @@ impl ServerStatus {
     /// The bytes of WAL that the primary has reported and this replica has not replayed. `None`
     /// unless it is streaming.
     fn lag_bytes(&self) -> Option<u64> {
-        self.is_streaming().then_some(())?;
+        if !self.is_streaming() {
+            return None;
+        }
         Some(self.primary_lsn?.saturating_sub(self.replay_lsn?))
     }
 }
@@ -183,6 +187,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
+/// Logs in and observes the node. If the login fails, the kind of its error decides the state.
 async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
     if node.exposure == Exposure::Served && is_starting(node).await {
         return NodeObservation {
@@ -232,6 +237,7 @@ fn starting_observation(now: Time, e: &tokio_postgres::Error) -> NodeObservation
     }
 }
 
+/// Builds the observation of a node that has accepted the login.
 async fn observe(
     session: &Session,
     node: &Node,
@@ -257,6 +263,7 @@ async fn observe(
         pending_settings,
         ..NodeObservation::unknown(now, "")
     };
+    // A slot has the name of its replica, with underscores in place of the dashes.
     observation.health.lost_replicas =
         lost_slots.iter().map(|slot| slot.replace('_', "-")).collect();
     observation.health.limits.push(connection_limit(

@@ -30,6 +30,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
+    /// Creates the role and logs in. The database's owner may have restricted logins, so `CONNECT`
+    /// is granted and the connection limit is lifted (-1) for the time of this login.
     pub async fn open(node: &Node, database: &Name) -> Result<Reader> {
         if node.exposure != Exposure::Isolated {
             return Err(Error::internal("a reader is only for instances that are thrown away"));

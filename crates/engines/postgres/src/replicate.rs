@@ -25,6 +25,8 @@ use mainstay_model::{Error, ErrorCode};
 use std::{path::Path, time::Duration};
 use tokio_postgres::error::SqlState;
 
+/// Gives the node the data of a replica of `upstream`. The copy is made beside the data directory,
+/// and takes its place only when it is complete.
 pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
     if is_initialized(data) {
@@ -123,6 +125,7 @@ pub(super) async fn drop_replica_slot(node: &Node, leaving: &ClusterPeer) -> Res
 /// has lost its WAL.
 pub(super) async fn ensure_slot(session: &Session, slot: &str) -> Result<()> {
     let action = format!("creating replication slot {slot}");
+    // The outer `None` means that there is no such slot, and the inner that its status is NULL.
     let found: Option<Option<String>> = session
         .query_opt_scalar(
             "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1",

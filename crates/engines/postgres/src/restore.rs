@@ -206,6 +206,7 @@ pub(super) async fn wait_for_recovery(node: &Node) -> Result<Session> {
                 }
             }
             Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {}
+            // Any other failure ends the wait. One more attempt gives the usual error for it.
             Err(_) => return connect_admin(node).await,
         }
         if !wait.tick().await {
@@ -228,6 +229,9 @@ fn check_system_id(status: &ServerStatus, metadata: &BackupMetadata) -> Check {
 
 /// Fails if the role or database name of the target cluster is taken in the backup. Backups of
 /// earlier versions do not list roles.
+///
+/// The restore renames the source's own role and database, which `metadata.names` has, to those of
+/// the target. Each database of the backup with a known table count has a key in `metadata.exact`.
 pub(super) fn require_free_names(
     metadata: &BackupMetadata,
     target: &TargetCluster<'_>,
@@ -265,6 +269,8 @@ async fn rename_user_and_database(
     rename_object(session, "database", metadata.names.get("database"), &database).await
 }
 
+/// Renames a role or a database, for which `kind` is `"role"` or `"database"`. Does nothing if
+/// either name is unknown or `old` does not exist, and fails if both names exist.
 async fn rename_object(
     session: &Session,
     kind: &str,

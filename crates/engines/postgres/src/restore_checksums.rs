@@ -50,6 +50,7 @@ impl CheckedRestore {
         }
     }
 
+    /// Whether every file of the backup's manifest was written with the listed size and checksum.
     async fn matches_manifest(&self) -> bool {
         let text = unblocked::read_to_string(self.node.paths.data.join("backup_manifest"))
             .await
@@ -96,6 +97,8 @@ struct PageVerifier {
     block_number: u32,
     /// The bytes of that page that have arrived so far.
     partial_page: Vec<u8>,
+    /// Whether any page of the restore has failed its check or could not be checked. All files
+    /// share this flag, and stop checking once it is set.
     has_doubt: Arc<AtomicBool>,
 }
 
@@ -122,8 +125,9 @@ impl PageVerifier {
 impl FileSink for PageVerifier {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if !self.has_doubt.load(Ordering::Acquire) {
-            let (first, rest) = bytes
-                .split_at(bytes.len().min((PAGE_BYTES - self.partial_page.len()) % PAGE_BYTES));
+            // The first bytes complete the page that an earlier write began, if there is one.
+            let missing_bytes = (PAGE_BYTES - self.partial_page.len()) % PAGE_BYTES;
+            let (first, rest) = bytes.split_at(bytes.len().min(missing_bytes));
             self.partial_page.extend_from_slice(first);
             if self.partial_page.len() == PAGE_BYTES {
                 let page = std::mem::take(&mut self.partial_page);
@@ -136,6 +140,7 @@ impl FileSink for PageVerifier {
         self.out.write(bytes)
     }
 
+    /// The pages of a reflinked file do not pass through `write`, so they count as doubtful.
     fn reflink_from(&mut self, file: &File) -> io::Result<Option<File>> {
         self.out.reflink_from(file).inspect(|shared| self.record_doubt(shared.is_some()))
     }

@@ -43,6 +43,9 @@ fn with_other_roles(node: &Node) -> String {
 /// Predefined roles are included if they were granted, except those that access the host. The
 /// grants that Mainstay made to its users keep their grantor, because `DROP OWNED` revokes those of
 /// the cluster's user.
+///
+/// The first loop grants the option, and the second replaces the grantor. The grantor 10 is the
+/// superuser that `initdb` created, and `{users}` are the logins that Mainstay manages.
 const GRANT_ADMIN_OPTION: &str = "
 DECLARE found record; BEGIN
     FOR found IN {others}

@@ -84,6 +84,7 @@ pub(super) async fn salvage(node: &Node, primary_data: &Path) -> Result<Option<S
         }
     }
     let reached = read_status().await?.end_lsn.unwrap_or(received);
+    // The WAL that the failed primary wrote after the replica's new position is lost.
     Ok(Some(SalvagedWal { unreadable: written.max(end).saturating_sub(reached) }))
 }
 
@@ -99,7 +100,8 @@ pub(super) async fn last_written_lsn(data: &Path, timeline: u32, from: u64) -> R
 }
 
 /// Returns the unbroken sequence of this timeline's segments from `from` on, and the LSN of the
-/// last written page. Returns `None` if `dir` has WAL of a later timeline.
+/// last written page. Returns `None` if `dir` has WAL of a later timeline. Only segments with the
+/// system identifier `system` are returned, but the LSN counts all, also those after a gap.
 fn find_segments(
     dir: &Path,
     system: u64,
@@ -128,9 +130,16 @@ fn find_segments(
         }
     }
     segments.sort_by_key(|s| s.begin);
-    let mut next = segments.first().map_or(0, |s| s.begin).min(from);
-    let contiguous =
-        segments.iter().take_while(|s| s.begin <= std::mem::replace(&mut next, s.end)).count();
+    // The first segment must begin at or before `from`, and no other after the end of the previous.
+    let mut covered_until = from;
+    let mut contiguous = 0;
+    for segment in &segments {
+        if segment.begin > covered_until {
+            break;
+        }
+        covered_until = segment.end;
+        contiguous += 1;
+    }
     segments.truncate(contiguous);
     Ok(Some((segments, written)))
 }

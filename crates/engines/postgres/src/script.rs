@@ -105,7 +105,8 @@ struct ScriptSection<'a> {
 
 impl ScriptSection<'_> {
     /// Runs the statements in one transaction, unless the script ends it itself. A single statement
-    /// runs without one, so that it can call a procedure that commits.
+    /// runs without one, so that it can call a procedure that commits. After a `COMMIT` or a
+    /// `ROLLBACK` of the script, the next statement begins a new transaction.
     async fn run(&self, session: &Session) -> Result<Vec<RowChange>> {
         let Some(last) = self.statements.last() else { return Ok(vec![]) };
         let mut changes = vec![];
@@ -121,6 +122,7 @@ impl ScriptSection<'_> {
             }
             must_begin = matches!(statement.keyword.as_str(), "COMMIT" | "END")
                 || statement.kind == StatementKind::RollsBack;
+            // The reply to a call does not count the rows that it wrote, but the statistics do.
             let before = match statement.kind {
                 StatementKind::Calls => Some(written_rows(session).await?),
                 _ => None,
@@ -191,12 +193,13 @@ fn split<'a>(script: &'a str, default_database: &'a str) -> Result<Vec<ScriptSec
             for text in splitter.push_line(line) {
                 let words: Vec<&str> =
                     splitter.tokens(&text).take(2).map(|range| &text[range]).collect();
-                let code = words.join(" ");
-                section.statements.push(Statement::new(first_line, text, &code));
+                let first_words = words.join(" ");
+                section.statements.push(Statement::new(first_line, text, &first_words));
                 first_line = number;
             }
             continue;
         }
+        // The line begins with a backslash outside a statement, so it is a psql command.
         let unsupported = || {
             refusal(format!(
                 "line {number} is not \\c NAME, the only psql command that is supported"

@@ -42,6 +42,7 @@ const STATUS_IDLE: u8 = b'I';
 /// The major version with which a startup message begins.
 const PROTOCOL_VERSION_3: [u8; 2] = [0, 3];
 
+/// The codes that a CancelRequest, an SSLRequest and a GSSENCRequest have in place of the version.
 const CANCEL_REQUEST: [u8; 4] = 80_877_102_u32.to_be_bytes();
 const ENCRYPTION_REQUESTS: [[u8; 4]; 2] =
     [80_877_103_u32.to_be_bytes(), 80_877_104_u32.to_be_bytes()];
@@ -94,13 +95,16 @@ impl SessionHandover for Postgres {
 struct Session {
     requests: Frames,
     responses: Frames,
-    /// The body of the current request, and whether its beginning was discarded.
+    /// The body of the current request, and whether it is *cut*: longer than [`WINDOW_BYTES`], so
+    /// that its beginning was discarded.
     request: (Vec<u8>, bool),
+    /// The body of the current response, if it is of a kind that is inspected.
     response: Vec<u8>,
     /// Whether a request for encryption has reached the server, which refuses it with a single
     /// byte.
     awaits_refusal: bool,
     login: Login,
+    /// The cancel key that the client got from its first server.
     cancel_key: Vec<u8>,
     /// The transaction status of the last ReadyForQuery. `None` during the login.
     status: Option<u8>,
@@ -119,6 +123,7 @@ struct Session {
     /// The custom parameters that any session has named. The function or role default that set one
     /// may be gone by now.
     shared_custom_names: Arc<Mutex<BTreeSet<String>>>,
+    /// Whether the session may have prepared a named statement.
     has_prepared: bool,
     /// Whether one of [`PARSING_SETTINGS`] has changed since a statement was prepared.
     has_parsing_changed: bool,
@@ -150,6 +155,8 @@ impl Session {
             && (self.pending_ready > 0 || self.status == Some(STATUS_IDLE))
     }
 
+    /// Consumes the bytes of at most one message of the client. It scans SQL for custom parameters,
+    /// and records the message once it is complete.
     fn read_request(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
         let fragment = self.requests.take(bytes, !self.login.startup.is_empty())?;
         let tag = self.requests.tag;
@@ -169,6 +176,7 @@ impl Session {
         {
             let known_before = self.custom.names.len();
             self.custom.scan(body);
+            // Only a client that has logged in may add to the names that all sessions share.
             if self.custom.names.len() > known_before && self.status.is_some() {
                 let mut shared_custom_names = self.shared_custom_names.lock();
                 let capacity = MAX_NAMES.saturating_sub(shared_custom_names.len());
@@ -195,6 +203,9 @@ impl Session {
         Ok(())
     }
 
+    /// Updates the state for a complete message of the client. The body of a Parse begins with the
+    /// statement's name, so a leading zero means the unnamed statement. A cut Parse has lost its
+    /// name, and counts as both named and unnamed.
     fn record_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), PinReason> {
         self.has_prepared |= tag == frontend::PARSE && (is_cut || !body.starts_with(b"\0"));
         match tag {
@@ -237,6 +248,8 @@ impl Session {
         Ok(())
     }
 
+    /// Consumes the bytes of at most one message of the server, and updates the state once the
+    /// message is complete.
     fn read_response(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
         if std::mem::take(&mut self.awaits_refusal) {
             *bytes = bytes.strip_prefix(b"N").ok_or(UNKNOWN_PROTOCOL)?;
@@ -289,7 +302,8 @@ impl Session {
     }
 }
 
-/// Replaces the key in a complete CancelRequest with that of the session's current server.
+/// Replaces the key in a complete CancelRequest with that of the session's current server. The
+/// message is its length in 4 bytes, [`CANCEL_REQUEST`], and the key.
 fn redirect_cancel(bytes: &mut [u8]) {
     if let Some((head, key)) =
         bytes.split_at_mut_checked(8).filter(|(head, _)| head.ends_with(&CANCEL_REQUEST))

@@ -31,6 +31,8 @@ const SIZE_SETTINGS: [(&str, Resource); 8] = [
     ("max_slot_wal_keep_size", Resource::Disk),
 ];
 
+/// Returns one need for each of [`SIZE_SETTINGS`] that is in `settings`, and one for the shared
+/// memory, which consists of `shared_buffers` and the space for sessions and their locks.
 pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
     let known = parameters::all(version);
     let value = |name: &str| {
@@ -65,6 +67,7 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<R
         "max_worker_processes",
         "max_prepared_transactions",
     ];
+    // The largest contributor comes first, so `shared_buffers` moves to the end if it is not that.
     if session_bytes > buffers {
         names.rotate_left(1);
     }
@@ -80,7 +83,9 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<R
 /// and the system's page cache use the rest.
 pub(super) fn recommended(version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
     let memory = share.memory_bytes;
+    // Sizes are rounded down to whole megabytes, and `shared_buffers` to a multiple of 64 MB.
     let clamped = |bytes: u64, min: u64, max: u64| format_size((bytes / MB * MB).clamp(min, max));
+    // Each session gets 40 MB, and their number is rounded down to a multiple of 50.
     let connections = (memory / (40 * MB) / 50 * 50).clamp(50, 300);
     let of_memory =
         format!("of the {} of memory available to one node here", approximate_size(memory));

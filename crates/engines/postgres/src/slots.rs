@@ -20,6 +20,9 @@ use std::{path::Path, time::Duration};
 
 /// Lists the slots. The column `failover` is read through JSON, as older versions lack it. The
 /// short-lived slots of a subscription's table copy are left out.
+///
+/// The columns are the name, the database, whether the slot is active, whether it is lost, the
+/// bytes of WAL that it retains, the limit of those, and whether it is marked for failover.
 const SLOTS: &str = "
 SELECT
     slot_name::text, textsend(database::text), active,
@@ -107,8 +110,11 @@ impl SlotManager for Postgres {
 /// Adds `dbname` to `primary_conninfo`. Slot synchronization needs it, and earlier versions of
 /// Mainstay did not write it.
 pub(super) async fn prepare_start(node: &Node) -> Result<()> {
-    let current =
-        if is_enabled(node) { read_auto_conf(&node.paths.data).await? } else { String::new() };
+    if !is_enabled(node) {
+        return Ok(());
+    }
+    let current = read_auto_conf(&node.paths.data).await?;
+    // `connect_timeout` marks a `primary_conninfo` that Mainstay wrote. A primary has none.
     if !current.contains(" connect_timeout=") || current.contains(" dbname=") {
         return Ok(());
     }
@@ -123,6 +129,7 @@ pub(super) fn is_managed(cluster: &str, slot: &str) -> bool {
     slot == ARCHIVE_SLOT || number.is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
+/// Lists the slots, except those that Mainstay has created for itself.
 async fn list_user_slots(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
     let slot = |row: &tokio_postgres::Row| {
         let lost: bool = row.cell(3)?;

@@ -54,6 +54,7 @@ pub(super) async fn with_required_limits(node: &Node) -> Result<Node> {
     for (name, label) in LIMITS {
         let Some(required) = number_after(&control, label) else { continue };
         let listed = planned.iter().find(|setting| setting.name == name);
+        // `max_wal_senders` is the only one of these limits that is not a parameter for users.
         let configured = listed
             .and_then(|setting| setting.value.as_deref().unwrap_or(setting.default).parse().ok())
             .unwrap_or(DEFAULT_WAL_SENDERS);

@@ -29,10 +29,11 @@ pub(super) const MARKED_TRUSTED: [&str; 9] = [
 /// PostgreSQL's own trusted extensions.
 const UNGUARDED_EXTENSION: &str = "vector";
 
-/// The administrator sets this while no client is connected. The guard then does not wait for the
-/// transaction that loads a dump.
+/// Mainstay's own session runs this while no client is connected. The guard then does not wait for
+/// the transaction that loads a dump.
 pub(super) const SET_NO_CLIENTS: &str = "SET mainstay.no_clients = 'on'";
 
+/// The first major version that has the setting `extension_control_path`.
 const CONTROL_PATH_SINCE: u32 = 18;
 /// The setting that Debian's packages have before version 18.
 const DESTDIR: &str = "extension_destdir";
@@ -121,9 +122,13 @@ pub(super) enum CompareFiles {
 
 /// The directory of the copies, and the setting that makes the server look there.
 struct TrustedDirectory {
+    /// The name and the value of the setting.
     setting: (&'static str, String),
+    /// The directory that the setting names.
     root: PathBuf,
+    /// The directory in which the packages have installed the extensions' files.
     originals: PathBuf,
+    /// The directory below `root` in which the server looks for the copies.
     copies: PathBuf,
 }
 
@@ -131,12 +136,14 @@ impl TrustedDirectory {
     /// Returns `None` for a server that has no such setting.
     fn find(node: &Node) -> Option<TrustedDirectory> {
         let bin_dir = host_files::canonicalize(&node.installed.bin_dir).ok()?;
+        // Only the directory of this path is used, so the extension need not be installed.
         let originals = edition::control_path(&bin_dir, UNGUARDED_EXTENSION)?.parent()?.to_owned();
         let root = node.paths.run.join("trusted");
         if version_key(&node.installed.version)
             .first()
             .is_some_and(|major| *major >= CONTROL_PATH_SINCE)
         {
+            // A colon separates the directories in this setting.
             let path = Some(arg(&root)).filter(|path| !path.contains(':'))?;
             let setting = ("extension_control_path", format!("{path}:$system"));
             return Some(TrustedDirectory {
@@ -184,6 +191,8 @@ impl TrustedDirectory {
         directories
     }
 
+    /// Returns the text for the copy of an extension's control file, or `None` if the extension is
+    /// not installed.
     fn trusted_control(&self, name: &str) -> Option<String> {
         let control =
             host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;

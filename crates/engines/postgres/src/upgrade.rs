@@ -224,6 +224,7 @@ fn upgrade_error(new: &Node, out: &ToolOutput) -> Error {
     let mut lists = vec![];
     let mut errors = vec![];
     collect_objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
+    // The tool's lists name the exact objects, so they take precedence over the errors in its logs.
     let reason = match root_cause(errors) {
         _ if !lists.is_empty() => format!("{last_lines}; it lists: {}", lists.join("; ")),
         Some(error) if error.contains("unrecognized parameter") => {
@@ -239,10 +240,12 @@ fn upgrade_error(new: &Node, out: &ToolOutput) -> Error {
     ))
 }
 
+/// The text with which the server's message about a failed statement begins.
 const STATEMENT_FAILED: &str = "ERROR:  ";
 
-/// Picks the most useful error. When one job fails, the others lose their connections, and the log
-/// of a tool says more than that of the server.
+/// Picks the most useful error. A failed statement comes first, as the other jobs then only lose
+/// their connections. Next, the error of a tool (`pg_…`) is preferred, as it says more than the
+/// server's log.
 fn root_cause(errors: Vec<String>) -> Option<String> {
     errors
         .into_iter()

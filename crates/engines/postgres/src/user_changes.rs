@@ -25,6 +25,7 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
     let owner = &node.plan.accounts.user.user;
     let name = sanitize(&after.name);
     let owned: &[String] = if after.access == DbAccess::Owner { &after.databases } else { &[] };
+    // An empty list means all databases, so this user was an owner of all.
     if before.databases.is_empty() {
         let message = format!(
             "the tables that {name} has created belong to {owner}, so {name} can no longer alter or drop them"

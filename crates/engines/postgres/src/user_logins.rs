@@ -1,6 +1,7 @@
 //! The logins of users besides the cluster's own, and their limits. A role has one password, so a
 //! user that needs two gets a second role, which is a member of the first and acts as it. The two
-//! take turns, and only the first owns objects or is named in policies.
+//! take turns in having the current password, and only the first owns objects or is named in
+//! policies. An *overlap* is the time after a rotation in which the old password is still valid.
 
 use crate::{
     connect::{Session, ident, literal, sql},
@@ -15,6 +16,7 @@ use mainstay_model::{
 };
 
 const SECOND_LOGIN_SUFFIX: &str = "_alt";
+const MAX_ROLE_NAME_BYTES: usize = 63;
 
 /// The comment that marks a role as a second login. Restored data may have such a role that the
 /// cluster's accounts do not know, with an old password.
@@ -27,6 +29,8 @@ pub(super) async fn ensure(session: &Session, node: &Node, account: &DbAccount) 
     if let Some(second) = &existing {
         revoke_from_cluster_user(session, node, second).await?;
     }
+    // The first role has the old password while the second login has the current one. If it has
+    // none, `set_limits` removes the one that is set here.
     let password = account.password_of(&user.name).unwrap_or(&account.password).clone();
     grants::ensure(session, node, &DbAccount { password, ..account.clone() }).await?;
     set_limits(session, account, &user.name).await?;
@@ -44,7 +48,7 @@ pub(super) async fn second_login_name(
     name: &str,
 ) -> Result<String> {
     let second = format!("{name}{SECOND_LOGIN_SUFFIX}");
-    if second.len() > 63 {
+    if second.len() > MAX_ROLE_NAME_BYTES {
         let message = format!(
             "an overlap needs the second login \"{}\", which is longer than 63 bytes",
             sanitize(&second)
@@ -111,6 +115,8 @@ async fn revoke_from_cluster_user(session: &Session, node: &Node, second: &str) 
     Ok(())
 }
 
+/// Creates or updates the role `second`, with the user's settings and limits. Its sessions act as
+/// the user, and it can log in only while it has a password.
 async fn ensure_second_login(session: &Session, account: &DbAccount, second: &str) -> Result<()> {
     let user = &account.user;
     let role = ident(second);

@@ -21,7 +21,9 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize, text::pluralize};
 
-/// A replication connection can run `BASE_BACKUP`, even if it is admitted only to a database.
+/// Refuses an enabled replication user on a masked copy, whose files may still hold the original
+/// values. A replication connection can run `BASE_BACKUP`, even if it is admitted only to a
+/// database.
 fn require_no_replication_on_masked(node: &Node, user: &DbUser) -> Result<()> {
     if !node.plan.masked || !user.is_replication_user() || user.disabled {
         return Ok(());
@@ -58,6 +60,7 @@ impl UserManager for Postgres {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
+        // A user that can replicate already may still be changed in other ways.
         if before.disabled || !before.is_replication_user() {
             require_no_replication_on_masked(node, after)?;
         }
@@ -158,6 +161,7 @@ async fn replication_attribute(session: &Session, name: &str) -> Result<Option<b
         .map_err(sql("looking for a role"))
 }
 
+/// Whether the role can replicate on the server, and the plan has no other replication user.
 async fn is_last_replication_user(session: &Session, node: &Node, name: &str) -> Result<bool> {
     let has_other = node
         .plan

@@ -125,6 +125,7 @@ impl WalArchiver for Postgres {
         for entry in files::read_dir(spool)? {
             names.extend(entry?.file_name().into_string().ok());
         }
+        // A partial segment is ignored if the spool also has the complete one.
         let is_superseded = |name: &str| {
             name.strip_suffix(PARTIAL_SUFFIX).is_some_and(|final_name| names.contains(final_name))
         };
@@ -158,8 +159,9 @@ impl WalArchiver for Postgres {
             .map_err(sql("releasing WAL that was archived"))
     }
 
+    /// Returns the reason why the archive cannot continue on this new primary, or `None` if it can.
     /// With an empty spool, `pg_receivewal` begins with the segment that has the slot's
-    /// `restart_lsn`.
+    /// `restart_lsn`, so that segment must not begin after the archive's end.
     async fn resume_archiving(
         &self,
         node: &Node,
@@ -177,7 +179,7 @@ impl WalArchiver for Postgres {
             )";
         let session = connect_admin(node).await?;
         let status = ServerStatus::read(&session).await.map_err(sql("reading the WAL position"))?;
-        let Some(current) = status.timeline.filter(|_| !status.is_in_recovery) else {
+        let (Some(current), false) = (status.timeline, status.is_in_recovery) else {
             return Err(Error::unavailable(
                 ErrorCode::PositionUnknown,
                 format!("{} is not promoted yet", node.plan.name),
@@ -185,6 +187,7 @@ impl WalArchiver for Postgres {
         };
         let switches =
             next_timeline::switch_points(&next_timeline::read_history(node, current).await);
+        // The new primary must have left the archive's timeline at or after the archive's end.
         let continues = |(timeline, switch_lsn): &(u32, u64)| {
             wal_position(&status.system, *timeline, 0).history == after.position.history
                 && *switch_lsn >= after.position.bytes
@@ -255,6 +258,7 @@ fn receiver_log(node: &Node) -> PathBuf {
     node.paths.log.join("log-keeper.log")
 }
 
+/// Describes the `pg_receivewal` process that streams the node's WAL into the spool.
 fn receiver_spec(node: &Node, spool: &Path) -> InstanceSpec {
     let connection = format!(
         "host={} port={} user={REPLICATION} application_name={ARCHIVE_SLOT} passfile='{}' connect_timeout=5 gssencmode=disable",
@@ -350,6 +354,7 @@ fn spool_segment(spool: &Path, name: &str, to: u64) -> Result<Option<WalSegment>
 /// of the newest timeline last.
 fn install_segments(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
     let mut newest: BTreeMap<String, PathBuf> = BTreeMap::new();
+    // The fetched parts are in the directories `0`, `1` and so on. A later part wins.
     for part in 0.. {
         let dir = fetched.join(part.to_string());
         if !files::is_dir(&dir) {

@@ -94,6 +94,7 @@ impl WorkloadInspector for Postgres {
                 seconds: row.cell::<Option<f64>>(6)?.unwrap_or_default().max(0.0),
                 transaction_seconds: row.cell::<Option<f64>>(7)?.map(|seconds| seconds.max(0.0)),
                 query: lossy_text(row, 8)?,
+                // `pg_blocking_pids` reports a prepared transaction as process 0.
                 blocked_by_prepared: blocked_by.contains(&0),
                 blocked_by: blocked_by.into_iter().filter(|pid| *pid != 0).collect(),
             })
@@ -127,9 +128,10 @@ impl WorkloadInspector for Postgres {
         let session = connect_admin(node).await?;
         let action = "reading the statistics of queries";
         let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(action))?;
-        let Some(uptime_seconds) = uptime.filter(|_| {
-            node.plan.settings.get(monitoring::TRACK_SETTING).is_none_or(|track| track != "none")
-        }) else {
+        let is_turned_off =
+            node.plan.settings.get(monitoring::TRACK_SETTING).is_some_and(|track| track == "none");
+        // The query has no row unless the server has loaded `pg_stat_statements`.
+        let (Some(uptime_seconds), false) = (uptime, is_turned_off) else {
             return Ok(StatementStats::Off { setting: "pg_stat_statements.track=top" });
         };
         monitoring::ensure(&session, node).await?;

@@ -52,6 +52,7 @@ WHERE age > 50000000
 ORDER BY age DESC, kind = 'session'
 LIMIT 1";
 
+/// Returns the usage of each kind of ID, with advice on how to free them. A replica returns none.
 pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLimit>> {
     let Some(ages) = session.query_opt(AGES, &[]).await.map_err(sql(ACTION))? else {
         return Ok(vec![]);

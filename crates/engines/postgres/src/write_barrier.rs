@@ -134,6 +134,8 @@ async fn lock_database(
     Ok(Some(session))
 }
 
+/// Begins a transaction that blocks DDL and all writes in the session's database. The server ends
+/// it after it was idle for `max_duration`.
 async fn lock_tables(session: &Session, database: &Name, max_duration: Duration) -> Result<()> {
     let limits = format!(
         "SET lock_timeout = {}; SET idle_in_transaction_session_timeout = {}; BEGIN; {BLOCK_DDL}",
@@ -166,6 +168,8 @@ async fn lock_tables(session: &Session, database: &Name, max_duration: Duration)
     session.batch_execute(&lock).await.map_err(lock_error(&action))
 }
 
+/// Converts the error of a `LOCK`. A timeout or a deadlock becomes `WritersBusy`, which
+/// `hold_writes` replaces with the message of [`busy_error`].
 fn lock_error(action: &str) -> impl Fn(tokio_postgres::Error) -> Error {
     move |e| match e.code() {
         Some(&SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED) => {
@@ -203,6 +207,7 @@ struct TableLocks {
     sessions: BTreeMap<u32, Session>,
 }
 
+/// The result of an attempt to block logins. They stay blocked only with `Done`.
 enum BlockOutcome {
     Done,
     /// A client has connected to one of the unlocked databases first.
@@ -212,6 +217,8 @@ enum BlockOutcome {
 }
 
 impl TableLocks {
+    /// Locks the tables of the databases that have clients, and blocks logins to protect the
+    /// others. If blocking the logins fails, it locks the tables of all databases instead.
     async fn new(node: &Node, main_session: Session, max_duration: Duration) -> Result<TableLocks> {
         let own_oid: u32 = main_session
             .query_one_scalar(CURRENT_DATABASE, &[])

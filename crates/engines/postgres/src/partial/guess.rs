@@ -29,10 +29,13 @@ const NAME_OFFSET: usize = 4;
 const RELNAMESPACE_OFFSET: usize = 68;
 const RELFILENODE_OFFSET: usize = 88;
 
+/// The database or table to restore.
 pub(super) struct PartialTarget {
     /// The name that the database has in the backup.
     pub database: String,
+    /// The table as the user typed it. `None` selects the whole database.
     pub table: Option<String>,
+    /// The major version of PostgreSQL, on which the layout of `pg_class` depends.
     pub major: u32,
 }
 
@@ -43,7 +46,7 @@ pub(super) fn next_files(
     omitted: &OmittedFiles,
 ) -> Result<BTreeSet<PathBuf>> {
     let global = data.join("global");
-    let names = scan(
+    let database_names = scan(
         &global,
         filenode_map(&global)?.get(&PG_DATABASE).copied().unwrap_or(PG_DATABASE),
         oid_and_name,
@@ -55,7 +58,7 @@ pub(super) fn next_files(
         let in_database = candidates
             .range(Relation { database, filenode: 0 }..=Relation { database, filenode: u32::MAX });
         let is_wanted =
-            names.iter().any(|(oid, name)| *oid == database && *name == wanted.database);
+            database_names.iter().any(|(oid, name)| *oid == database && *name == wanted.database);
         // The restore itself copies template1 if the cluster's database was dropped, and it must
         // not copy a placeholder.
         if database == TEMPLATE1 || is_wanted && wanted.table.is_none() {
@@ -63,8 +66,10 @@ pub(super) fn next_files(
             continue;
         }
         let catalogues = Catalogues::read(data.join(format!("base/{database}")), wanted.major)?;
-        let needs = catalogues.needed_by_filenode(wanted.table.as_deref().filter(|_| is_wanted))?;
-        // A file that `pg_class` does not know yet may be anything.
+        let table = if is_wanted { wanted.table.as_deref() } else { None };
+        let needs = catalogues.needed_by_filenode(table)?;
+        // A file that `pg_class` does not list may belong to any relation, so it is fetched. Until
+        // `pg_class` itself was fetched, only files with the number of a catalogue are.
         let if_unknown = |filenode| !catalogues.classes.is_empty() || is_catalogue(filenode);
         chosen.extend(in_database.filter(|relation| {
             needs.get(&relation.filenode).copied().unwrap_or(if_unknown(relation.filenode))
@@ -121,6 +126,8 @@ impl Catalogues {
         Ok(Catalogues { directory, mapped, classes })
     }
 
+    /// Reads the rows of the catalogue with this OID, from every file that a version of its row in
+    /// `pg_class` names.
     fn rows<T>(&self, catalogue: u32, read: impl Fn(Tuple) -> Option<T>) -> Result<Vec<T>> {
         let filenodes: BTreeSet<u32> = self
             .classes
@@ -135,7 +142,8 @@ impl Catalogues {
         Ok(rows)
     }
 
-    /// Returns for each known filenode whether it is needed.
+    /// Returns for each known filenode whether it is needed. The catalogues and the tables of
+    /// extensions always are. A `table` adds itself and all sequences.
     fn needed_by_filenode(&self, table: Option<&str>) -> Result<BTreeMap<u32, bool>> {
         let always = self
             .classes
@@ -154,7 +162,8 @@ impl Catalogues {
         Ok(needs)
     }
 
-    /// Returns the OIDs of the relations that a user may mean by this name.
+    /// Returns the OIDs of the relations that a user may mean by this name. A name without a schema
+    /// means the relation in `public`, or else those in all other schemas.
     fn find(&self, wanted: &str) -> Result<Vec<u32>> {
         let normalize = |name: &str| name.replace('"', "").to_lowercase();
         let wanted = normalize(wanted);

@@ -13,7 +13,9 @@ const PAGE_BYTES: usize = 8192;
 const PD_LOWER_OFFSET: usize = 12;
 const LINE_POINTERS_OFFSET: usize = 24;
 const T_HOFF_OFFSET: usize = 22;
+/// The state of a line pointer that points to a tuple.
 const LP_NORMAL: usize = 1;
+/// The size of a column of the type `name`, which is padded with zeros.
 const NAME_LENGTH: usize = 64;
 
 /// The columns of a row, which are addressed by their offsets.
@@ -54,6 +56,8 @@ pub(super) fn scan<T>(
     Ok(rows)
 }
 
+/// Returns the columns of each tuple in a page. The line pointers end at `pd_lower`, and a tuple's
+/// columns begin at its `t_hoff`.
 fn tuples(page: &[u8; PAGE_BYTES]) -> impl Iterator<Item = Tuple<'_>> {
     let lower = usize::from(u16::from_ne_bytes([page[PD_LOWER_OFFSET], page[PD_LOWER_OFFSET + 1]]));
     let (pointers, _) = page.get(LINE_POINTERS_OFFSET..lower).unwrap_or_default().as_chunks::<4>();
@@ -72,7 +76,8 @@ pub(super) fn filenode_map(directory: &Path) -> Result<BTreeMap<u32, u32>> {
         Err(e) if e.kind() == ErrorKind::NotFound => vec![],
         read => read?,
     };
-    // The pairs follow a magic number and their count.
+    // The file consists of 32-bit numbers, which `Tuple::oid` can read: a magic number, the count
+    // of the pairs, and then each pair of an OID and a filenode.
     let map = Tuple(&bytes);
     let count = map.oid(4).unwrap_or(0) as usize;
     Ok((1..=count).map_while(|pair| map.oid(8 * pair).zip(map.oid(8 * pair + 4))).collect())

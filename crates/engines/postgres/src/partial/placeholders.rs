@@ -13,6 +13,7 @@ use std::path::Path;
 
 const MARKER_PREFIX: &str = "mainstay_placeholders_";
 
+/// Creates a placeholder for each omitted file, and a marker in each database that has some.
 pub(super) fn add(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     for database in databases(&relations(omitted)) {
         files::create(data.join(format!("base/{database}/{MARKER_PREFIX}{database}")))?;
@@ -24,7 +25,7 @@ pub(super) fn add(data: &Path, omitted: &OmittedFiles) -> Result<()> {
 }
 
 /// Deletes the placeholders, and the segments and forks that recovery has added to omitted
-/// relations.
+/// relations. Fails if placeholders may have been copied to a tablespace or to another database.
 pub(super) fn remove(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     if files::read_dir(data.join("pg_tblspc"))?.next().is_some() {
         return Err(Error::conflict(ErrorCode::NoExtract, "the data has tablespaces"));

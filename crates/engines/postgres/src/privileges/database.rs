@@ -4,9 +4,13 @@
 use super::members::{LARGE_OBJECT_WRITER_ROLE, READ_DATA_ROLE};
 use crate::connect::literal;
 
+/// The kinds of users that the cluster has, which decide the privileges in each database.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequiredPrivileges {
+    /// Whether any role reads through [`READ_DATA_ROLE`], which then needs a grant on each table.
     pub has_readers: bool,
+    /// Whether there are read-only users. Only [`LARGE_OBJECT_WRITER_ROLE`] may write large objects
+    /// then, instead of `PUBLIC`.
     pub has_read_only_users: bool,
 }
 
@@ -81,6 +85,7 @@ DECLARE found regprocedure; BEGIN
     END LOOP;
 END";
 
+/// Fills in [`MISSING_GRANTS`]. `schemas` is an SQL condition on `n`, and `relations` one on `c`.
 fn missing_grants_query(schemas: &str, relations: &str) -> String {
     MISSING_GRANTS
         .replace("{schemas}", schemas)

@@ -29,10 +29,15 @@ DECLARE wanted text; BEGIN
     END LOOP;
 END";
 
-/// Adds and removes the members. From version 16 on, the cluster's user needs `ADMIN OPTION` to
-/// grant a role, and can revoke only what it has granted. A role that has a read-only user as a
-/// member must not write large objects, as it would pass that right on. Nor may a member of such a
-/// user, which is its second login.
+/// Adds and removes the members of Mainstay's roles. `owner` is the cluster's user.
+///
+/// The two `IF` statements let the cluster's user grant these roles: from version 16 on, it needs
+/// `ADMIN OPTION` for that, and can revoke only what it has granted. The first loop grants
+/// [`READ_DATA_ROLE`] to the members of [`PG_READ_ALL_DATA`], except replication users.
+///
+/// The second loop revokes [`LARGE_OBJECT_WRITER_ROLE`] from read-only users, from the roles that
+/// would pass it on to them, and from their members, which are their second logins. If there are
+/// read-only users, the third loop grants that role to all other roles that users have created.
 const UPDATE_MEMBERS: &str = "
 DECLARE
     owner oid := (SELECT oid FROM pg_roles WHERE rolname = {owner});
@@ -94,6 +99,7 @@ DECLARE found record; BEGIN
     END LOOP;
 END";
 
+/// Fills in all placeholders of an SQL template of this file, except `{owner}`.
 fn with_names(template: &str) -> String {
     let names = [
         ("{reads}", READ_DATA_ROLE),
@@ -108,6 +114,7 @@ fn with_names(template: &str) -> String {
         .fold(template.to_string(), |text, (placeholder, name)| text.replace(placeholder, name))
 }
 
+/// Like [`with_names`], but also fills in `{owner}` with the name of the cluster's user.
 fn with_owner(template: &str, node: &Node) -> String {
     with_names(template).replace("{owner}", &literal(&node.plan.accounts.user.user))
 }

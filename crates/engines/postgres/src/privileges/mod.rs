@@ -34,8 +34,9 @@ pub(crate) async fn ensure(node: &Node) -> Result<()> {
     let row = session.query_one(&members::in_use_query(node), &[]).await.map_err(sql(ACTION))?;
     let wanted =
         RequiredPrivileges { has_readers: row.cell(0)?, has_read_only_users: row.cell(1)? };
-    let has_template_changed = template_hash(&session).await?.is_some();
-    if wanted.has_readers || wanted.has_read_only_users || has_template_changed {
+    // Databases that were changed once are kept up to date, even if no such user is left.
+    let was_updated_before = template_hash(&session).await?.is_some();
+    if wanted.has_readers || wanted.has_read_only_users || was_updated_before {
         update_all_databases(&session, node, wanted).await?;
     }
     session.batch_execute(&members::revoke_all_reads_sql()).await.map_err(sql(ACTION))
@@ -62,6 +63,8 @@ async fn update_all_databases(
         WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'template1') = $1
         ORDER BY datistemplate DESC, datname";
     let mut outcome = update_template0(session, node, wanted).await;
+    // The other databases are listed only after `template1` is done, so that the list includes
+    // those that were copied from it before its update.
     for is_template1 in [true, false] {
         for row in session.query(DATABASES, &[&is_template1]).await.map_err(sql(ACTION))? {
             let result = update_database(node, &Name::new(row.cell(0)?), wanted).await;

@@ -39,6 +39,8 @@ enum Verdict {
     Undecided,
 }
 
+/// Judges the pages by the files of `reference`. If some stay undecided and `may_flush` is set, the
+/// reference writes a checkpoint, and those pages are judged again.
 pub(super) async fn compare(
     reference: &Node,
     doubts: PageDoubts,
@@ -59,6 +61,7 @@ pub(super) async fn compare(
     judge_all(reference, undecided, Flushed { up_to, is_after_scan: true }).await
 }
 
+/// Returns the redo LSN of the last checkpoint. The node's files have every change before it.
 async fn checkpoint_start(node: &Node) -> Result<u64> {
     let control = read_control_data(node).await?;
     let start = control_value(&control, "Latest checkpoint's REDO location").and_then(parse_lsn);
@@ -67,6 +70,7 @@ async fn checkpoint_start(node: &Node) -> Result<u64> {
     })
 }
 
+/// Judges the pages in order, and stops at the first damaged one.
 async fn judge_all(
     reference: &Node,
     doubts: PageDoubts,
@@ -125,8 +129,10 @@ fn judge(
         // A page that was initialised but never used is not in the WAL, and has no LSN.
         Doubt::Empty if reference_lsn == 0 => Verdict::Intact,
         Doubt::Empty => Verdict::Damaged,
+        // The reference would have this change in its file if the change had come from the WAL.
         Doubt::Changed(lsn) if lsn <= flushed.up_to => Verdict::Damaged,
         Doubt::Invalid if flushed.is_after_scan => Verdict::Damaged,
+        // The reference may have a newer version of the page in its memory only.
         Doubt::Changed(_) | Doubt::Invalid => Verdict::Undecided,
     }
 }

@@ -2,7 +2,7 @@
 //! start.
 //!
 //! With reflinks the old directory stays whole. Otherwise it keeps the catalogues and every table
-//! that those transactions may have changed, and the files of large other tables move to the
+//! that those writes may have changed, and the files of the other large tables move to the
 //! directory that is rewound.
 
 use super::single_user::SingleUser;
@@ -21,7 +21,11 @@ use tokio::task::spawn_blocking;
 
 /// A table whose files are all smaller is always kept.
 const LARGE_BYTES: u64 = 2 << 20;
+/// The size of a WAL page. A checkpoint record is shorter than that.
+const WAL_PAGE_BYTES: u64 = 8192;
 
+/// Selects the OID and the hex-encoded name of each database. The limit -2 marks a database whose
+/// `DROP` was interrupted.
 const DATABASES: &str =
     "SELECT oid, encode(textsend(datname::text), 'hex') FROM pg_database WHERE datconnlimit <> -2";
 
@@ -74,8 +78,9 @@ pub(super) async fn split_data_directory(
             .strip_prefix("pg_wal")
             .ok()
             .and_then(|name| segment_start_lsn(name.to_str()?, metadata.len()));
-        let is_spare_wal = wal_begin
-            .is_some_and(|begin| begin + metadata.len() <= checkpoint || begin > checkpoint + 8192);
+        let is_spare_wal = wal_begin.is_some_and(|begin| {
+            begin + metadata.len() <= checkpoint || begin > checkpoint + WAL_PAGE_BYTES
+        });
         let is_needed = !is_spare_wal && !unchanged.contains(&first_segment(&path));
         transfers.push((old.paths.data.join(&path), into.join(&path), is_needed));
     }
@@ -138,7 +143,8 @@ async fn unchanged_relations(
     Ok(unchanged)
 }
 
-/// Lists everything below `data`, with relative paths. A directory comes before its content.
+/// Lists everything below `data`, with relative paths. A directory comes before its content. Fails
+/// if there is a tablespace, or an entry that is neither a file nor a directory.
 pub(super) async fn list_tree(data: &Path) -> Result<Vec<(PathBuf, Metadata)>> {
     let data = data.to_owned();
     let listing = move || -> Result<Vec<(PathBuf, Metadata)>> {

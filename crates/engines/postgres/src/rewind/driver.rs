@@ -38,7 +38,8 @@ struct PgRewindPlan {
     end: u64,
     /// Whether a checkpoint after the fork may have removed WAL from before it.
     may_lack_wal: bool,
-    /// The oldest of the transactions that only the former primary has committed.
+    /// The oldest of the transactions that only the former primary has committed. `None` if there
+    /// is none, so that the old data need not be kept.
     oldest_lost: Option<u32>,
 }
 
@@ -77,6 +78,7 @@ impl Rewinder for Postgres {
             salvage_wal::last_written_lsn(&old.paths.data, fork.timeline, end),
             scan::has_recent_change_after(old, end)
         )?;
+        // A data page or a WAL page from after `end` shows that the WAL once went on from there.
         if has_later_page || last_written_page > end + wal_end.slack {
             return Err(Error::integrity(
                 "the end of its WAL is damaged, so its last changes are unknown",

@@ -40,6 +40,8 @@ pub(super) async fn changed_relations(
 }
 
 /// Returns an LSN before the first write of `transaction`, which may be long before the fork.
+/// The search goes backwards, segment by segment, for a `RUNNING_XACTS` record at which that ID was
+/// not assigned yet. Returns `None` if the WAL does not reach back that far.
 async fn position_before(old: &Node, fork: Fork, transaction: u32) -> Option<u64> {
     let mut end = fork.lsn;
     while end > 0 && files::is_file(old.paths.data.join("pg_wal").join(fork.segment(end - 1))) {
@@ -60,7 +62,7 @@ async fn position_before(old: &Node, fork: Fork, transaction: u32) -> Option<u64
     None
 }
 
-/// Compares two transaction IDs, which wrap around.
+/// Whether the transaction ID `xid` is older than `other`. IDs wrap around.
 fn precedes(xid: u32, other: u32) -> bool {
     xid.wrapping_sub(other).cast_signed() < 0
 }
@@ -80,6 +82,7 @@ where
 {
     let path = old.paths.run.join("rewind.records");
     let mut listing = files::create(&path)?;
+    // The open file stays usable without its name, and nothing is left to clean up.
     files::remove_file(&path)?;
     let dir = old.paths.data.join("pg_wal");
     let mut args = Vec::from_iter(manager.map(|name| format!("--rmgr={name}")));
@@ -109,6 +112,7 @@ fn word_after<'a>(line: &'a str, key: &str) -> Option<&'a str> {
     line.split_once(key)?.1.trim_start().split([' ', ',', ':']).next()
 }
 
+/// Returns the ID of the transaction that this line of `pg_waldump` commits or prepares.
 fn committed_transaction(line: &str) -> Option<u32> {
     match word_after(line, "desc:")? {
         "COMMIT" | "PREPARE" => word_after(line, "tx:")?.parse().ok(),

@@ -26,7 +26,7 @@ use std::{
 use tokio::task::spawn_blocking;
 
 const READ_BYTES: u64 = 4 << 20;
-/// How many bytes are checked before a rewind.
+/// How many bytes [`has_recent_change_after`] reads before it stops.
 const RECENT_BYTES: u64 = 32 << 20;
 const CONTROL_FILE: &str = "global/pg_control";
 /// A part ends after this time, or at `MAX_PART_DOUBTS` doubtful pages, so that its reply stays
@@ -48,6 +48,7 @@ struct Scanner {
     max_lsn: u64,
 }
 
+/// Scans one part of the node's pages, beginning at `from`. The result says where to continue.
 pub(super) async fn scan(node: &Node, from: ScanPosition) -> Result<PageScan> {
     // The marker has the LSN at which the replay began after the rewind.
     let mark = unblocked::read_to_string(node.paths.data.join(UNVERIFIED_FILE)).await?;
@@ -94,25 +95,27 @@ impl Scanner {
         Ok(Scanner { data, page_bytes: page_bytes as usize, file_pages, max_lsn })
     }
 
+    /// Whether a page is newer than `max_lsn`, in the last [`READ_BYTES`] of the files that were
+    /// modified since the last checkpoint. The newest file is read first.
     fn has_recent_change(&self) -> Result<bool> {
         // The WAL reaches the last checkpoint, so a newer page was written after that.
         let checkpoint = files::metadata(self.data.join(CONTROL_FILE))?.modified()?;
         let mut recent = vec![];
-        for (file, number) in self.main_forks()? {
+        for (file, segment) in self.main_forks()? {
             let metadata = files::metadata(self.data.join(&file))?;
             let modified = metadata.modified()?;
             if modified >= checkpoint {
-                recent.push((Reverse(modified), file, number, metadata.len()));
+                recent.push((Reverse(modified), file, segment, metadata.len()));
             }
         }
         recent.sort();
         let mut doubts = vec![];
         let mut read = 0;
-        for (_, file, number, bytes) in recent {
+        for (_, file, segment, bytes) in recent {
             let mut reader = DirectReader::open(&self.data.join(&file))?;
             let offset = bytes.saturating_sub(READ_BYTES).next_multiple_of(self.page_bytes as u64);
             let location = ScanPosition { file, offset };
-            let first_page = number.wrapping_mul(self.file_pages);
+            let first_page = segment.wrapping_mul(self.file_pages);
             read += self.read_range(&mut reader, &location, first_page, &mut doubts)?;
             if read >= RECENT_BYTES {
                 break;
@@ -121,18 +124,19 @@ impl Scanner {
         Ok(doubts.iter().any(|page| matches!(page.doubt, Doubt::Changed(_))))
     }
 
+    /// Reads the files in the order of their names, from `from` until a limit of a part is reached.
     fn read_part(&self, from: &ScanPosition) -> Result<PageScan> {
         let forks = self.main_forks()?;
         let started = Instant::now();
         let mut scan = PageScan::default();
         scan.doubts.replayed_from = self.max_lsn;
-        for (file, number) in forks.into_iter().filter(|(file, _)| *file >= from.file) {
+        for (file, segment) in forks.into_iter().filter(|(file, _)| *file >= from.file) {
             let Some(mut reader) = unless_missing(DirectReader::open(&self.data.join(&file)))?
             else {
                 continue;
             };
             let offset = if file == from.file { from.offset } else { 0 };
-            let first_page = number.wrapping_mul(self.file_pages);
+            let first_page = segment.wrapping_mul(self.file_pages);
             let mut location = ScanPosition { file, offset };
             loop {
                 if started.elapsed() >= MAX_PART_TIME || scan.doubts.pages.len() >= MAX_PART_DOUBTS
@@ -171,8 +175,10 @@ impl Scanner {
             for entry in entries.into_iter().flatten() {
                 let path = dir.join(entry?.file_name());
                 let name = path.to_string_lossy().into_owned();
-                if let Some(number) = segment_number(&path).filter(|_| !name.contains('_')) {
-                    found.insert(name, number);
+                // The other forks have a suffix, such as `_fsm` or `_vm`.
+                let is_main_fork = !name.contains('_');
+                if is_main_fork && let Some(segment) = segment_number(&path) {
+                    found.insert(name, segment);
                 }
             }
         }
@@ -180,6 +186,7 @@ impl Scanner {
     }
 
     /// Adds the doubtful pages of one read to `doubts`, and returns how many bytes were read.
+    /// `first_page` is the block number of the file's first page, on which the checksums depend.
     fn read_range(
         &self,
         reader: &mut DirectReader,

@@ -18,6 +18,8 @@ use mainstay_engine_support::{arg, remove_dir, remove_file};
 const SETTINGS: [&str; 4] =
     ["--wal_keep_size=1000TB", "--exit_on_error=on", "--search_path=pg_catalog", "--jit=off"];
 
+/// The node and the arguments with which the server is run. No process stays running: each query
+/// starts the server anew.
 pub(super) struct SingleUser {
     pub node: Node,
     args: Vec<String>,
@@ -25,8 +27,8 @@ pub(super) struct SingleUser {
 
 impl SingleUser {
     /// Completes crash recovery. This also writes a checkpoint after the fork, without which
-    /// `pg_rewind` would replace no file. Data that is not kept needs no fsync, as an interrupted
-    /// rewind discards it.
+    /// `pg_rewind` would replace no file. `is_kept` says whether the old data is kept after the
+    /// rewind. Other data needs no fsync, as an interrupted rewind discards it.
     pub async fn recover(old: &Node, is_kept: bool) -> Result<SingleUser> {
         let node = standby_limits::with_required_limits(&Node {
             exposure: Exposure::Isolated,

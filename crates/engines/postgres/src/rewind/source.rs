@@ -55,6 +55,7 @@ pub(super) async fn set_access(primary: &Node, is_allowed: bool) -> Result<()> {
 /// The point at which the primary's timeline forked from that of the former primary.
 #[derive(Clone, Copy)]
 pub(super) struct Fork {
+    /// The former primary's timeline, which ends at `lsn` in the primary's history.
     pub timeline: u32,
     pub lsn: u64,
     pub segment_bytes: u64,
@@ -67,6 +68,7 @@ impl Fork {
     }
 }
 
+/// A session on the current primary, with its node name, system identifier and timeline.
 pub(super) struct Source {
     session: Session,
     name: String,
@@ -122,7 +124,7 @@ impl Source {
             unblocked::read_to_string(data.join(format!("pg_wal/{timeline:08X}{HISTORY_SUFFIX}")))
                 .await
                 .unwrap_or_default();
-        let (lsn, next) =
+        let (lsn, next_timeline) =
             find_switch(&old_history, timeline, &String::from_utf8_lossy(&primary_history))
                 .ok_or_else(unrelated)?;
         if end.bytes < lsn {
@@ -136,13 +138,9 @@ impl Source {
         let fork = Fork { timeline, lsn, segment_bytes: self.segment_bytes };
         let length = (lsn % self.segment_bytes).min(COMPARED_BYTES);
         let offset = lsn % self.segment_bytes - length;
-        let copied = self
-            .read(
-                &Fork { timeline: next.unwrap_or(self.timeline), ..fork }.segment(lsn),
-                offset,
-                length,
-            )
-            .await?;
+        let next_timeline = next_timeline.unwrap_or(self.timeline);
+        let first_segment = Fork { timeline: next_timeline, ..fork }.segment(lsn);
+        let copied = self.read(&first_segment, offset, length).await?;
         let mut original = vec![0; length as usize];
         if length > 0 {
             let read = files::open(data.join("pg_wal").join(fork.segment(lsn)))
@@ -196,6 +194,7 @@ impl Source {
             .collect())
     }
 
+    /// Reads up to `length` bytes of a file in the primary's `pg_wal`.
     async fn read(&self, name: &str, offset: u64, length: u64) -> Result<Vec<u8>> {
         let query =
             format!("SELECT pg_read_binary_file('pg_wal/' || $1::text, {offset}, {length}, true)");
@@ -213,7 +212,8 @@ impl Source {
 }
 
 /// Returns the LSN at which `primary_history` leaves `timeline`, and the next timeline that it
-/// lists. `old_history` is the history file of `timeline`.
+/// lists. A history file does not list its own timeline, so there is none if that comes next.
+/// `old_history` is the history file of `timeline`, and must be the beginning of `primary_history`.
 fn find_switch(
     old_history: &str,
     timeline: u32,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+/// The most names that are collected for one session, or shared between sessions.
 pub(super) const MAX_NAMES: usize = 1000;
 /// How many bytes after a keyword are parsed.
 pub(super) const LOOKAHEAD_BYTES: usize = 2048;
@@ -40,7 +41,8 @@ pub(super) struct CustomParameters {
 }
 
 impl CustomParameters {
-    /// Records the custom parameters that an SQL text names.
+    /// Records the custom parameters that an SQL text names. It looks at every word, also inside
+    /// strings, as those may be function bodies or dynamic SQL.
     pub(super) fn scan(&mut self, text: &[u8]) {
         let mut offset = 0;
         let mut builds_set = false;
@@ -69,17 +71,20 @@ impl CustomParameters {
                     self.are_unknown |= is_keyword("set_config");
                 }
             }
+            // The lookahead was used up, so a name may continue beyond it.
             self.are_unknown |= ahead.0.is_empty() && rest.len() >= LOOKAHEAD_BYTES;
             self.has_seed |= is_keyword("setseed");
             executes |=
                 is_keyword("execute") || is_keyword("spi_exec") || is_keyword("spi_exec_query");
             offset += length.max(1);
         }
+        // A text that builds a `SET` and also runs dynamic SQL may set any name.
         self.are_unknown |= builds_set && executes;
     }
 
     /// Records the name after `SET`, `RESET` or `SHOW`. Returns whether the name is built at run
-    /// time, as in `'SET app.' || name` or `format('SET %I …`.
+    /// time, as in `'SET app.' || name` or `format('SET %I …`. `is_statement` says whether the
+    /// keyword is a `SET` that may begin a statement, unlike that of an `UPDATE`.
     fn scan_set(&mut self, ahead: &mut Lookahead, is_statement: bool) -> bool {
         let has_space = ahead.0.first().is_some_and(u8::is_ascii_whitespace);
         let mut parts = ahead.take_name();
@@ -89,6 +94,7 @@ impl CustomParameters {
         }
         let name = parts.join(&b'.');
         self.has_seed |= is_statement && name.eq_ignore_ascii_case(b"seed");
+        // A name with Unicode escapes, `U&"…"`, is not decoded.
         self.are_unknown |= name.eq_ignore_ascii_case(b"u") && ahead.0.starts_with(b"&\"");
         self.add(&name);
         is_statement && has_space && matches!(ahead.0.first(), Some(b'\'' | b'%' | b'{' | b'$'))
@@ -110,6 +116,8 @@ impl CustomParameters {
         is_closed && ahead.take(",")
     }
 
+    /// Records a name with a dot inside, as only custom parameters have one. A name that is too
+    /// long, is not ASCII or exceeds [`MAX_NAMES`] sets `are_unknown` instead.
     fn add(&mut self, name: &[u8]) {
         if !name.contains(&b'.') || name.ends_with(b".") {
             return;
@@ -171,6 +179,7 @@ impl<'a> Lookahead<'a> {
         rest.is_some()
     }
 
+    /// Consumes a run of single quotes, and returns whether there was one.
     fn take_quotes(&mut self) -> bool {
         let has_quote = self.take("'");
         self.0 = &self.0[self.0.iter().take_while(|byte| **byte == b'\'').count()..];
@@ -192,8 +201,9 @@ impl<'a> Lookahead<'a> {
             let (part, rest) =
                 self.0.split_at(self.0.iter().enumerate().take_while(is_inside).count());
             parts.push(part);
-            self.0 =
-                rest.strip_prefix(b"\"").filter(|_| is_quoted || parts.len() > 1).unwrap_or(rest);
+            // One pair of quotes may enclose the whole name, as in `"app.tenant"`.
+            let may_close_quote = is_quoted || parts.len() > 1;
+            self.0 = if may_close_quote { rest.strip_prefix(b"\"").unwrap_or(rest) } else { rest };
             if !self.take(".") {
                 return parts;
             }

@@ -14,11 +14,13 @@ use mainstay_drivers::sessions::{LOGIN_REFUSED, PinReason};
 use mainstay_model::route::PasswordVerifiers;
 use sha2::{Digest, Sha256};
 
+/// Selects the name and the stored key of each role that a client can log in with.
 /// `rolpassword` is `SCRAM-SHA-256$iterations:salt$stored key:server key`.
 pub(super) const STORED_KEYS: &str = "
 SELECT rolname::text, split_part(split_part(rolpassword, '$', 3), ':', 1) FROM pg_authid
  WHERE rolcanlogin AND NOT rolsuper AND NOT rolreplication AND rolpassword LIKE 'SCRAM-SHA-256$%'";
 
+/// The code with which the body of an AuthenticationSASLContinue message begins.
 const SASL_CONTINUE: [u8; 4] = 11_u32.to_be_bytes();
 
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub(super) struct Login {
 }
 
 impl Login {
+    /// Records the client's first or last SCRAM message. The number of messages in `exchange` tells
+    /// which one is due.
     pub(super) fn record_client_message(&mut self, body: &[u8]) {
         // The first SCRAM message follows the mechanism's name, a length, and two fields for
         // channel binding.
@@ -49,6 +53,7 @@ impl Login {
         }
     }
 
+    /// Records the server's first SCRAM message, if it follows the client's first.
     pub(super) fn record_server_message(&mut self, body: &[u8]) {
         if let (1, Some(first)) = (self.exchange.len(), body.strip_prefix(&SASL_CONTINUE)) {
             self.record(first);
@@ -59,6 +64,8 @@ impl Login {
         self.exchange.push(String::from_utf8_lossy(message).into());
     }
 
+    /// Returns the user of the startup message, in which pairs of a name and a value follow the
+    /// 4 bytes of the version. The last `user` counts, as it does for the server.
     fn user(&self) -> Option<&str> {
         let fields: Vec<_> = self.startup.get(4..)?.split(|byte| *byte == 0).collect();
         str::from_utf8(fields.chunks_exact(2).rfind(|pair| pair[0] == b"user")?[1]).ok()
@@ -86,6 +93,7 @@ impl Login {
         let client_first = format!("n=,r={}", BASE64_STANDARD.encode(rand::random::<[u8; 18]>()));
         node.send(&message(UNTAGGED, &[&self.startup])).await?;
         receive_auth_request(node).await?;
+        // The header `n,,` declines channel binding, and its 3 bytes count towards the length.
         node.send(&message(
             frontend::PASSWORD,
             &[
@@ -100,6 +108,7 @@ impl Login {
             receive_auth_request(node).await?.strip_prefix(&SASL_CONTINUE).ok_or(LOGIN_REFUSED)?,
         )
         .into_owned();
+        // `biws` is that header in base64. The server's first field is the nonce to repeat.
         let client_final = format!("c=biws,{}", server_first.split(',').next().unwrap_or_default());
         let proof = xor_with_signature(
             &key,
@@ -108,6 +117,7 @@ impl Login {
         );
         let client_final = format!("{client_final},p={}", BASE64_STANDARD.encode(proof));
         node.send(&message(frontend::PASSWORD, &[client_final.as_bytes()])).await?;
+        // The next move derives the key from this login.
         self.exchange = vec![client_first, server_first, client_final];
         let mut cancel_key = vec![];
         loop {

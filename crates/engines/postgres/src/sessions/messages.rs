@@ -22,7 +22,10 @@ const MAX_REPLY_BYTES: usize = 16 << 20;
 /// Finds the message boundaries in one direction of a connection.
 #[derive(Default)]
 pub(super) struct Frames {
+    /// The bytes of an incomplete header. A header has 5: the tag, and a length that counts its own
+    /// 4 bytes and the body.
     header: Vec<u8>,
+    /// The tag of the last message whose header was complete.
     pub(super) tag: u8,
     body_left: usize,
 }
@@ -67,6 +70,7 @@ impl Frames {
     }
 }
 
+/// Builds a message whose body is the concatenation of `parts`.
 pub(super) fn message(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();
     let head = if tag == UNTAGGED { &[][..] } else { &[tag] };
@@ -88,6 +92,8 @@ pub(super) fn statement_messages(statement: &[u8], parameters: &[&[u8]]) -> Vec<
         &[b"\0", NAME, &[0; 2], &(parameters.len() as u16).to_be_bytes(), &values, &[0, 1, 0, 1]],
     );
     let close = || message(frontend::CLOSE, &[b"S", NAME]);
+    // The first Close removes the statement that a failed run has left. The zeros of Parse end the
+    // text and declare no types. Those of Execute select the unnamed portal and no row limit.
     [
         close(),
         message(frontend::PARSE, &[NAME, statement, &[0; 3]]),

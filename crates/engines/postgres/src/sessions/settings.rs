@@ -53,16 +53,19 @@ FROM (
 ) AS custom (name)
 WHERE pg_catalog.strpos(name, '.') > 0
     AND 'NO_SHOW_ALL' = ANY (pg_catalog.pg_settings_get_flags(name))";
+/// Selects a row like those of [`ALL_SETTINGS`] for `role`, which `pg_settings` does not list.
 const ROLE: &str = "SELECT 'role', pg_catalog.current_setting('role'), pg_catalog.set_config('role', NULL, true), 'session'";
 
 /// The names and values of the settings that [`disable_limits`] has turned off.
 #[derive(Default)]
 pub(super) struct Limits(BTreeMap<Vec<u8>, Vec<u8>>);
 
+/// Turns off the session's timeouts and JIT, and returns the values that they had.
 pub(super) async fn disable_limits(node: &mut NodeExchange<'_>) -> Result<Limits, PinReason> {
     for _ in 0..MAX_DISABLE_ATTEMPTS {
         match node.execute(&statement_messages(DISABLE_LIMITS.as_bytes(), &[])).await? {
-            // Any other reply belongs to a request of the client.
+            // The reply to this statement begins with `statement_timeout`. Any other reply belongs
+            // to a request of the client.
             Ok(reply)
                 if reply
                     .rows
@@ -86,7 +89,8 @@ pub(super) async fn disable_limits(node: &mut NodeExchange<'_>) -> Result<Limits
 }
 
 impl Limits {
-    /// Sets the limits again, in a session that began with `defaults`.
+    /// Sets the limits again, in a session that began with `defaults`. A limit that equals its
+    /// default is reset instead.
     pub(super) async fn restore(
         &self,
         node: &mut NodeExchange<'_>,
@@ -108,6 +112,7 @@ impl Limits {
     }
 }
 
+/// One row of [`ALL_SETTINGS`], without the name.
 struct Setting {
     value: Vec<u8>,
     after_reset: Vec<u8>,
@@ -128,6 +133,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Reads all settings of the session, with the custom parameters in `custom_names`.
     pub(super) async fn read(
         node: &mut NodeExchange<'_>,
         custom_names: Vec<u8>,
@@ -166,6 +172,7 @@ impl Settings {
             .map(|(name, setting)| statement_messages(SET.as_bytes(), &[name, &setting.value]))
             .collect();
         node.execute_all(&messages, SETTINGS_REASON).await?;
+        // A library's settings have dots too, and may be custom parameters in the new session.
         let dotted = self.by_name.keys().filter(|name| name.contains(&b'.'));
         let names = dotted.chain([&self.custom_names]).cloned().collect::<Vec<_>>().join(&b' ');
         self.equals(&Settings::read(node, names).await?).then_some(()).ok_or(DEFAULTS_REASON)

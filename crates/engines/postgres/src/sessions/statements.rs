@@ -20,21 +20,24 @@ ORDER BY prepare_time";
 struct Statement {
     name: Vec<u8>,
     text: Vec<u8>,
+    /// Whether the SQL command `PREPARE` created the statement, and not a Parse message.
     is_from_sql: bool,
     /// The bodies of ParameterDescription, and of RowDescription or NoData.
     description: [Vec<u8>; 2],
 }
 
 impl Statement {
+    /// Builds the messages that create the statement again. Parse lists the parameter types in the
+    /// same form as ParameterDescription, so that body is reused.
     fn prepare(&self) -> Vec<u8> {
+        let [parameter_types, _] = &self.description;
         match self.is_from_sql {
             // The text is the whole query that had the PREPARE. If that has further statements, the
             // server refuses it without running any.
             true => statement_messages(&self.text, &[]),
-            false => message(
-                frontend::PARSE,
-                &[&self.name, b"\0", &self.text, b"\0", &self.description[0]],
-            ),
+            false => {
+                message(frontend::PARSE, &[&self.name, b"\0", &self.text, b"\0", parameter_types])
+            }
         }
     }
 }
