@@ -1,4 +1,7 @@
 //! Builds a node's ACL: its users and their rules.
+//!
+//! In a rule, `~` allows the keys that match a pattern, `%R~` allows only reading them, and `&`
+//! allows channels. `+` and `-` allow and deny a command or an `@category`; the later rule wins.
 
 use crate::{
     keydb,
@@ -72,6 +75,7 @@ pub(super) fn users_with_rules(node: &Node) -> Vec<(&str, String)> {
 
 /// Returns the key, channel and command rules of a user that was added to the cluster.
 fn rules_for(user: &DbUser) -> String {
+    // The command rules of the cluster's user, without its access to all keys and channels.
     let write_rules = USER_RULES.trim_start_matches("~* &* ");
     let is_limited = !user.keys.is_empty() && !user.keys.iter().any(|keys| keys == "*");
     let (permission, commands) = match user.access {

@@ -23,7 +23,8 @@ const STRING_PAGE_BYTES: u64 = 16_000;
 const MAX_SCAN_CALLS: usize = 200;
 
 /// A Lua script that runs a command on a key, and truncates the strings and lists of its reply. It
-/// keeps one byte more than [`SHOWN_BYTES`], so that [`preview`] notices a longer value.
+/// keeps one byte more than [`SHOWN_BYTES`], so that [`preview`] notices a longer value. Its
+/// 1001 must change together with that constant. A list keeps at most 1100 elements.
 const TRUNCATING_SCRIPT: &str = "
 local function cut(reply)
   if type(reply) == 'string' then return string.sub(reply, 1, 1001) end
@@ -226,6 +227,8 @@ fn to_rows(values: &[Vec<u8>], columns: usize) -> Vec<Vec<Option<String>>> {
 }
 
 impl ValueReader<'_> {
+    /// Builds a call of `command` on the key through [`TRUNCATING_SCRIPT`]. The caller appends the
+    /// command's other arguments.
     fn truncating_command(&self, command: &str) -> Cmd {
         cmd("EVAL_RO").arg(TRUNCATING_SCRIPT).arg(1).arg(&self.key).arg(command).clone()
     }
@@ -236,6 +239,7 @@ impl ValueReader<'_> {
 
     async fn read_string_page(&mut self) -> Result<Page> {
         let start = self.request.offset()?;
+        // `GETRANGE` includes `end`, so one extra byte shows whether another page follows.
         let end = start.saturating_add(STRING_PAGE_BYTES);
         let mut bytes: Vec<u8> =
             self.query(&cmd("GETRANGE").arg(&self.key).arg(start).arg(end).clone()).await?;
@@ -297,8 +301,8 @@ impl ValueReader<'_> {
         };
         // One entry more than a page was requested. Its ID is the cursor of the next page.
         let mut rows: Vec<_> = entries.into_iter().filter_map(row).collect();
-        let next_cursor =
-            rows.split_off(rows.len().min(ROWS_PER_PAGE)).into_iter().flatten().next().flatten();
+        let extra_rows = rows.split_off(rows.len().min(ROWS_PER_PAGE));
+        let next_cursor = extra_rows.into_iter().flatten().next().flatten();
         Ok((rows, next_cursor))
     }
 }

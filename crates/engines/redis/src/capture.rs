@@ -103,7 +103,8 @@ async fn stable_slots_and_epoch(session: &mut Session, name: &str) -> Result<(Ha
 }
 
 /// Waits until the server has no child process. It forks only one at a time, and the paused writers
-/// of a group backup must not wait for another one to end.
+/// of a group backup must not wait for another one to end. A cancellation or a stalled child also
+/// ends this wait, without an error.
 fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
     let mut wait = Wait::new(FORK_TIMEOUT, Duration::from_millis(50));
     while !progress.is_cancelled() {
@@ -146,7 +147,9 @@ struct Snapshot {
     shard: Option<(HashSlots, u64)>,
     /// How often the connection is read ahead while the storage stalls.
     keep_alive_interval: Duration,
+    /// Whether `next` has returned the one file already.
     is_opened: bool,
+    /// Receives the snapshot's header when the stream was read to its end and found intact.
     verified_header: VerifiedHeader,
 }
 
@@ -169,6 +172,8 @@ impl SnapshotSource for Snapshot {
             }
             _ => None,
         };
+        // The storage calls this when it is ready to read. The login comes before the gate, so that
+        // writes are paused only for the request of the snapshot.
         let open = Box::new(move || {
             if gate.is_some() {
                 wait_for_forks(&admin, &progress).map_err(std::io::Error::other)?;

@@ -31,8 +31,16 @@ const DRAGONFLY_EXPIRING_TYPES: [u8; 2] = [31, 32];
 /// Dragonfly shortens TTLs to 8.5 years, so all times more than 8 years ahead count as equal.
 const DRAGONFLY_MAX_TTL_MS: i64 = 8 * 365 * 24 * 3600 * 1000;
 
-/// A hash field, member or list item, with its value or score and its expiry time.
-type Element = (Vec<u8>, Vec<u8>, Option<i64>);
+/// One part of a key's value.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Element {
+    /// A hash field, a member, a list item, a word of a stream, or a whole string.
+    item: Vec<u8>,
+    /// The value of a hash field, or the score in a sorted set. Empty for other types.
+    value: Vec<u8>,
+    /// The expiry time of a hash field, in milliseconds since 1970.
+    expires: Option<i64>,
+}
 
 pub(super) struct Difference {
     pub key: Key,
@@ -98,6 +106,7 @@ impl Comparison {
         )?;
         // Keys and fields that expire before this time count as gone on both servers.
         let horizon = now_millis() + source.clock_offset + EXPIRY_MARGIN_MS;
+        // Expiry times are copied exactly only from version 7 on, and not to Dragonfly.
         let tolerance =
             if source.is_7_or_later && !target.is_dragonfly { 0 } else { EXPIRY_MARGIN_MS };
         let mut differences = vec![];
@@ -106,6 +115,8 @@ impl Comparison {
             let copy = &target_values[i];
             let original_elements = unexpired_elements(original, source_elements.get(&i), horizon);
             let copy_elements = unexpired_elements(copy, target_elements.get(&i), horizon);
+            // The first arm that matches decides. The elements are `None` for a key that is absent
+            // or about to expire, and two empty lists for a key that was not read by element.
             let description = match (original_elements, copy_elements, original, copy) {
                 (None, None, ..) => continue,
                 (_, _, Some(a), Some(b)) if a.kind != b.kind => "has another type",
@@ -165,18 +176,20 @@ impl Comparison {
         let (requested, commands): (Vec<_>, Vec<_>) = indexes.iter().filter_map(readable).unzip();
         let replies = session.query_each("reading the values", commands, &["WRONGTYPE"]).await?;
         let mut by_index = BTreeMap::new();
+        // The indexes of the hashes whose fields may expire, and the commands that read the times.
         let mut expiring = vec![];
         let mut commands = vec![];
         for ((i, value), reply) in requested.into_iter().zip(replies) {
             let mut elements = to_elements(&value.kind, reply);
             if value.kind == "stream" && !self.skips_groups {
                 let state = stream_state(session, &keys[i]).await?;
-                elements.extend(state.into_iter().map(|word| (word, vec![], None)));
+                let to_element = |item| Element { item, value: vec![], expires: None };
+                elements.extend(state.into_iter().map(to_element));
             } else if value.kind == "hash"
                 && value.dump.first() >= Some(&EXPIRING_HASH_TYPE)
                 && !elements.is_empty()
             {
-                let fields: Vec<_> = elements.iter().map(|element| &element.0).collect();
+                let fields: Vec<_> = elements.iter().map(|element| &element.item).collect();
                 commands.push(
                     cmd("HPEXPIRETIME")
                         .arg(&keys[i])
@@ -195,7 +208,7 @@ impl Comparison {
         {
             let mut times = times.into_sequence().unwrap_or_default().into_iter();
             for element in by_index.entry(i).or_default() {
-                element.2 = match times.next() {
+                element.expires = match times.next() {
                     Some(Value::Int(NO_EXPIRY)) => None,
                     Some(Value::Int(time)) => Some(time),
                     // The field no longer exists, so it counts as expired long ago.
@@ -232,7 +245,8 @@ fn unexpired_elements<'a>(
     let lasts = |expires: Option<i64>| expires.is_none_or(|time| time > horizon);
     let value = value.as_ref().filter(|value| lasts(value.expires))?;
     let remaining: Vec<_> =
-        elements.into_iter().flatten().filter(|element| lasts(element.2)).collect();
+        elements.into_iter().flatten().filter(|element| lasts(element.expires)).collect();
+    // A hash is deleted together with its last field.
     (value.kind != "hash" || elements.is_none() || !remaining.is_empty()).then_some(remaining)
 }
 
@@ -265,7 +279,7 @@ fn to_elements(kind: &str, reply: Value) -> Vec<Element> {
         if kind == "string" && word.len() >= HLL_CACHE_BYTES.end && word.starts_with(b"HYLL") {
             word[HLL_CACHE_BYTES].fill(0);
         }
-        elements.push((word, value, None));
+        elements.push(Element { item: word, value, expires: None });
     }
     if matches!(kind, "set" | "hash") {
         elements.sort_unstable();

@@ -264,7 +264,8 @@ impl Session {
 }
 
 /// Converts an error of the library, and classifies it as transient or not. The server's message
-/// contains none of the values that were sent.
+/// contains none of the values that were sent. The name [`SOURCE`] stands for the source of a
+/// migration, which is not a node: its messages are sanitized, and its errors have other codes.
 fn convert_error(server_name: &str, action: &str, e: &RedisError) -> Error {
     if server_name == SOURCE {
         let message =

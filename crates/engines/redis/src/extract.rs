@@ -70,6 +70,7 @@ impl Extractor for RedisFamily {
         }
         let mut session = open_session(target, spec).await?;
         let pattern = key_pattern(spec)?;
+        // Without wildcards, the pattern is one key, so a conflict is known before the restore.
         let is_key = !pattern.contains(['*', '?', '[', '\\']);
         if !spec.replace
             && is_key

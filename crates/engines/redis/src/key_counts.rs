@@ -36,16 +36,21 @@ pub(super) fn check_key_counts(
         let db: u32 = name.strip_prefix("keys.db")?.parse().ok()?;
         Some((db, keyspace.get(&db).map_or(0, |k| k.keys), *source_keys))
     };
+    // Each database with an exact count: its number, its keys now, and its keys at the source.
     let databases: Vec<_> = metadata.exact.iter().filter_map(database).collect();
     let source_total: u64 = databases.iter().map(|(_, _, source_keys)| source_keys).sum();
     let missing: u64 =
         databases.iter().map(|(_, keys, source_keys)| source_keys.saturating_sub(*keys)).sum();
     for (db, keys, source_keys) in &databases {
         let may_expire = metadata.estimates.get(&format!("expires.db{db}")).copied().unwrap_or(0);
-        if keys > source_keys || keys + may_expire < *source_keys && missing > expired {
+        // Missing keys are a problem only if neither the source's count of expiring keys nor this
+        // server's count of expired keys explains them.
+        let lacks_keys = keys + may_expire < *source_keys && missing > expired;
+        if keys > source_keys || lacks_keys {
             problems.push(format!("db{db} has {keys} keys, but the source had {source_keys}, {may_expire} of them with an expiry"));
         }
     }
+    // The file itself must have had all keys, whatever has expired since it was loaded.
     if let Some(loaded) = info
         .number::<u64>("rdb_last_load_keys_loaded")
         .filter(|loaded| loaded + not_loaded < source_total)
@@ -63,6 +68,7 @@ pub(super) fn check_key_counts(
             .map(|(_, n)| n)
             .sum::<u64>()
     };
+    // Without exact counts, only an empty server is noticed, if the source had permanent keys.
     if total == 0
         && databases.is_empty()
         && expired == 0

@@ -106,6 +106,8 @@ pub(super) async fn member_expiry_warning(snapshot: PathBuf) -> Result<Option<St
     Ok((count > 0).then(|| format!("{} {lost}", pluralize(count, "expiry time"))))
 }
 
+/// Counts the places where the AUX opcode is followed by the field's name. This searches the bytes,
+/// and does not parse the file.
 fn count_member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
     const AUX_OPCODE: u8 = 0xfa;
     // The name with its length byte. It is too short to be compressed.
@@ -113,6 +115,7 @@ fn count_member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
     let mut count = 0;
     let mut name = vec![];
     while snapshot.skip_until(AUX_OPCODE)? > 0 {
+        // Another opcode within the next bytes begins a new candidate.
         loop {
             name.clear();
             snapshot.by_ref().take(FIELD_NAME.len() as u64).read_until(AUX_OPCODE, &mut name)?;

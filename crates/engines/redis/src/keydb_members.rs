@@ -24,26 +24,26 @@ use std::{collections::BTreeMap, net::IpAddr, time::UNIX_EPOCH};
 
 /// Deletes the snapshot that a stopped node has left from an unfinished join.
 pub(super) async fn remove_partial_copy(node: &Node) -> Result<()> {
-    match node.plan.peers.is_some()
-        && node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running
+    let is_multi_primary = node.plan.peers.is_some();
+    if !is_multi_primary
+        || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running
     {
-        true => remove_file(&node.paths.data.join(PARTIAL_COPY_FILE)).await,
-        false => Ok(()),
+        return Ok(());
     }
+    remove_file(&node.paths.data.join(PARTIAL_COPY_FILE)).await
 }
 
 /// Saves a snapshot if a multi-primary node has none, as it would otherwise count as an unfinished
 /// copy.
 pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
-    match node.plan.peers.is_some() && !files::is_file(node.paths.data.join(DUMP_FILE)) {
-        true => {
-            admin_session_with_timeout(node, SERVER_STALL_TIMEOUT)
-                .await?
-                .query("writing a snapshot", &cmd("SAVE"))
-                .await
-        }
-        false => Ok(()),
+    let is_multi_primary = node.plan.peers.is_some();
+    if !is_multi_primary || files::is_file(node.paths.data.join(DUMP_FILE)) {
+        return Ok(());
     }
+    admin_session_with_timeout(node, SERVER_STALL_TIMEOUT)
+        .await?
+        .query("writing a snapshot", &cmd("SAVE"))
+        .await
 }
 
 /// Returns the addresses that a node replicates from, each with whether all of that node's data has
@@ -105,6 +105,8 @@ async fn advance_join(node: &Node) -> Result<()> {
         follow(&mut session, peer.address, peer.port).await?;
         follow(&mut peer_session, node.plan.address, node.plan.port).await?;
     }
+    // An earlier call may have renamed the file already. The probe takes the new `dbfilename` as
+    // the sign that the node has joined.
     match unblocked::rename(
         node.paths.data.join(PARTIAL_COPY_FILE),
         node.paths.data.join(DUMP_FILE),

@@ -24,6 +24,7 @@ const COMMAND_LABEL: &str = " ms  command: ";
 
 /// Parses a line that starts a log entry.
 fn parse_entry_start(line: &str) -> Option<LogLine> {
+    // The time follows the process ID and role, and has 24 characters. `#` marks a warning.
     let (time, rest) = line.split_once(' ')?.1.split_at_checked(24)?;
     let at = DateTime::strptime("%d %b %Y %H:%M:%S%.f", time)
         .ok()?
@@ -41,8 +42,9 @@ impl LogFormat for RedisFamily {
         parse_entry_start(line).unwrap_or(LogLine::Continues(None))
     }
 
-    /// Also redacts lines that start no entry, because a crash report has the arguments of the last
-    /// command.
+    /// Keeps only the first line: of a slow command its name, and of any other entry the text
+    /// before the first quote. A line that starts no entry is redacted whole, because a crash
+    /// report has the arguments of the last command.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         match (line.split_once(COMMAND_LABEL), line.find(['\'', '"'])) {

@@ -25,7 +25,7 @@ use mainstay_model::{
 };
 use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
 
-/// A replica has connected this long after its start, if its primary is running.
+/// A replica connects within this time after its start, if its primary is running.
 const CONNECTS_WITHIN_SECONDS: u64 = 4;
 const DEFAULT_MAX_CLIENTS: u64 = 10_000;
 
@@ -39,6 +39,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
+/// Logs in and observes the node. If the login fails, the kind of its error decides the state.
 async fn query_server(node: &Node, now: Time) -> NodeObservation {
     let mut connection = match connect_for_probe(node).await {
         Ok(connection) => connection,
@@ -88,9 +89,9 @@ async fn query_server(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
-/// Updates the anchor, and completes the observation from the node's files. A replica that cannot
-/// reach its primary after a start reports no offset, but may have to take over with the data in
-/// its files.
+/// Records how the offset relates to the node's files (see [`disk_state`]), and completes the
+/// observation from them. A replica that cannot reach its primary after a start reports no offset,
+/// but may have to take over with the data in its files.
 async fn add_disk_state(node: &Node, observation: NodeObservation, info: &Info) -> NodeObservation {
     disk_state::update_anchor(node, info, observation.at).await;
     let never_connected = info.is("master_link_down_since_seconds", "-1")
@@ -174,8 +175,10 @@ async fn observe_unreachable(node: &Node, now: Time, e: &RedisError) -> NodeObse
     .await
 }
 
+/// Builds the part of the observation that follows from `INFO`.
 fn observe(info: &Info, is_writing_first_aof: bool, now: Time) -> NodeObservation {
     let role = info.role();
+    let refuses_writes = role == Some(NodeRole::Primary) && info.is("aof_last_write_status", "err");
     let mut observation = NodeObservation {
         state: EngineState::Ready,
         role,
@@ -184,8 +187,7 @@ fn observe(info: &Info, is_writing_first_aof: bool, now: Time) -> NodeObservatio
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
         detail: persistence_problem(info),
-        blocked: persistence_problem(info)
-            .filter(|_| role == Some(NodeRole::Primary) && info.is("aof_last_write_status", "err")),
+        blocked: if refuses_writes { persistence_problem(info) } else { None },
         ..NodeObservation::unknown(now, "")
     };
     if !info.is("loading", "0") {

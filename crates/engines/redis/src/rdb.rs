@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 pub(super) struct RdbVerifier {
     crc: u64,
     bytes: u64,
+    /// The first [`HEAD_BYTES`] of the file.
     head: Vec<u8>,
+    /// The last bytes that were fed, enough for the trailer and a marker.
     tail: Vec<u8>,
 }
 
@@ -130,6 +132,7 @@ impl Header {
         header
     }
 
+    /// Reads the opcodes before the first key. Returns `None` if it has to stop earlier.
     fn read(&mut self, reader: &mut Reader) -> Option<()> {
         let mut db = 0;
         loop {
@@ -196,7 +199,7 @@ impl<'a> Reader<'a> {
             LZF_ENCODING => {
                 self.byte()?;
                 let compressed = self.length()?;
-                let _ = self.length()?;
+                let _uncompressed = self.length()?;
                 self.take(usize::try_from(compressed).ok()?)?;
                 Some(String::new())
             }

@@ -193,6 +193,7 @@ pub(super) async fn run_check_rdb(name: &str, node: &Node) -> Result<Check> {
                 "{tool} failed (exit status {status}): {}",
                 mainstay_model::error::sanitize(last_line)
             );
+            // Such a failure of the tool says nothing about the file, so it is no failed check.
             if !matches!(status, 0 | 1) || last_line.contains("Cannot open file") {
                 return Err(Error::failed(
                     ErrorCode::ToolFailed,

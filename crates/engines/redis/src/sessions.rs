@@ -207,8 +207,10 @@ impl Session {
         }
     }
 
+    /// Updates the state for the complete command that begins with `head`. A `head` of exactly
+    /// [`HEAD_BYTES`] counts as truncated, so that command cannot be replayed.
     fn record_command(&mut self) {
-        // An empty line has no reply.
+        // An empty line has no reply, but a command with an overlong name has one.
         let Some(effect) = classify_command(&self.head)
             .or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing))
         else {
@@ -220,12 +222,15 @@ impl Session {
         } else {
             None
         };
+        // Note which reply will have a cursor. Inside `MULTI`, the server queues all commands but
+        // these four kinds, and their results come with the reply to `EXEC`.
         match effect {
             _ if !self.is_in_multi => self.cursors.record_command(self.commands_sent, scan),
             Effect::EndsMulti | Effect::Resets => self.cursors.record_exec(self.commands_sent),
             Effect::Multi | Effect::Watches(true) => {}
             _ => self.cursors.record_queued(scan),
         }
+        // Apply the effect. The arms that pin the session must precede those that record its setup.
         match effect {
             Effect::SendsScript(index) => {
                 let body = words(&self.head).nth(index).filter(|_| self.is_logged_in());
@@ -266,6 +271,8 @@ impl Session {
         }
     }
 
+    /// Counts a complete reply. If it confirms a setup command, that command replaces the earlier
+    /// one for the same property. Logins are all kept, as a `HELLO` may rely on an earlier `AUTH`.
     fn record_reply(&mut self) {
         self.replies_received += 1;
         self.cursors.finish_reply(self.replies_received);
@@ -279,6 +286,7 @@ impl Session {
         };
         let last_login = self.setup.iter().rfind(|(effect, _)| *effect == Effect::LogsIn);
         match effect {
+            // A failed command and a repetition of the last login change nothing.
             _ if is_error(self.reply_kind)
                 || last_login.is_some_and(|(_, last)| *last == command) => {}
             Effect::Resets => self.setup.clear(),
@@ -386,6 +394,7 @@ impl SessionTracker for Session {
             let mut bytes = &buffer[..read];
             while !bytes.is_empty() {
                 if replies.is_between_values() && (is_error(bytes[0]) || missing_replies == 0) {
+                    // The replies to the setup commands come before those to the scripts.
                     return Err(if missing_replies > loads.len() {
                         LOGIN_REFUSED
                     } else {

@@ -117,6 +117,7 @@ async fn has_elements(
     let mut expected = vec![];
     for element in words.chunks(if is_hash { 2 } else { 1 }) {
         command.arg(&element[0]);
+        // `HMGET` replies with the field's value, and `SMISMEMBER` with 1.
         expected
             .push(element.get(1).map_or(Value::Int(1), |value| Value::BulkString(value.clone())));
     }
@@ -134,6 +135,7 @@ pub(super) async fn save_conflicting_value(target: &mut Session, older: &DumpedK
 /// makes no second copy.
 fn conflict_name(older: &DumpedKey) -> Key {
     let key_slot = slot::of_key(&older.key);
+    // Find a number that, as the hash tag `{number}`, puts the name into the key's slot.
     let tag = (0..u32::MAX)
         .find(|tag| slot::of_key(tag.to_string().as_bytes()) == key_slot)
         .unwrap_or_default();

@@ -46,7 +46,8 @@ pub(crate) async fn require_aof_if_slots_owned(node: &Node) -> Result<()> {
 /// database 0: an old `FLUSHDB` would erase everything. A rewritten file has no such commands.
 pub(super) async fn prepare_conversion(node: &Node) -> Result<()> {
     let mut session = admin_session(node).await?;
-    // A rewrite that is running already may include such commands, so wait for its end.
+    // A rewrite that is running already may include such commands, so wait for its end. Only the
+    // result of the new rewrite matters, so a failure of that one is ignored.
     wait_for_aof_rewrite(&mut session, node)
         .await
         .or_else(|e| if e.code == ErrorCode::LogNotWritten { Ok(()) } else { Err(e) })?;
@@ -71,9 +72,10 @@ pub(super) async fn assign_slots(node: &Node, slots: &HashSlots) -> Result<()> {
         );
         return Err(Error::failed(ErrorCode::DataPresent, message));
     }
-    if let Some(shard) =
-        node.plan.shard.as_ref().filter(|_| table.others().is_empty() && table.myself().epoch == 0)
-    {
+    // Each shard begins with its number as a unique config epoch. The server accepts one only
+    // while it has none and knows no other node.
+    let may_set_epoch = table.others().is_empty() && table.myself().epoch == 0;
+    if may_set_epoch && let Some(shard) = &node.plan.shard {
         session
             .query::<()>(
                 "setting its epoch",

@@ -53,6 +53,7 @@ pub(super) async fn merge(
                 )
                 .await?;
         }
+        // These counters and the log's last report are about the file that was loaded last.
         let info = session.info().await?;
         let log = unblocked::read(service(flavour, node).spec.log_file).await.unwrap_or_default();
         let number = |name| info.number::<u64>(name).unwrap_or(0);
@@ -62,8 +63,12 @@ pub(super) async fn merge(
         problems.extend(count_mismatch(&backup.node, loaded, backup.exact.get("keys.db0")));
         let Some(slots) = slots else { continue };
         require_only_database_0(&info, "the backup")?;
-        if backup.slots.as_ref().is_none_or(|backup_slots| !backup_slots.without(slots).is_empty())
-        {
+        // The backup of a cluster without shards lists no slots, and may have keys of any.
+        let may_have_other_slots = backup
+            .slots
+            .as_ref()
+            .is_none_or(|backup_slots| !backup_slots.without(slots).is_empty());
+        if may_have_other_slots {
             delete_keys_outside(&mut session, slots).await?;
         }
     }

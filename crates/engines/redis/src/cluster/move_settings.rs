@@ -42,6 +42,7 @@ pub(super) async fn refuse_writes_after_failover(replica: &mut Session) -> Resul
         .await
 }
 
+/// Undoes [`refuse_writes_after_failover`] on a node that may have been promoted since.
 pub(super) async fn allow_writes(primary: &mut Session) -> Result<()> {
     primary
         .query("allowing writes", cmd("CONFIG").arg("SET").arg(MIN_REPLICAS_SETTING).arg(0))
@@ -59,11 +60,13 @@ pub(super) async fn allow_large_key(node: &Node, extra: Duration) {
     send_to_all(node, &change).await;
 }
 
+/// Undoes [`allow_large_key`] on all nodes.
 pub(super) async fn reset_large_key_limits(node: &Node) -> Result<()> {
     send_to_all(node, &reset_limits_command(node)?).await;
     Ok(())
 }
 
+/// Undoes all settings of a move on all nodes.
 pub(super) async fn reset_all(node: &Node) -> Result<()> {
     let mut change = reset_limits_command(node)?;
     change.arg(MIN_REPLICAS_SETTING).arg(0);
@@ -74,6 +77,7 @@ pub(super) async fn reset_all(node: &Node) -> Result<()> {
 fn reset_limits_command(node: &Node) -> Result<Cmd> {
     let mut change = cmd("CONFIG");
     change.arg("SET").arg(NODE_TIMEOUT_SETTING).arg(NODE_TIMEOUT.as_millis().to_string());
+    // "no" is the default of the `lazyfree` settings, which do not matter here.
     for setting in parameters::desired_settings("no", &node.plan.settings)?
         .iter()
         .filter(|setting| SIZE_LIMITS.contains(&setting.name))

@@ -46,6 +46,8 @@ pub(super) async fn close_open_slots(node: &Node) -> Result<()> {
     set_slots(&mut session, &open, &["STABLE"]).await.map_err(classify_refusal)
 }
 
+/// Moves the slots from `node` to `target_peer`. It first repairs what an interrupted move has
+/// left, so it can be called again with the same slots.
 pub(super) async fn move_slots(
     node: &Node,
     target_peer: &ClusterPeer,
@@ -65,6 +67,7 @@ pub(super) async fn move_slots(
             ));
         }
         move_settings::allow_writes(&mut target.session).await?;
+        // A new shard needs the functions too, which belong to no slot.
         if target.slots.is_empty() {
             let functions: Vec<u8> =
                 source.session.query("reading its functions", cmd("FUNCTION").arg("DUMP")).await?;
@@ -90,6 +93,7 @@ pub(super) async fn move_slots(
             &["NODE", &source.id],
         )
         .await?;
+        // The source may not know yet that the target owns the slots that have arrived.
         set_slots(&mut source.session, &arrived.iter().collect::<Vec<_>>(), &["NODE", &target.id])
             .await?;
         source.wait_for_replicas(node).await?;
@@ -101,6 +105,7 @@ pub(super) async fn move_slots(
     moving.await.map_err(classify_refusal)
 }
 
+/// Opens a few slots at a time, moves all of their keys, and then assigns them to the target.
 async fn hand_over(mut transfer: Transfer<'_>, slots: &[u16]) -> Result<()> {
     let source_id = transfer.source.id.clone();
     let target_id = transfer.target.id.clone();

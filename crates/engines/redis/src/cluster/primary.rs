@@ -21,8 +21,9 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long a server may be silent, and a connected replica may apply nothing, unless a large key
 /// moves.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longer than several elections.
+/// How long a shard may take to get a new primary. This is longer than several elections.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long one node may take to say whether it is that primary.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Primary {
@@ -38,6 +39,7 @@ pub(super) struct Primary {
     /// The time that is added to all timeouts while a large key moves.
     extra_time: Duration,
 }
+
 impl Primary {
     pub async fn new(name: &str, mut session: Session) -> Result<Primary> {
         let table = Table::read(&mut session).await?;
@@ -56,6 +58,7 @@ impl Primary {
         })
     }
 
+    /// Whether [`Self::wait_for_replicas`] has found a replica. False before its first call.
     pub fn has_replicas(&self) -> bool {
         !self.replicas.is_empty()
     }
@@ -93,6 +96,7 @@ impl Primary {
                 }
             };
             session.set_timeout(stall_timeout);
+            // Poll the replica until it has caught up. Any change of its lag counts as progress.
             let mut last_behind = None;
             let mut last_progress = Instant::now();
             loop {
@@ -169,6 +173,7 @@ async fn serving_primary(node: &Node, candidate: &ClusterPeer) -> Result<Option<
     Ok(serves.then_some((session, info)))
 }
 
+/// Runs `CLUSTER SETSLOT` for each slot. `state` is the rest of the command, such as `NODE id`.
 pub(super) async fn set_slots(session: &mut Session, slots: &[u16], state: &[&str]) -> Result<()> {
     let commands = slots
         .iter()

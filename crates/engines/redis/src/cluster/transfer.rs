@@ -39,6 +39,7 @@ enum IfKeyExists {
     Replace,
 }
 
+/// A move of keys from the primary on `node` to the one on `target_peer`.
 pub(super) struct Transfer<'a> {
     pub node: &'a Node,
     pub target_peer: &'a ClusterPeer,
@@ -74,6 +75,7 @@ impl Transfer<'_> {
         } else {
             Ok(())
         };
+        // The first error wins: keys that may be lost, then conflicts, then the failure itself.
         resent.and(importing::require_no_conflicts(&conflicts)).and(sent).map(|()| keys.len())
     }
 
@@ -236,8 +238,9 @@ impl Transfer<'_> {
     }
 }
 
-/// Writes the moved keys that the successor lacks. It refuses writes until these are known, so a
-/// key that it has is the one that was moved.
+/// Writes the moved keys that the successor, the target's new primary, lacks. The successor refuses
+/// writes until these are known, so a key that it has by then is the one that was moved. A key that
+/// a client creates after that is a conflict. `bytes` is the size of the whole batch.
 async fn restore_missing(
     node: &Node,
     successor: &mut Session,

@@ -214,6 +214,7 @@ impl ConsoleSession for RedisConsole {
         Ok(if line.trim().is_empty() { vec![] } else { vec![line.trim().to_string()] })
     }
 
+    /// Does nothing: each line is a whole command, so no input is buffered.
     fn clear_input(&mut self) {}
 
     fn is_destructive(&self, statement: &str) -> bool {
@@ -291,9 +292,11 @@ impl RedisConsole {
         let node = self.interrupter.node.clone();
         for _ in 0..MAX_REDIRECTS {
             let ConsoleValue::Error(message) = &result.0 else { break };
-            let Some((kind @ ("MOVED" | "ASK"), address)) =
-                message.split_once(' ').filter(|_| self.opened.writable && !self.is_in_multi)
-            else {
+            if !self.opened.writable || self.is_in_multi {
+                break;
+            }
+            // A redirection is `MOVED slot host:port`. If it cannot be followed, the user sees it.
+            let Some((kind @ ("MOVED" | "ASK"), address)) = message.split_once(' ') else {
                 break;
             };
             let Some(port) = address.rsplit(':').next().and_then(|port| port.parse().ok()) else {

@@ -32,8 +32,10 @@ struct DisplayBudget {
     bytes: usize,
     /// The most bytes of one value.
     value_bytes: usize,
+    /// How many values are shown so far, of the `values_read`.
     shown: u64,
     values_read: u64,
+    /// Whether the reply gets a notice. Once this is set, no further value is shown.
     is_truncated: bool,
 }
 
@@ -173,6 +175,7 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
         for _ in 0..length {
             items.extend(self.read_value(depth + 1).await?);
         }
+        // A list is left out if the truncation has removed all of its items.
         let shown = length == 0 || !items.is_empty() || !self.budget.is_truncated;
         Ok(shown.then_some(ConsoleValue::List(items)))
     }
@@ -188,8 +191,9 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
             return Err(protocol_error());
         }
         let fits = self.budget.take(kept_bytes);
-        self.budget.is_truncated |=
-            kept_bytes < length && self.budget.value_bytes > MAX_VALUE_CHARS;
+        // Only full output has the higher limit, and only there a shortened value needs the notice.
+        let wants_full_output = self.budget.value_bytes > MAX_VALUE_CHARS;
+        self.budget.is_truncated |= kept_bytes < length && wants_full_output;
         Ok(fits.then(|| to_console_value(bytes, length)))
     }
 

@@ -145,6 +145,8 @@ fn saved_keys(info: &Info, log_before: &str, log_after: &str) -> Option<u64> {
     is_backup.then_some(total.saturating_sub(skipped))
 }
 
+/// Checks that the server has `read` at least the keys that the backup has `saved`. Those that were
+/// read but are not `present` have expired.
 fn compare_keys(saved: u64, read: u64, present: u64) -> Check {
     const CHECK_NAME: &str = "key_counts";
     if read < saved {

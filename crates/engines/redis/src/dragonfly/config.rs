@@ -101,6 +101,7 @@ pub(super) fn with_flags(node: &Node, flags: Vec<(&str, String)>) -> Node {
     node
 }
 
+/// Writes [`ROLE_FILE`] for a replica of `upstream`. For `None`, a primary, the file is empty.
 pub(crate) async fn write_role(node: &Node, upstream: Option<&ClusterPeer>) -> Result<()> {
     let path = node.paths.data.join(ROLE_FILE);
     let flags = upstream
@@ -127,6 +128,8 @@ pub(super) fn access_file(node: &Node) -> FileSpec {
     )
 }
 
+/// Builds the flag file and the process. The user's settings override the fixed flags, and those of
+/// [`with_flags`] override both.
 pub(crate) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let known_parameters = parameters();
@@ -152,7 +155,7 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         ("version_check", "false".into()),
         ("logtostderr", "true".into()),
     ]);
-    // An isolated instance must not evict what was restored.
+    // An isolated instance gets none of the settings, as it must not evict what was restored.
     for (parameter, value) in
         start_parameters::planned_values(&known_parameters, node).filter(|_| served)
     {

@@ -25,6 +25,7 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
     let position = failover::position(&mut session, &info).await?;
     let link_up =
         (info.role() == Some(NodeRole::Replica)).then(|| info.is("master_link_status", "up"));
+    // Only a replica has a link. It has no position until it has received all data.
     let (state, detail) = match link_up {
         Some(_) if position.is_none() && info.is("master_sync_in_progress", "1") => {
             (EngineState::Starting, Some("receiving all data from the primary"))
@@ -98,7 +99,7 @@ fn all_limits(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
 fn memory_limit(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
     let limit = limits::memory_limit_usage(info, cluster)?;
     let resident = info.number::<u64>("used_memory_rss").unwrap_or(0);
-    // `limit` already has this action.
+    // Only the advice is replaced. The action that it names is among those of `limit` already.
     let settings = ActionKind::ChangeSettings.on(cluster);
     let advice = format!("delete keys, or raise maxmemory with {settings}");
     Some(if resident > limit.max / 4 * 5 {

@@ -49,7 +49,8 @@ pub(super) async fn check(
     Ok(preflight)
 }
 
-/// Adds the checks that need the source.
+/// Adds the checks that need the source, and records its size, how to allow its writes again, and
+/// whether it supports a live migration.
 async fn check_source(
     node: &Node,
     target: &mut Session,
@@ -105,6 +106,8 @@ async fn check_source(
         used_memory(&source_info),
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
+    // The remaining checks are about stopping writes and tracking changes, in which Dragonfly
+    // differs.
     if is_from_dragonfly {
         preflight.bytes = used_memory(&source_info);
         return to_dragonfly::check_source(&mut source, &source_info, preflight).await;
@@ -149,6 +152,7 @@ async fn check_source(
 
 /// Checks that the source's writes can be stopped, and returns its current `min-replicas-to-write`.
 async fn check_writes_can_stop(source: &mut Session) -> Result<String> {
+    // With a lag of 0, the server ignores `min-replicas-to-write`.
     if read_setting(source, "min-replicas-max-lag").await? == "0" {
         return Err(mainstay_model::Error::failed(
             ErrorCode::SourceRefused,
@@ -156,6 +160,7 @@ async fn check_writes_can_stop(source: &mut Session) -> Result<String> {
         ));
     }
     let current = read_setting(source, MIN_REPLICAS_SETTING).await?;
+    // Setting the same value again changes nothing, and tests the user's right to set it.
     set_min_replicas(source, &current).await?;
     Ok(current)
 }
@@ -181,6 +186,7 @@ async fn sample_dump(source: &mut Session, info: &Info) -> Result<Option<Vec<u8>
 /// between Redis and Valkey, so the target gets an empty string of that version, which has expired
 /// and is not stored.
 async fn reads_rdb_version(target: &mut Session, rdb_version: u16) -> Result<bool> {
+    // The two zeros are the type "string" and the length. The expiry time is 1 ms after 1970.
     let mut dump = [[0, 0], rdb_version.to_le_bytes()].concat();
     dump.extend(crc64(0, &dump).to_le_bytes());
     let restore = cmd("RESTORE")

@@ -50,6 +50,7 @@ static LIVE_COPIES: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>
 /// The state of the source at the moment when it stopped accepting writes.
 #[derive(Default, Serialize, Deserialize)]
 struct WriteStopMark {
+    /// The source's `evicted_keys` at that moment. It continues to evict keys afterwards.
     evicted: Option<u64>,
     /// Notes on what the cutover could not compare.
     notes: Vec<String>,
@@ -218,6 +219,7 @@ impl LiveMigration for RedisFamily {
 
     async fn lag(&self, node: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
         let catching_up = with_copy(node, source, name, async |copy| {
+            // Dropping the set frees its memory, and makes the cutover compare all keys again.
             copy.unverified.take_if(|unverified| unverified.len() > MAX_UNVERIFIED_KEYS);
             copy.catch_up(Some(CATCH_UP_TIME), &Progress::default()).await
         });

@@ -45,6 +45,8 @@ fn reader_instance(node: &Node) -> (Node, InstanceId) {
     )
 }
 
+/// Loads the dump into the reader, copies its keys to `node` and compares them. Returns notes for
+/// the user. The caller removes the reader afterwards, with [`remove_reader`].
 pub(super) async fn load(
     flavour: &Flavour,
     node: &Node,
@@ -135,6 +137,8 @@ fn unpack(
     if is_for_dragonfly {
         to_dragonfly::validate_file(&verifier)?;
     }
+    // The first arm that matches decides. A file that ends with the marker of a diskless transfer
+    // fails the verdict, but is accepted, as the server loads it.
     let note = match verifier.verdict() {
         Err(_) if verifier.is_aof_base() => {
             let reason = "the file is an append-only file, and only RDB files are loaded; start a server with it";

@@ -81,6 +81,7 @@ pub(super) fn missing_extension_notes(source: &Info, target: &Info) -> Vec<Strin
         format!("the cluster lacks the source's modules {}: {effect}", modules.join(", "))
     });
     let keydb_note = "the source is KeyDB: expiry times that were set with EXPIREMEMBER are not copied, so such members stay for ever";
+    // Only KeyDB reports `mvcc_depth`.
     lacking.into_iter().chain(source.text("mvcc_depth").map(|_| keydb_note.into())).collect()
 }
 

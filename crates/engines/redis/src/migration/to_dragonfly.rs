@@ -69,6 +69,7 @@ pub(super) async fn check_source(
             }
         },
     );
+    // A pause of 0 ms blocks nothing, and tests the user's right to pause.
     match pause_for(source, 0).await {
         Ok(()) => preflight.source_state = Some(PAUSED_STATE.into()),
         Err(e) if e.is_transient() => return Err(e),
@@ -110,7 +111,8 @@ pub(super) async fn is_paused(source: &SourceDatabase) -> Result<bool> {
     let write = cmd("UNLINK").arg(unused_key()).to_owned();
     match timeout(PAUSE_PROBE_TIMEOUT, session.query::<()>("trying a write", &write)).await {
         Ok(Err(e)) if e.is_transient() => Err(e),
-        reply => Ok(reply.is_err()),
+        Ok(_) => Ok(false),
+        Err(_elapsed) => Ok(true),
     }
 }
 

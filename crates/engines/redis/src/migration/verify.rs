@@ -65,6 +65,8 @@ impl Copy {
             self.catch_up(None, progress).await?;
             let mut pass = live_pass();
             self.compare_all(&mut pass, progress).await?;
+            // Compare the keys that have changed meanwhile. If the copy has to start over, it sets
+            // `unverified` to `None`, and the outer loop compares all keys again.
             self.unverified = Some(HashSet::new());
             for _ in 0..MAX_ROUNDS {
                 self.catch_up(None, progress).await?;
@@ -119,10 +121,10 @@ impl Copy {
             compared += batch.len();
         }
         let rest = pluralize(changed_count - compared, "key");
-        let rest = format!(
+        let note = format!(
             "copied with a checksum, but not compared again, to keep the pause short: {rest} with changes until the cutover"
         );
-        Ok(pass.notes().into_iter().chain((compared < changed_count).then_some(rest)).collect())
+        Ok(pass.notes().into_iter().chain((compared < changed_count).then_some(note)).collect())
     }
 
     /// Compares all keys of the source, and then those that only the target has.
@@ -186,6 +188,9 @@ impl Copy {
         Ok(())
     }
 
+    /// Compares the keys in the selected database, and fails at the first unexplained difference.
+    /// A live copy may differ in keys whose change was reported but not copied yet. Any other copy
+    /// may have as many extra keys as the source has evicted since its writes were stopped.
     async fn compare(&mut self, pass: &mut ComparisonPass, keys: &[Key]) -> Result<()> {
         for batch in keys.chunks(BATCH_KEYS) {
             let mut differences = pass

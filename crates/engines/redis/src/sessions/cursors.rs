@@ -25,6 +25,7 @@ pub(super) type ScanId = u64;
 /// Returns the scan of a command, its cursor, and the offset at which the cursor ends, as soon as
 /// `head` has the last digit. `index` is the cursor's position among the arguments.
 pub(super) fn parse_scan_command(head: &[u8], index: usize) -> Option<(ScanId, u64, usize)> {
+    // `words` needs the line end after a word, which may not have arrived yet.
     let command = [head, if head.starts_with(b"*") { &b"\r\n"[..] } else { &[] }].concat();
     let mut words = words(&command);
     let mut scan = DefaultHasher::new();
@@ -70,6 +71,8 @@ impl IssuedCursors {
         self.0.lock()
     }
 
+    /// Records that the current process has issued the cursor `number`, with which one more scan
+    /// will continue. Scans of an earlier epoch that still wait at it count as interrupted.
     fn add(&self, scan: ScanId, number: u64) {
         let CursorTable { epoch, serial, cursors } = &mut *self.lock();
         if cursors.len() >= MAX_CURSORS {
@@ -93,6 +96,7 @@ impl IssuedCursors {
 
 /// An expected reply that contains cursors.
 struct AwaitedScanReply {
+    /// The sequence number of the command.
     command: u64,
     /// The scans, each with its index in the reply of `EXEC`, or else with 0.
     scans: VecDeque<(u64, ScanId)>,
@@ -111,6 +115,7 @@ pub(super) struct Cursors {
     queued_scans: VecDeque<(u64, ScanId)>,
     reply: PartialReply,
 }
+
 /// The progress of reading the first awaited reply.
 #[derive(Default)]
 struct PartialReply {
@@ -132,7 +137,8 @@ impl Cursors {
     }
 
     /// Whether a command may use this cursor. Two processes issue the same numbers, so a cursor at
-    /// which an old scan stopped is accepted only while a new scan is at it.
+    /// which an old scan stopped is accepted only while a new scan is at it. An unknown cursor is
+    /// accepted. Accepting a known one takes one scan off those that wait at it.
     pub(super) fn try_use(&self, scan: ScanId, number: u64) -> bool {
         let CursorTable { epoch, cursors, .. } = &mut *self.issued.lock();
         let Some(cursor) = cursors.get_mut(&(scan, number)) else { return true };
@@ -190,6 +196,7 @@ impl Cursors {
             head.extend_from_slice(&bytes[..taken.min(REPLY_HEAD_BYTES - head.len())]);
             bytes = &bytes[taken..];
             if values.is_between_values() {
+                // A scan's reply is an array that begins with the cursor, which is 0 at the end.
                 if let Some((_, scan)) =
                     awaited.scans.pop_front_if(|(scan_index, _)| scan_index == index)
                     && let Some(cursor @ 1..) =
@@ -203,6 +210,7 @@ impl Cursors {
         }
     }
 
+    /// Stops waiting for the reply to this command, which is complete.
     pub(super) fn finish_reply(&mut self, command: u64) {
         if self.awaited.pop_front_if(|awaited| awaited.command == command).is_some() {
             self.reply = Default::default();

@@ -10,7 +10,9 @@ pub(super) struct Frames {
     is_client: bool,
     /// How many values are needed to complete the current one, including nested values.
     missing_values: u64,
+    /// Whether the first line of the current value was read, so that further lines are its parts.
     is_nested: bool,
+    /// The beginning of the current line, which may arrive in pieces.
     header: Vec<u8>,
     /// The remaining bytes of the current string, including its line end.
     string_left: usize,
@@ -64,6 +66,8 @@ impl Frames {
         taken
     }
 
+    /// Consumes the bytes up to the end of the line, and returns their number. A complete line
+    /// counts as one value, and adds the values that it announces. A string's content is one.
     fn take_line(&mut self, bytes: &[u8]) -> Result<usize, Unreadable> {
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let line = &bytes[..end.unwrap_or(bytes.len())];
@@ -117,7 +121,8 @@ fn complete_string_length(bytes: &[u8]) -> Option<usize> {
     (length + 2 <= bytes.len()).then_some(length + 2)
 }
 
-/// Returns the complete words in the beginning of a command.
+/// Returns the complete words in the beginning of a command, which is either an array of strings or
+/// an inline command with spaces between its words.
 pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_array = command.starts_with(b"*");
     let mut rest =

@@ -41,6 +41,8 @@ pub(super) struct Scripts {
     used: BTreeSet<Sha>,
     /// Whether the session has used scripts that are not in `used`.
     has_untracked: bool,
+    /// Whether the session has named a script by its SHA-1. Only then does it depend on scripts
+    /// being loaded.
     calls_by_sha: bool,
 }
 
@@ -52,13 +54,17 @@ impl Scripts {
     /// Records a script that the client has sent. `body` is `None` if it is too long, or if the
     /// client has not logged in.
     pub(super) fn record_body(&mut self, body: Option<&[u8]>) {
-        let Some(body) = body else { return self.has_untracked = true };
+        let Some(body) = body else {
+            self.has_untracked = true;
+            return;
+        };
         let sha = Sha1::digest(body).into();
         let mut cache = self.cache.lock();
         if !cache.scripts.contains_key(&sha) {
             if cache.bytes > MAX_CACHE_BYTES {
                 *cache = ScriptTable::default();
             }
+            // The second term estimates the memory of the entry itself.
             cache.bytes += body.len() + size_of::<Sha>() * 4;
             cache.scripts.insert(sha, body.into());
         }
