@@ -22,14 +22,15 @@ use mainstay_control::requests::{
     clusters::{self, ClusterView},
     people::projects,
 };
-use mainstay_model::{Result, cluster::ClusterStatus, node::NodeRole, project::Project};
+use mainstay_model::{Result, alert::Alert, cluster::ClusterStatus, node::NodeRole, project::Project};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 
 const MEDIA: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// The most clusters, open alerts and stuck operations that are read for each project.
-const ALL: u32 = 500;
+const PAGE_SIZE: u32 = 500;
+/// Beyond this number, stuck operations of a project are not counted.
+const MAX_STUCK_OPERATIONS: usize = 500;
 
 pub(crate) async fn show(
     State(shared): State<ApiState>,
@@ -103,11 +104,16 @@ fn add_tasks(shared: &ApiState, families: &mut Families) {
 /// Adds the series of a project's clusters, storages, open alerts and stuck operations.
 async fn add_project(shared: &ApiState, project: &Project, families: &mut Families) -> Result<()> {
     let project_labels = || vec![("project", project.name.to_string())];
-    let paging = Paging { limit: ALL, cursor: None };
     let hosts = mainstay_control::services::hosts::all(&shared.app).await?;
-    for view in clusters::list(&shared.app, &project.id, false, &paging).await?.items {
-        add_cluster(shared, &project_labels(), &view, families);
-        databases::add_cluster(shared, &view, &hosts, families).await?;
+    let mut paging = Paging { limit: PAGE_SIZE, cursor: None };
+    loop {
+        let page = clusters::list(&shared.app, &project.id, false, &paging).await?;
+        for view in page.items {
+            add_cluster(shared, &project_labels(), &view, families);
+            databases::add_cluster(shared, &view, &hosts, families).await?;
+        }
+        let Some(next) = page.next else { break };
+        paging.cursor = Some(next);
     }
     let storages = store::storages::list(&mut *shared.app.store.read().await?, &project.id).await?;
     for storage in
@@ -125,13 +131,7 @@ async fn add_project(shared: &ApiState, project: &Project, families: &mut Famili
             );
         }
     }
-    let mut conn = shared.app.store.read().await?;
-    let open = AlertFilter {
-        project: Some(project.id.clone()),
-        open: Some(true),
-        ..AlertFilter::default()
-    };
-    for alert in store::alerts::list(&mut conn, &open, &paging).await?.items {
+    for alert in open_alerts(shared, project).await? {
         let condition = alert.condition;
         let labels = [
             project_labels(),
@@ -155,13 +155,12 @@ async fn add_project(shared: &ApiState, project: &Project, families: &mut Famili
             alert.raised_at.micros() as f64 / 1e6,
         );
     }
-    drop(conn);
     let stuck = OperationFilter {
         project: Some(project.id.to_string()),
         status: Some(ExecutionStatus::Stuck),
         ..OperationFilter::default()
     };
-    let stuck = shared.app.runner.list(stuck, None, ALL as usize).await?.items.len();
+    let stuck = shared.app.runner.list(stuck, None, MAX_STUCK_OPERATIONS).await?.items.len();
     families.set(
         "operations_stuck",
         "Stuck operations that need a decision",
@@ -169,6 +168,23 @@ async fn add_project(shared: &ApiState, project: &Project, families: &mut Famili
         stuck as f64,
     );
     Ok(())
+}
+
+async fn open_alerts(shared: &ApiState, project: &Project) -> Result<Vec<Alert>> {
+    let mut conn = shared.app.store.read().await?;
+    let open = AlertFilter {
+        project: Some(project.id.clone()),
+        open: Some(true),
+        ..AlertFilter::default()
+    };
+    let mut paging = Paging { limit: PAGE_SIZE, cursor: None };
+    let mut alerts = vec![];
+    loop {
+        let page = store::alerts::list(&mut conn, &open, &paging).await?;
+        alerts.extend(page.items);
+        let Some(next) = page.next else { return Ok(alerts) };
+        paging.cursor = Some(next);
+    }
 }
 
 /// Adds the availability, restore points and resource use of a cluster and its nodes. The series
