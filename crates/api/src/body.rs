@@ -210,8 +210,10 @@ impl Query {
         self.0.iter().find(|(k, _)| k == name).map(|(_, v)| v.as_str())
     }
 
+    /// Only a switch outside [`SWITCHES`] can arrive as `1` or `yes`. Released versions accept any
+    /// value for those, so it cannot be refused.
     pub fn is_true(&self, name: &str) -> bool {
-        self.get(name) == Some("true")
+        matches!(self.get(name), Some("true" | "1" | "yes"))
     }
 
     pub fn number(&self, name: &str) -> Result<Option<u64>> {

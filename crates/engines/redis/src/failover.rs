@@ -137,7 +137,7 @@ impl FailoverControl for RedisFamily {
         let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         let mut login = pipe();
         add_replication_login(&mut login, node);
-        session.query_pipeline::<()>("reading its login", &login).await?;
+        session.query_pipeline::<()>("setting the replication login", &login).await?;
         let mut follow = cmd("REPLICAOF");
         follow.arg(upstream.address.to_string()).arg(upstream.port);
         session.query::<()>("following its primary", &follow).await?;
