@@ -61,6 +61,8 @@ impl HealthChecks for RabbitMq {
     }
 }
 
+/// Names the queues and streams that lack replicas, and the command that adds them. Returns `None`
+/// if there are none.
 fn describe_too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<Message> {
     let lacking: Vec<_> =
         queues.iter().filter(|queue| copies::missing_members(queue, nodes) > 0).collect();
@@ -83,10 +85,10 @@ fn describe_too_few_members(cluster: &str, queues: &[Value], nodes: &Members) ->
 async fn find_refused_logins(node: &Node) -> Result<Option<Message>> {
     let api = management_api(node);
     let accounts = &node.plan.accounts;
-    let is_empty = permissions::virtual_hosts(&api).await?.is_empty();
+    let has_no_vhosts = permissions::virtual_hosts(&api).await?.is_empty();
     let users = logins::list(&api).await?;
     // A new node answers before it has its accounts, and before it has joined the others.
-    if is_empty && logins::find(&users, &accounts.user.user).is_none() {
+    if has_no_vhosts && logins::find(&users, &accounts.user.user).is_none() {
         let message = format!("{} has no accounts yet", node.plan.name);
         return Err(Error::unavailable(ErrorCode::NotInitialised, message));
     }
@@ -94,6 +96,8 @@ async fn find_refused_logins(node: &Node) -> Result<Option<Message>> {
     Ok(describe_refused_logins(node.plan.cluster_name.as_str(), accounts, &users, &granted))
 }
 
+/// Checks the cluster's user and each enabled managed user against the server's `users` and its
+/// `granted` permissions. Returns `None` if all of them can log in.
 fn describe_refused_logins(
     cluster: &str,
     accounts: &Accounts,

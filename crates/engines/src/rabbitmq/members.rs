@@ -50,6 +50,8 @@ impl MultiPrimary for RabbitMq {
         None
     }
 
+    /// Only records in this node's [`Member`] file whom it has to join. `admit_member` makes it
+    /// join once it has started.
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("adding the node to the cluster");
         let api = peer_api(node, member);
@@ -96,17 +98,20 @@ impl MultiPrimary for RabbitMq {
         Ok(())
     }
 
+    /// Joins the cluster and its queues, if that is still to do. While the node is starting, this
+    /// succeeds without joining, and the caller calls it again.
     async fn admit_member(&self, node: &Node) -> Result<()> {
         let own_member = Member::read(node).await?;
-        let Some(member) = &own_member.joins else { return Ok(()) };
+        let Some(join_through) = &own_member.joins else { return Ok(()) };
         if probe(node, Time::default()).await.state != EngineState::Ready {
             return Ok(());
         }
         let api = management_api(node);
         let name = own_member.name(node);
         let Ok(nodes) = list_members(&api).await else { return Ok(()) };
+        // A node that lists only itself has not joined yet.
         if nodes.len() == 1 {
-            run_cli(node, "rabbitmqctl", &name, &["join_cluster", member]).await?;
+            run_cli(node, "rabbitmqctl", &name, &["join_cluster", join_through]).await?;
         }
         join_all_queues(node, &name).await?;
         Member { joins: None, ..own_member }.write(node).await
@@ -117,6 +122,7 @@ impl MultiPrimary for RabbitMq {
         let name = Member::read(node).await?.name(node);
         if purpose != StopReason::Restart {
             let queues = current_queues(&api).await?;
+            // Before a removal or a move, `evacuate` copies the quorum queues to other nodes.
             let is_copied_first =
                 |queue: &Value| purpose != StopReason::Resync && queue["type"] == "quorum";
             let endangered: Vec<_> = queues
@@ -283,7 +289,7 @@ async fn wait_until_not_critical(node: &Node, api: &Api, name: &str) -> Result<(
     let mut wait = Wait::new(CATCH_UP_TIMEOUT, Duration::from_millis(500));
     loop {
         // This health check fails instead of naming a queue whose name is not ASCII, so
-        // `is_critical` also counts the members itself.
+        // `is_quorum_critical` also counts the members itself.
         let health =
             api.fetch(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
         let queues = current_queues(api).await?;
@@ -353,6 +359,7 @@ async fn join_all_queues(node: &Node, name: &str) -> Result<()> {
     }
 }
 
+/// Stores the first node's address in the global parameter [`FIRST_PARAMETER`].
 pub(super) async fn record_first_node(node: &Node) -> Result<()> {
     let address = Member::read(node).await?.first.unwrap_or(node.plan.address);
     let parameter = json!({ "name": FIRST_PARAMETER, "value": address });
@@ -378,6 +385,7 @@ pub(super) async fn drain(node: &Node) -> Result<()> {
         let shorten = run_cli(node, "rabbitmqctl", &name, &["eval", SHORTEN_TIMEOUT]);
         return timeout(Duration::from_secs(15), shorten).await.unwrap_or(Ok(()));
     }
+    // Without this node the others have no majority, so they cannot take over its queues.
     if count_running(&nodes).saturating_sub(1) * 2 <= nodes.len() {
         return Ok(());
     }

@@ -115,6 +115,8 @@ async fn move_to_data_dir(folder: &Path, data: &Path) -> Result<()> {
 /// Runs `merge.erl`. Returns a row for each queue and stream, with the numbers of messages that
 /// were `found` and `restored`.
 async fn run_merge(node: &Node, parts: &[(&Path, Origin)]) -> Result<Vec<Value>> {
+    // Each backed-up node starts on its folder under its former name. These nodes are numbered from
+    // 1, and the new node that gets their messages has the number 0.
     let mut old_nodes = vec![];
     for (number, (folder, origin)) in parts.iter().enumerate() {
         let mut member = temporary_node(node, number + 1, folder);
@@ -179,7 +181,8 @@ fn temporary_node(node: &Node, number: usize, data: &Path) -> Node {
     Node { paths, ..node.clone() }
 }
 
-/// Writes the configuration of a temporary node, and returns how to start it.
+/// Writes the configuration of a temporary node, and returns how to start it. `network` holds the
+/// Erlang flags for the node's name and its connections to other nodes.
 async fn prepare_node(node: &Node, network: &str) -> Result<Value> {
     let service = config::service(node);
     node.put_dir(&node.paths.run).await?;
@@ -209,6 +212,7 @@ fn describe_failure(stderr: &str, stdout: &str) -> String {
     if lines.is_empty() { "its nodes ended without a reason".into() } else { lines.join("; ") }
 }
 
+/// Checks in the rows of [`run_merge`] that each queue has got all messages that were found.
 fn compare_counts(queues: &[Value]) -> Check {
     const NAME: &str = "message_counts";
     let count = |queue: &Value, field: &str| queue[field].as_u64().unwrap_or(0);

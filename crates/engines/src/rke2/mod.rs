@@ -80,6 +80,7 @@ impl BackupSource for Rke2 {
         ]
     }
 
+    /// Only pings the server, so the result is either `None` or an error.
     async fn find_problem(&self, node: &Node) -> Result<Option<String>> {
         let url = setting(&self.parameters(), node, URL_SETTING);
         let ca = self.read_server_file(node, "tls/server-ca.crt")?;
@@ -187,6 +188,7 @@ impl Rke2 {
             Ok(listing) => parse_snapshot_list(&String::from_utf8_lossy(&listing.stdout), &prefix),
             Err(e) => return saved.and(Err(e)),
         };
+        // An error must not return early from here on, because rke2's own files are deleted below.
         let copy = async {
             let not_listed = || {
                 Error::failed(
@@ -224,6 +226,7 @@ impl Rke2 {
 /// file://DIR/NAME SIZE CREATED`.
 fn parse_snapshot_list(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
     let parse_line = |line: &str| {
+        // `location` continues with the other columns, so the directory is what precedes the name.
         let (name, location) = line.split_once(" file://")?;
         let name = Some(name.trim()).filter(|name| name.starts_with(prefix))?;
         Some((name.to_string(), Path::new(location.rsplit_once(name)?.0).join(name)))
@@ -319,6 +322,7 @@ fn verify_snapshot(snapshot: &Path, key: &str) -> Result<()> {
         if window.windows(key.len()).any(|bytes| bytes == key.as_bytes()) {
             return Ok(());
         }
+        // The end of this block is kept, because the key may span two blocks.
         window.drain(..window.len().saturating_sub(key.len()));
     }
     Err(Error::failed(

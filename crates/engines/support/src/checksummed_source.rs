@@ -63,6 +63,7 @@ pub fn list_tree(root: &Path) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
 /// The checksum of each file. It is `None` until the file's reader is dropped.
 type Sums = Arc<Mutex<BTreeMap<PathBuf, Option<String>>>>;
 
+/// Yields the items in the order of their paths, and then [`CHECKSUMS_FILE`].
 pub struct ChecksummedSource {
     items: BTreeMap<PathBuf, ChecksummedItem>,
     bytes: u64,
@@ -108,6 +109,7 @@ impl ChecksummedSource {
     /// Returns the entry for the list of checksums. Storages read several files at once, so this
     /// first waits until all readers are dropped.
     fn checksum_list_entry(&self) -> Result<SourceEntryKind> {
+        // Each unopened entry and each reader holds a clone of `sums`.
         while Arc::strong_count(&self.sums) > 1 {
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
@@ -141,8 +143,11 @@ impl SnapshotSource for ChecksummedSource {
         let (path, mode, kind) = match self.items.pop_first() {
             Some((name, ChecksummedItem::Dir)) => (name, 0o700, Ok(SourceEntryKind::Dir)),
             Some((name, item)) => (name.clone(), 0o600, Ok(self.file_entry(&name, item))),
-            None if std::mem::replace(&mut self.has_sent_list, true) => return None,
-            None => (CHECKSUMS_FILE.into(), 0o600, self.checksum_list_entry()),
+            None if self.has_sent_list => return None,
+            None => {
+                self.has_sent_list = true;
+                (CHECKSUMS_FILE.into(), 0o600, self.checksum_list_entry())
+            }
         };
         Some(kind.map(|kind| SourceEntry {
             path,

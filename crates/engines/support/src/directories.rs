@@ -100,6 +100,7 @@ pub async fn track_written_bytes(dir: &Path, progress: &Progress) {
         counted = counted.max(size);
     }
 }
+
 fn bytes_below(dir: &Path) -> u64 {
     let Ok(entries) = files::read_dir(dir) else { return 0 };
     entries

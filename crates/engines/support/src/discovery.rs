@@ -118,7 +118,8 @@ pub fn library_path(root: &Path) -> Option<String> {
         .then(|| dirs.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(":"))
 }
 
-/// Returns the environment in which the programs below `root` find their libraries.
+/// Returns the environment in which the programs below `root` find their libraries. It is empty for
+/// `/`, whose libraries the loader finds by itself.
 pub fn package_environment(root: &Path) -> BTreeMap<String, String> {
     library_path(root)
         .filter(|_| root != Path::new("/"))

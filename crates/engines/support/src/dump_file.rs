@@ -47,6 +47,7 @@ pub struct DumpFile {
     pub content: Content,
     /// The first bytes of the content.
     pub head: Vec<u8>,
+    /// Whether the file is compressed with gzip.
     pub is_packed: bool,
     pub encoding: Encoding,
     /// Whether the file is UTF-16 with CR LF, as the `>` of Windows PowerShell writes it. The
@@ -79,6 +80,7 @@ impl DumpFile {
         Ok(dump)
     }
 
+    /// Opens the file, decompresses it, and detects its encoding. It does not check the content.
     fn decode(path: &Path) -> Result<DumpFile> {
         let (head, file) = peek(host_files::open(path)?)?;
         let is_packed = head.starts_with(&GZIP);
@@ -91,6 +93,7 @@ impl DumpFile {
             [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, 3),
             [0xff, 0xfe, ..] => (Encoding::Utf16Le, 2),
             [0xfe, 0xff, ..] => (Encoding::Utf16Be, 2),
+            // Without a mark, UTF-16 shows in ASCII characters that alternate with zero bytes.
             [1..=127, 0, 1..=127, 0, ..] => (Encoding::Utf16Le, 0),
             [0, 1..=127, 0, 1..=127, ..] => (Encoding::Utf16Be, 0),
             _ => (Encoding::Unmarked, 0),
@@ -131,6 +134,7 @@ fn detect_powershell_redirect(mut dump: DumpFile, option: &str) -> Result<bool> 
     let mut crlf_lines = 0u64;
     let mut previous = 0;
     let mut first_non_ascii_line = None;
+    // Only the first magic byte of gzip is ASCII, and so survives the conversion to UTF-16.
     let mut is_binary = dump.head.starts_with(&GZIP[..1]);
     while !is_binary {
         let block = dump.content.fill_buf().map_err(unreadable)?;
@@ -169,6 +173,7 @@ struct Utf16Reader {
 }
 
 impl Utf16Reader {
+    /// Decodes the next block. Returns an empty text at the end of the file.
     fn decode_more(&mut self) -> io::Result<String> {
         let mut bytes = vec![];
         self.bytes.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;

@@ -87,6 +87,7 @@ pub fn disk_space_check(bytes: u64, free: u64) -> MigrationCheck {
     }
 }
 
+/// The error for a source whose data has changed after its writes were stopped.
 pub fn source_changed() -> Error {
     let message = "the source was written to although it was read-only; stop the applications that use it, and try again";
     Error::conflict(ErrorCode::SourceChanged, message)

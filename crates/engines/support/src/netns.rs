@@ -14,6 +14,8 @@ use std::{net::IpAddr, os::fd::AsFd, path::Path};
 /// Returns the address that the node listens on. An isolated instance gets one that no cluster
 /// uses, because it may share the network with the served node.
 pub fn address(node: &Node) -> IpAddr {
+    // An isolated instance's address is derived from its data directory. It is in the loopback
+    // range from 127.200.0.1 to 127.249.255.250.
     let sum = Sha256::digest(node.paths.data.as_os_str().as_encoded_bytes());
     if node.exposure == Exposure::Served {
         node.plan.address

@@ -41,6 +41,7 @@ impl WrittenFiles {
 struct ChecksumSink {
     out: Box<dyn FileSink>,
     path: PathBuf,
+    /// `None` after a reflink, whose bytes do not pass through this sink.
     sum: Option<FileSum>,
     files: WrittenFiles,
 }
@@ -55,9 +56,11 @@ impl FileSink for ChecksumSink {
     }
 
     fn reflink_from(&mut self, file: &File) -> io::Result<Option<File>> {
-        self.out
-            .reflink_from(file)
-            .inspect(|shared| self.sum = self.sum.filter(|_| shared.is_none()))
+        let reflinked = self.out.reflink_from(file)?;
+        if reflinked.is_some() {
+            self.sum = None;
+        }
+        Ok(reflinked)
     }
 
     fn finish(self: Box<Self>) -> io::Result<()> {

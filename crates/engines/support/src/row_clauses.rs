@@ -11,12 +11,16 @@ use mainstay_model::{
 /// A column, which writes expressions in the dialect of its engine.
 pub trait SqlColumn {
     fn name(&self) -> &str;
+    /// Returns the name as an SQL identifier.
     fn quoted(&self) -> String;
+    /// Returns the condition that compares the column with `value`, which it must escape.
     fn compare(&self, operator: RowOperator, value: &str) -> Result<String>;
+    /// Returns the condition that the column's text contains `part`, in upper or lower case.
     fn contains(&self, part: &str) -> String;
 }
 
-/// Finds a column by its exact name, or else in upper or lower case if only one matches.
+/// Finds the column with the name that the user `typed`. The case is ignored unless several columns
+/// differ only in it. An error names the request's `field`.
 pub fn find_column<'a, C: SqlColumn>(columns: &'a [C], typed: &str, field: &str) -> Result<&'a C> {
     let matches: Vec<&C> = columns
         .iter()
@@ -37,9 +41,10 @@ pub fn find_column<'a, C: SqlColumn>(columns: &'a [C], typed: &str, field: &str)
     )
 }
 
-/// Pages overlap unless the order is total, so ties are broken by `key`, the quoted columns of the
+/// Returns the `WHERE` and `ORDER BY` clauses for `selection`, each with a leading space. Pages
+/// overlap unless the order is total, so ties are broken by `key`, the quoted columns of the
 /// primary key. Without a key they are broken by `whole_row`, an expression over all shown values.
-/// That reads every row, so it is left out if nothing is selected.
+/// That reads every row, so it is left out if there is neither a filter nor a sort.
 pub fn clauses<C: SqlColumn>(
     selection: &RowSelection,
     columns: &[C],
@@ -79,13 +84,14 @@ fn condition_sql<C: SqlColumn>(condition: &RowCondition, columns: &[C]) -> Resul
     }
 }
 
-/// The filter compares a column with the empty text, which is no value of the column's type.
+/// The error for a filter that compares a column with the empty text, which is no value of the
+/// column's type.
 pub fn needs_value(column: &str) -> Error {
     let message = format!("the filter on column {} needs a value", sanitize(column));
     Error::invalid("filter", message).with_hint("to find rows without a value, use \"is null\"")
 }
 
-/// The engine has ended the query at its time limit. This error is not transient, since a
+/// The error for a query that the engine has ended at its time limit. It is not transient, since a
 /// repetition only adds load.
 pub fn too_slow() -> Error {
     let message = "reading the rows took too long and was stopped; narrow the filter, choose columns with an index, or use the terminal";

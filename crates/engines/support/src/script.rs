@@ -104,6 +104,7 @@ impl OpenTransaction {
             "COMMIT" | "END" => *self = OpenTransaction::default(),
             "SAVEPOINT" => self.has_savepoint = true,
             "START" | "RELEASE" | "ROLLBACK" | "ABORT" | "SHOW" | "USE" => {}
+            // This `BEGIN` starts a transaction. MariaDB's `BEGIN NOT ATOMIC` runs code.
             "BEGIN" if statement.kind == StatementKind::Other => {}
             "SELECT" if rows == 0 => {}
             _ => {

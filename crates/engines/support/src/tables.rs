@@ -119,6 +119,7 @@ pub fn database_exists(name: &str) -> Error {
     Error::conflict(ErrorCode::DatabaseExists, message).with_field("rename")
 }
 
+/// The error for a request to replace a whole database, which is not supported.
 pub fn database_replaced() -> Error {
     Error::invalid(
         "replace",

@@ -27,7 +27,7 @@ pub fn arg(path: &Path) -> String {
 }
 
 /// Copies the data of a stopped node into `to`, as its user. File systems that can do it share the
-/// blocks of the files.
+/// blocks of the files. Its errors are those of an upgrade.
 pub async fn copy_data(node: &Node, to: &Path, progress: &Progress) -> Result<()> {
     node.put_dir(to).await?;
     let args = ["-a", "--reflink=auto", "--", &arg(&node.paths.data.join(".")), &arg(to)]
@@ -61,6 +61,8 @@ pub async fn unless_cancelled(
     }
 }
 
+/// The error for a failed step of an upgrade. It has the kind `NoSpace` if the tool's output in
+/// `message` reports a full disk.
 pub fn upgrade_failed(message: String) -> Error {
     match message.contains("No space left on device") {
         true => Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message),

@@ -7,6 +7,7 @@ use mainstay_model::{
     error::sanitize,
 };
 
+/// The error for a name that the server or Mainstay reserves.
 pub fn reserved(name: &str) -> Error {
     Error::invalid(
         "name",
@@ -24,6 +25,7 @@ pub fn is_mainstay_name(name: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '-']))
 }
 
+/// The error for a name above `limit`, which includes its unit, such as "63 bytes".
 pub fn too_long(name: &str, limit: &str) -> Error {
     Error::invalid(
         "name",

@@ -36,6 +36,8 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default delivery limit of quorum queues since RabbitMQ 4.0.
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 
+/// Checks that the cluster is empty, and that the source can be read and copied. Without a
+/// `source`, only the cluster is checked. The result counts queues as its `tables`.
 pub(super) async fn check(
     node: &Node,
     source: Option<&SourceDatabase>,
@@ -112,6 +114,7 @@ async fn read_source(
         MigrationCheck::stop("login", e.message, fix)
     };
     let definitions = source.definitions().await.map_err(failed_check)?;
+    // Older brokers export the tags as one string, and newer ones as a list.
     let is_stored = |user: &Value| {
         let tags = &user["tags"];
         user["name"] == login.user.as_str()
@@ -146,6 +149,8 @@ async fn check_amqp_port(login: &SourceDatabase) -> MigrationCheck {
         stream.write_all(b"AMQP\x00\x00\x09\x01").await?;
         stream.read_u8().await
     };
+    // A port without TLS answers the protocol header with a method frame. Any other port is assumed
+    // to use TLS; no handshake is tried.
     let is_plain = matches!(timeout(GREETING_TIMEOUT, greeting).await, Ok(Ok(METHOD_FRAME)));
     match (is_plain, login.tls == SourceTls::Off) {
         (true, false) => MigrationCheck::stop("port", format!("{address} does not use TLS"), fix),
@@ -177,6 +182,8 @@ pub(super) fn unmoved_message_notes(source_queues: &[Value]) -> Vec<String> {
     streams.into_iter().chain(exclusive).collect()
 }
 
+/// Warns of what the move does to the messages of these queues. A check stops the migration if a
+/// queue reports no length, or if its messages would not fit into its own limits.
 fn check_queues(source_queues: &[Value]) -> Vec<MigrationCheck> {
     let nonempty = match queues::nonempty_movable_queues(source_queues) {
         Ok(nonempty) => nonempty,

@@ -43,7 +43,7 @@ impl Migrator for RabbitMq {
         check::check(node, source).await
     }
 
-    /// The mark lists the queues that have messages, with their lengths.
+    /// Stops nothing. It waits until all queues have reported their lengths, and returns the mark.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         sleep(REPORT_DELAY).await;
         let source_queues = Source::new(node, source)?.queues().await?;
@@ -96,6 +96,8 @@ impl Migrator for RabbitMq {
         target::clear(node).await
     }
 
+    /// Fails if the source has consumers, has more messages than at `mark`, or has definitions that
+    /// the cluster lacks. No message has been moved at this point.
     async fn compare(
         &self,
         node: &Node,
@@ -130,6 +132,8 @@ impl Migrator for RabbitMq {
         self.count_target(node).await
     }
 
+    /// Moves the messages, which empties the source's queues. The result counts queues as `tables`
+    /// and messages as `rows`.
     async fn drain_source(
         &self,
         node: &Node,

@@ -50,9 +50,9 @@ pub(super) fn select(
     owner: &str,
     is_taken: impl Fn(&str) -> bool,
 ) -> Result<Selection> {
-    let entries_of = |kind: &str, field: &str| -> Vec<Value> {
+    let entries_of = |kind: &str, vhost_field: &str| -> Vec<Value> {
         let is_chosen = |entry: &&Value| {
-            entry.is_object() && (only_vhost.is_empty() || entry[field] == only_vhost)
+            entry.is_object() && (only_vhost.is_empty() || entry[vhost_field] == only_vhost)
         };
         elements(&exported[kind]).filter(is_chosen).cloned().collect()
     };
@@ -66,6 +66,7 @@ pub(super) fn select(
     validate_exchange_types(&exchanges)?;
     let vhosts: Vec<Value> = entries_of("vhosts", "name").iter().map(vhost_definition).collect();
 
+    // With `only_vhost`, only the users that have a permission on it are copied.
     let mut permissions = entries_of("permissions", "vhost");
     let (clashing, users): (Vec<Value>, Vec<Value>) = elements(&exported["users"])
         .filter(|user| user.is_object())
@@ -83,6 +84,7 @@ pub(super) fn select(
         |vhost: &Value| permission_definition(owner, text(&vhost["name"]), DbAccess::Owner);
     permissions.extend(vhosts.iter().map(owner_permission));
 
+    // The operator policy `POLICY_NAME` is skipped, because the cluster creates it by itself.
     let (parameters, plugin_parameters): (Vec<Value>, Vec<Value>) =
         entries_of("parameters", "vhost")
             .into_iter()
@@ -91,6 +93,7 @@ pub(super) fn select(
                 matches!(text(&entry["component"]), "operator_policy" | "vhost-limits")
             });
     leave_out("shovels, federation upstreams and other parameters of plugins", &plugin_parameters);
+    // No global parameter is copied. Those that only identify the source need no note.
     let is_identity = |name: &str| {
         matches!(name, "cluster_name" | "cluster_tags" | "internal_cluster_id")
             || name.starts_with("mainstay-")
@@ -112,23 +115,10 @@ pub(super) fn select(
     let (temporary, queues): (Vec<Value>, Vec<Value>) =
         entries_of("queues", "vhost").into_iter().map(with_explicit_type).partition(is_temporary);
     leave_out("auto-delete and server-named queues, with their messages", &temporary);
-    let known_queues: BTreeSet<QueueKey> = queues.iter().map(queue_key).collect();
-    let known_exchanges: BTreeSet<QueueKey> = exchanges.iter().map(queue_key).collect();
+
     let mut bindings = entries_of("bindings", "vhost");
     let binding_count = bindings.len();
-    bindings.retain(|binding| {
-        let key_at =
-            |field: &str| (text(&binding["vhost"]).to_string(), text(&binding[field]).to_string());
-        let is_exchange = |field: &str| {
-            STOCK_EXCHANGES.contains(&text(&binding[field]))
-                || known_exchanges.contains(&key_at(field))
-        };
-        is_exchange("source")
-            && match text(&binding["destination_type"]) {
-                "queue" => known_queues.contains(&key_at("destination")),
-                _ => is_exchange("destination"),
-            }
-    });
+    remove_dangling_bindings(&mut bindings, &queues, &exchanges);
     if bindings.len() < binding_count {
         let count = binding_count - bindings.len();
         notes
@@ -147,6 +137,26 @@ pub(super) fn select(
         "bindings": bindings,
     });
     Ok(Selection { definitions, notes })
+}
+
+/// Removes the bindings whose source or destination is neither one of `queues` and `exchanges` nor
+/// a stock exchange.
+fn remove_dangling_bindings(bindings: &mut Vec<Value>, queues: &[Value], exchanges: &[Value]) {
+    let known_queues: BTreeSet<QueueKey> = queues.iter().map(queue_key).collect();
+    let known_exchanges: BTreeSet<QueueKey> = exchanges.iter().map(queue_key).collect();
+    bindings.retain(|binding| {
+        let key_at =
+            |field: &str| (text(&binding["vhost"]).to_string(), text(&binding[field]).to_string());
+        let is_exchange = |field: &str| {
+            STOCK_EXCHANGES.contains(&text(&binding[field]))
+                || known_exchanges.contains(&key_at(field))
+        };
+        is_exchange("source")
+            && match text(&binding["destination_type"]) {
+                "queue" => known_queues.contains(&key_at("destination")),
+                _ => is_exchange("destination"),
+            }
+    });
 }
 
 /// Refuses exchanges whose type needs a plugin. Without such an exchange, the messages that

@@ -89,6 +89,8 @@ struct Shovels<'a> {
 }
 
 impl Shovels<'_> {
+    /// Polls the source every second and adjusts the shovels, until all queues have been empty for
+    /// [`REPORT_DELAY`]. Fails if the number of messages has not fallen for [`STALL_TIMEOUT`].
     async fn run(&mut self, progress: &Progress) -> Result<()> {
         progress.start_phase("starting the shovels");
         // The shovels of an interrupted move have another password.
@@ -140,6 +142,7 @@ impl Shovels<'_> {
         Ok(nonempty)
     }
 
+    /// Creates the temporary user at the source, sets up TLS, and enables the shovel plugin.
     async fn prepare(&self) -> Result<()> {
         let user = json!({ "password": self.password.reveal(), "tags": "" });
         self.source.put(&format!("users/{}", percent_encode(&self.user)), &user).await?;
@@ -151,10 +154,12 @@ impl Shovels<'_> {
         }
         self.run_tool("rabbitmq-plugins", &["enable", "--online", PLUGIN]).await?;
         // A node that restarts must not resume its shovels, as the duplicates may not fit.
+        // So the file of enabled plugins gets its usual content again, without the shovel plugin.
         let plugins = private_file(self.node.paths.run.join(PLUGINS_FILE), PLUGINS);
         self.node.put_files(vec![plugins]).await
     }
 
+    /// Fails if the move was cancelled, or if the node's disk is nearly full.
     async fn require_may_continue(&self, progress: &Progress) -> Result<()> {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, format!("{ACTION} was cancelled")));

@@ -63,17 +63,19 @@ impl IndexTarget {
     /// equality.
     fn parse_comparison(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, bool)> {
         let Some((column, length)) = self.parse_column(tokens, alias) else {
+            // The column may be on the right side, which counts only for `value = column`.
             let at = top_level(tokens).into_iter().find(|at| is_operator_char(tokens[*at]))?;
             let right = tokens[at..].strip_prefix(&["="])?;
             let (column, length) = self.parse_column(right, alias)?;
             return (length == right.len()).then_some((column, true));
         };
         let rest = &tokens[length..];
-        let signs = rest.iter().take_while(|token| is_operator_char(token)).count();
-        if self.parse_column(&rest[signs..], alias).is_some() {
+        let operator_length = rest.iter().take_while(|token| is_operator_char(token)).count();
+        // An index does not help to compare two columns of the same row.
+        if self.parse_column(&rest[operator_length..], alias).is_some() {
             return None;
         }
-        let is_equality = match (rest[..signs].concat().as_str(), rest) {
+        let is_equality = match (rest[..operator_length].concat().as_str(), rest) {
             ("=" | "<=>", _) => true,
             ("<" | "<=" | ">" | ">=", _) => false,
             (_, [word, ..]) if is_any(word, &["IN"]) => true,
@@ -84,9 +86,11 @@ impl IndexTarget {
         Some((column, is_equality))
     }
 
-    /// Returns the column that the tokens begin with, and the number of its tokens.
+    /// Returns the column that the tokens begin with, and the number of its tokens. The column is
+    /// written as `name`, as `table.name`, or as either of them in the cast `(…)::text`.
     fn parse_column(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, usize)> {
-        let start = usize::from(tokens.first() == Some(&"("));
+        let is_in_parentheses = tokens.first() == Some(&"(");
+        let start = usize::from(is_in_parentheses);
         let mut end = start + 1;
         while tokens.get(end) == Some(&".") {
             end += 2;
@@ -97,11 +101,12 @@ impl IndexTarget {
             _ => return None,
         };
         let column = self.columns.iter().find(|column| is_name(name, &column.name))?;
-        if start == 0 {
+        if !is_in_parentheses {
             return Some((column, end));
         }
-        let is_cast = tokens[end..].starts_with(&[")", ":", ":", "text"]);
-        (is_cast && column.is_text).then_some((column, end + 4))
+        let cast = [")", ":", ":", "text"];
+        let is_cast = tokens[end..].starts_with(&cast);
+        (is_cast && column.is_text).then_some((column, end + cast.len()))
     }
 }
 
@@ -109,13 +114,15 @@ fn is_operator_char(token: &str) -> bool {
     matches!(token, "<" | ">" | "=" | "!" | "@" | "~" | "&" | "|")
 }
 
-/// Splits a condition into the parts that all have to be true.
+/// Splits a condition into the parts that all have to be true. A part with `OR`, `XOR` or `CASE`
+/// outside of parentheses is left out.
 fn conjuncts<'a, 'b>(condition: &'a [&'b str]) -> Vec<&'a [&'b str]> {
     let mut parts = vec![];
     let mut unsplit = vec![condition];
     while let Some(tokens) = unsplit.pop() {
         let top = top_level(tokens);
         let last_of = |words: &[&str]| top.iter().copied().rfind(|at| is_any(tokens[*at], words));
+        // Two tokens at the top level mean that one pair of parentheses encloses everything.
         if let (["(", inner @ .., ")"], 2) = (tokens, top.len()) {
             unsplit.push(inner);
         } else if last_of(&["OR", "XOR", "CASE"]).is_none() {
@@ -140,6 +147,7 @@ pub fn sole_condition<'a, 'b>(query: &'a [&'b str], table: &str) -> Option<&'a [
     let find_keyword = |after: usize, words: &[&str]| {
         top.iter().copied().find(|at| *at > after && is_any(query[*at], words))
     };
+    // The table follows `FROM`, or the first word of an `UPDATE`.
     let from = if begins_with(query, &["UPDATE"]) { 0 } else { find_keyword(0, &["FROM"])? };
     let source = &query[from..find_keyword(from, &["SET", "WHERE"])?];
     let has_others = source.iter().any(|token| is_any(token, &[",", "("]))

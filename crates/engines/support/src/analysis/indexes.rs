@@ -6,9 +6,9 @@ use mainstay_model::{
     workload::QueryStats,
 };
 
-/// A table counts as scanned from this many rows on, if its scans have read `MIN_SCANS` times as
-/// many.
+/// A table is reported as scanned only if it has at least this many rows.
 pub const LARGE_TABLE_ROWS: u64 = 10_000;
+/// A table is reported as scanned only if its scans have read this many times its rows.
 pub const MIN_SCANS: u64 = 10;
 /// How many scanned tables are examined. Those whose scans have read the most rows come first.
 pub const MAX_SCANNED_TABLES: usize = 20;
@@ -34,6 +34,7 @@ pub struct IndexDefinition {
     /// `None` if its uses are not counted.
     pub uses: Option<u64>,
     pub size_bytes: Option<u64>,
+    /// The statement that drops it.
     pub drop: String,
 }
 
@@ -57,10 +58,12 @@ impl IndexDefinition {
 pub struct TableOfFinding<'a> {
     pub database: &'a str,
     pub name: &'a str,
+    /// For how many seconds the node has counted scans and uses. `None` if it does not count them.
     pub counted_seconds: Option<u64>,
 }
 
 impl TableOfFinding<'_> {
+    /// Returns a finding about this table without details, for the caller to fill in.
     pub fn finding(&self, problem: IndexProblem) -> IndexFinding {
         IndexFinding {
             problem: problem.into(),
@@ -79,6 +82,7 @@ impl TableOfFinding<'_> {
     /// Returns the findings about all indexes of this table. It is safe to run all of their
     /// statements: an index that takes over from a duplicate is not called unused.
     pub fn index_findings(&self, indexes: &[IndexDefinition]) -> Vec<IndexFinding> {
+        // A duplicate is reported only against an index that is not redundant itself.
         let uncovered = Vec::from_iter(
             indexes.iter().filter(|index| !indexes.iter().any(|other| other.covers(index))),
         );

@@ -60,7 +60,9 @@ pub struct FullScan {
 }
 
 impl FullScan {
-    /// Returns the statement that creates an index in place of this scan.
+    /// Returns the statement that creates an index in place of this scan. Returns `None` if the
+    /// table is small, or if no selective condition suggests one. `tokens` splits a condition in
+    /// the engine's dialect.
     pub fn index(&self, target: &IndexTarget, tokens: fn(&str) -> Vec<&str>) -> Option<String> {
         if target.rows < MIN_ROWS {
             return None;
@@ -118,6 +120,7 @@ impl FullScan {
 }
 
 impl PlanCondition {
+    /// Whether few enough rows match for an index to help. An unknown number counts as few.
     fn is_selective(&self, target: &IndexTarget) -> bool {
         self.rows.is_none_or(|rows| rows <= target.rows as f64 * MAX_MATCHING_SHARE)
     }
@@ -143,6 +146,7 @@ impl PlanTree {
         let mut flat = Flattened::default();
         self.visit(&mut flat, 0, 100.0, &[]);
         let Flattened { mut steps, mut scans } = flat;
+        // A plan without any cost has no shares to show.
         if self.total_cost().max(self.cost_of_inputs()) > 0.0 {
             let share = |step: &QueryPlanStep| step.cost_percent.unwrap_or(0.0);
             let highest = steps.iter().map(share).fold(0.0, f64::max);
@@ -179,6 +183,8 @@ impl PlanTree {
         let total = self.total_cost().max(input_cost);
         let scale = if total > 0.0 { percent / total } else { 0.0 };
         let remaining_percent = (percent - input_cost * scale).max(0.0);
+        // The step's own share goes to its costliest repeated input if it has one, because that
+        // share is the cost of the repetitions.
         let repeated_input = (0..self.inputs.len())
             .filter(|i| self.inputs[*i].is_repeated)
             .max_by(|a, b| self.inputs[*a].total_cost().total_cmp(&self.inputs[*b].total_cost()));

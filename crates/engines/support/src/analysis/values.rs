@@ -21,6 +21,7 @@ pub struct Placeholder {
     pub range: Range<usize>,
     /// Placeholders with the same number get the same value.
     pub number: usize,
+    /// Whether its value is a comma-separated list, of which each item becomes a constant.
     pub is_list: bool,
 }
 
