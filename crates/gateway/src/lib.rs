@@ -130,6 +130,8 @@ pub fn replace(options: Options, shutdown: CancellationToken) -> BoxFuture<'stat
     })
 }
 
+/// Starts with the saved routes, without a hand-over. `sockets` are the listeners of a gateway that
+/// was ended by force.
 async fn start(options: Options, sockets: Vec<OwnedFd>, shutdown: CancellationToken) -> Result<()> {
     let control = Control::bind(&options.socket).await?;
     control::draining::remove_stale_sockets(&options.socket);
@@ -162,6 +164,8 @@ fn open(options: &Options, saved: SavedRoutes) -> Result<(Arc<Hub>, Arc<Certific
     Ok((Arc::new(hub), certificates))
 }
 
+/// Serves until `shutdown`, or until this gateway was replaced and has drained. Then it closes
+/// everything.
 async fn serve(
     hub: Arc<Hub>,
     certificates: Arc<Certificates>,
@@ -201,6 +205,7 @@ fn session_limit(wanted: usize) -> usize {
         setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum })
             .is_ok();
     let descriptors = if raised { limit.maximum } else { limit.current };
+    // `None` means that the number of open files is unlimited. A session needs two descriptors.
     let capacity =
         descriptors.map_or(wanted as u64, |d| d.saturating_sub(RESERVED_DESCRIPTORS) / 2);
     if capacity < wanted as u64 {

@@ -62,6 +62,7 @@ impl Authority {
                 KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes(),
             )?;
         }
+        // This is a separate step, so that it also completes a creation that was interrupted.
         if key.exists() && !cert.exists() {
             let pair = read_key(&key)?;
             let signed = ca_parameters(&pair, now).self_signed(&pair).map_err(Error::internal)?;

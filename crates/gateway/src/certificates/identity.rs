@@ -63,6 +63,7 @@ impl Role<'_> {
 pub struct Peer(Option<CertificateDer<'static>>);
 
 impl Peer {
+    /// Whether the peer's certificate has this role. A peer without a certificate has none.
     pub fn is(&self, role: Role) -> bool {
         let Some(certificate) = self.0.as_ref().and_then(|c| ParsedCertificate::try_from(c).ok())
         else {
@@ -72,6 +73,7 @@ impl Peer {
     }
 }
 
+/// The directory with this host's key and certificates.
 #[derive(Debug, Clone)]
 pub struct Identity {
     dir: PathBuf,
@@ -158,6 +160,8 @@ impl Identity {
         Ok(Some(file))
     }
 
+    /// Returns this host's chain, its key, and the CA at the end of the chain as the only trusted
+    /// root.
     fn read_credentials(
         &self,
     ) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Arc<RootCertStore>)>
@@ -198,6 +202,8 @@ impl Identity {
         .await
     }
 
+    /// Makes the server's side of the handshake. A client without a certificate is accepted too, so
+    /// that a new machine can join. The caller must therefore check the [`Peer`].
     pub async fn accept(
         &self,
         stream: TcpStream,
@@ -241,6 +247,7 @@ pub async fn connect_to_join(
 /// versions signed.
 pub(crate) fn serial_number(public_key: &[u8]) -> rcgen::SerialNumber {
     let mut number = Sha256::digest(public_key)[..20].to_vec();
+    // A serial number must be positive, and has at most 20 bytes.
     number[0] &= 0x7f;
     number.into()
 }

@@ -67,17 +67,21 @@ impl TlsSettings {
 }
 
 pub(crate) struct Certificates {
+    /// `None` if the gateway runs without TLS.
     options: Option<TlsOptions>,
     material: Mutex<Arc<Material>>,
+    /// The certificates that the CA has signed, by the address that clients connect to.
     signed: Mutex<HashMap<IpAddr, CachedServerConfig>>,
 }
 
 /// The settings and certificates as they were last read successfully.
 #[derive(Default)]
 struct Material {
+    /// The content of each file, only to detect a change. `None` stands for an unreadable file.
     files: Vec<Option<Vec<u8>>>,
     settings: Arc<TlsSettings>,
     authority: Option<Arc<Authority>>,
+    /// The certificate of `--tls-cert`.
     given: Option<UserCertificate>,
 }
 
@@ -121,6 +125,7 @@ impl Certificates {
     }
 
     /// Returns the configuration for a client that connected to `address` and sent `name` by SNI.
+    /// It has the user's certificate if that matches, or if there is no CA.
     pub(crate) fn config(&self, address: IpAddr, name: Option<&str>) -> Result<Arc<ServerConfig>> {
         let material = self.material.lock().clone();
         let wanted = name
@@ -140,6 +145,8 @@ impl Certificates {
         }
     }
 
+    /// Returns the cached configuration for `address`. It first signs a new certificate if there is
+    /// none, or if that expires soon.
     fn signed_config(
         &self,
         address: IpAddr,

@@ -56,7 +56,8 @@ impl Client {
     }
 
     /// Pauses the cluster's sessions. Its route must already hold new connections. A gateway that
-    /// is too old for this answers `Malformed`.
+    /// is too old for this answers `Malformed`. The call waits at most `within_ms` for the sessions
+    /// to pause.
     pub async fn pause_sessions(
         &self,
         cluster: &ClusterId,
@@ -66,6 +67,8 @@ impl Client {
         self.call(Call::PauseSessions { cluster: cluster.clone(), verifiers, within_ms }).await
     }
 
+    /// Returns how many sessions the last pause has kept or closed. `None` if the gateway knows of
+    /// no pause of this cluster.
     pub async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
         self.call(Call::MovedSessions(cluster.clone())).await
     }
@@ -87,7 +90,9 @@ impl Client {
 
     /// Whether the gateway is older than this client.
     pub async fn is_outdated(&self) -> Result<bool> {
-        Ok(self.call::<Option<u32>>(Call::Ping).await? < Some(protocol::REVISION))
+        // The oldest gateways answer a ping without a revision.
+        let revision = self.call::<Option<u32>>(Call::Ping).await?;
+        Ok(revision.is_none_or(|revision| revision < protocol::REVISION))
     }
 
     /// Describes the gateway's process. Returns `None` if the gateway is too old for this call, and

@@ -95,7 +95,8 @@ impl Draining {
     }
 
     /// Locks the order of changes. Hold the guard until a change is both applied and mirrored, so
-    /// that all gateways apply changes in the same order.
+    /// that all gateways apply changes in the same order. Returns `None` if no gateway is draining,
+    /// because the order then does not matter.
     pub(super) async fn lock_order(&self, kind: ChangeKind) -> Option<MutexGuard<'_, ()>> {
         if self.all().is_empty() {
             return None;
@@ -117,6 +118,7 @@ impl Draining {
         for (gateway, echoed) in
             self.call_all::<RoutingChange>(Call::Mirror(change.clone()), limit).await?
         {
+            // A gateway echoes the change as it has parsed it, without the fields that it lacks.
             if echoed != *change {
                 self.end(&gateway, "its version does not know a part of a change").await?;
             }
@@ -135,6 +137,7 @@ impl Draining {
         .await;
     }
 
+    /// Collects the replies of all draining gateways to `call`. One that fails is killed.
     pub(super) async fn replies<T: DeserializeOwned>(&self, call: Call) -> Result<Vec<T>> {
         Ok(self
             .call_all::<T>(call, ANSWER_TIMEOUT)
@@ -152,10 +155,12 @@ impl Draining {
             .collect())
     }
 
+    /// Kills the oldest gateways, so that at most [`MAX_DRAINING`] keep running.
     pub(super) async fn end_surplus(&self) -> Result<()> {
         let mut running = self.all();
         running.retain(|gateway| !gateway.process.has_ended());
-        running.truncate(running.len().saturating_sub(MAX_DRAINING));
+        let surplus = running.len().saturating_sub(MAX_DRAINING);
+        running.truncate(surplus);
         for gateway in running {
             self.end(&gateway, "too many replaced gateways hold connections").await?;
         }
@@ -192,6 +197,7 @@ impl Draining {
         Ok(replies)
     }
 
+    /// Kills the gateway, closes its lifeline, and removes it from the list.
     async fn end(&self, gateway: &Arc<Predecessor>, reason: &str) -> Result<()> {
         let pid = gateway.process.pid;
         if !gateway.process.has_ended() {

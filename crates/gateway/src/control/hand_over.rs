@@ -88,6 +88,7 @@ pub(super) async fn transfer_to(
             READY_TIMEOUT.as_secs()
         ))
     })??;
+    // From `Go` on, only the successor may save gates and freeze nodes.
     hub.network.gates.set_passive(true).await;
     if let Err(e) = protocol::send(&mut successor, Step::Go).await {
         hub.network.gates.set_passive(false).await;
@@ -97,6 +98,8 @@ pub(super) async fn transfer_to(
     Ok(DrainHandles { socket, lifeline: successor.into_inner() })
 }
 
+/// Sends the file descriptors and the [`Offer`], and waits until the successor is ready.
+/// `accept_offer` takes the descriptors in the same order.
 async fn send_offer(
     successor: &mut BufReader<UnixStream>,
     hub: &Hub,
@@ -143,6 +146,8 @@ pub(crate) async fn take(path: &Path, hub: &Hub) -> Result<(Control, Draining)> 
     Ok((control, draining))
 }
 
+/// Requests the hand-over, and opens the offered routes and tunnels in `hub`. Returns after
+/// [`Step::Go`].
 async fn accept_offer(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
     let mut stream = UnixStream::connect(path).await?;
     protocol::send(&mut stream, Call::HandOver).await?;

@@ -15,15 +15,18 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::net::SocketAddr;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+/// The version of the messages' format. Both sides must have the same one.
 pub(crate) const VERSION: u32 = 1;
-/// The answer to a ping. Increase it when agents rely on a new feature. The first gateways answer
-/// `null`.
+/// The gateway's level of features, which it returns for a ping. Increase it when agents rely on a
+/// new feature. The oldest gateways answer `null`.
 pub(crate) const REVISION: u32 = 2;
 /// A full allow-list with long notes is about 1 MiB.
 pub(crate) const MAX_REQUEST_BYTES: u64 = 4 << 20;
 /// This fits the statuses of tens of thousands of clusters.
 pub(crate) const MAX_REPLY_BYTES: u64 = 32 << 20;
 
+/// A request to the gateway. The methods of [`Client`](super::client::Client) describe what each
+/// one does.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Call {

@@ -77,6 +77,7 @@ impl Server {
             never = self.accept(&serving.socket, Caller::Anyone(successors), MAX_CALLERS) => match never {},
             replaced = self.wait_until_replaced(serving, requests) => replaced,
         };
+        // The socket's file belongs to the successor, so the drop must not remove it.
         if let Some(transferred) = control.as_mut() {
             transferred.socket.owns_file = false;
         }
@@ -98,6 +99,8 @@ impl Server {
         }
     }
 
+    /// Tries a hand-over for each request until one succeeds. The returned guard still blocks all
+    /// calls.
     async fn wait_until_replaced(
         &self,
         control: &Control,
@@ -242,6 +245,7 @@ impl Server {
         }
     }
 
+    /// Applies the change here, and then mirrors it to the draining gateways.
     async fn change(&self, change: RoutingChange) -> Result<Value> {
         let kind = match change {
             RoutingChange::SetGates(..) => ChangeKind::Gates,
@@ -325,17 +329,17 @@ fn add_sessions(status: &mut RouteStatus, from_draining: RouteStatus) {
     status.read_write_sessions += from_draining.read_write_sessions;
     status.read_only_sessions += from_draining.read_only_sessions;
     status.waiting += from_draining.waiting;
-    status.peers =
-        status.peers.take().zip(from_draining.peers).map(|(mut peers, from_draining)| {
-            from_draining
-                .into_iter()
-                .for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
-            peers
-        });
-    for (node, from_draining) in from_draining.traffic {
+    // The sessions by client address are known only if both gateways list them.
+    status.peers = status.peers.take().zip(from_draining.peers).map(|(mut peers, more_peers)| {
+        for (peer, sessions) in more_peers {
+            *peers.entry(peer).or_default() += sessions;
+        }
+        peers
+    });
+    for (node, more_traffic) in from_draining.traffic {
         let traffic = status.traffic.entry(node).or_default();
-        traffic.received += from_draining.received;
-        traffic.sent += from_draining.sent;
+        traffic.received += more_traffic.received;
+        traffic.sent += more_traffic.sent;
     }
 }
 

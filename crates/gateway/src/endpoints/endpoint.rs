@@ -68,6 +68,7 @@ impl Endpoint {
     }
 }
 
+/// Returns a listener on the address. It uses the socket of the replaced gateway if there is one.
 fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
     let host: IpAddr =
         listen.host.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
-/// This is below the timeout of a call.
+/// The longest wait for sessions to pause. It is below the timeout of a call.
 const MAX_PAUSE_MS: u64 = 10_000;
 /// A crash of the gateway or its host loses at most this much of the connection logs.
 const SAVE_LOGS_INTERVAL: Duration = Duration::from_secs(300);
@@ -28,6 +28,7 @@ pub(crate) struct Hub {
     clusters: Mutex<BTreeMap<ClusterId, Arc<Listeners>>>,
     /// This lock serializes changes. Reads do not need it.
     saved: tokio::sync::Mutex<SavedRoutes>,
+    /// Each session of any cluster holds one permit.
     permits: Arc<Semaphore>,
     certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
@@ -85,7 +86,7 @@ impl Hub {
     }
 
     /// Leaves addresses and files to the gateway that has replaced this one. Open connections
-    /// continue.
+    /// continue. In a draining gateway, `listen` and `listen_now` close all listeners.
     pub(crate) async fn begin_draining(&self) {
         self.network.listening.begin_draining();
         let mut saved = self.saved.lock().await;
@@ -106,6 +107,8 @@ impl Hub {
         Ok(cluster.status())
     }
 
+    /// Saves and activates the route, without waiting for old sessions. An unchanged route has no
+    /// effect, and one of an older generation is refused.
     async fn change(&self, route: ClusterRoute) -> Result<Arc<Cluster>> {
         let mut saved = self.saved.lock().await;
         let Some(listeners) = self.find(&route.cluster) else {
@@ -159,6 +162,8 @@ impl Hub {
         listeners.cluster.wait_for_old_sessions().await
     }
 
+    /// Makes the cluster's sessions leave the old primary, and waits at most `within_ms` for that.
+    /// It is no error if some have not left by then. Routes can change during the wait.
     pub(crate) async fn pause_sessions(
         &self,
         id: &ClusterId,
@@ -177,6 +182,7 @@ impl Hub {
         Ok(())
     }
 
+    /// Returns the counts of the cluster's last pause, or `None` if it has had none.
     pub(crate) async fn moved_sessions(&self, id: &ClusterId) -> Option<MovedSessions> {
         Some(self.find(id)?.cluster.move_counts()?.result().await)
     }
@@ -212,6 +218,7 @@ impl Hub {
         self.save_logs_of(clusters).await;
     }
 
+    /// Does nothing in a draining gateway, because the files belong to the serving one.
     async fn save_logs_of(&self, clusters: Vec<Arc<Listeners>>) {
         if self.network.listening.is_draining() {
             return;

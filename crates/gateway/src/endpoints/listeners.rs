@@ -25,6 +25,8 @@ impl Listeners {
     pub(super) async fn listen(&self) {
         let route = self.cluster.route();
         let floating = self.cluster.network.floating();
+        // The floating address moves between hosts. An endpoint on another specific address of this
+        // host listens on the floating address too, with the same port.
         let floating_address = |address: &SocketAddress| {
             let needs_second_listener = address.host.parse().is_ok_and(|ip: IpAddr| {
                 !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating
@@ -39,6 +41,7 @@ impl Listeners {
                 ((role, true), role.listen(&route).and_then(floating_address)),
             ]
         };
+        // A draining gateway wants no listeners, so it closes all of them.
         let is_serving = !self.cluster.network.listening.is_draining();
         let wanted: BTreeMap<_, _> = EndpointRole::all(&route)
             .filter(|_| is_serving)
@@ -53,8 +56,9 @@ impl Listeners {
             self.cluster.set_problem(role, None);
         }
         for (key, listen) in wanted {
+            let (role, _) = key;
             if let Entry::Vacant(slot) = endpoints.entry(key) {
-                slot.insert(Endpoint::open(&self.cluster, key.0, listen).await);
+                slot.insert(Endpoint::open(&self.cluster, role, listen).await);
             }
         }
     }

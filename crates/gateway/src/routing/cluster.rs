@@ -45,10 +45,14 @@ pub(crate) struct Cluster {
     pub(crate) policy: watch::Sender<Arc<Policy>>,
     /// The release signals of replaced policies that sessions may still hold.
     replaced: Mutex<Vec<CancellationToken>>,
+    /// Why each endpoint that is not listening cannot be opened.
     problems: Mutex<BTreeMap<EndpointRole, String>>,
+    /// The gateway's limit on sessions, which all clusters share.
     pub(crate) permits: Arc<Semaphore>,
     round_robin: [AtomicUsize; EndpointRole::KINDS],
+    /// The number of open sessions, indexed by [`EndpointRole::counter_index`].
     open: [Gauge; EndpointRole::KINDS],
+    /// The number of connections that wait for a node.
     pub(crate) waiting: Gauge,
     pub(crate) refused: AtomicU64,
     /// The number of open sessions by client address.
@@ -125,6 +129,7 @@ impl Cluster {
             read_write_sessions: [
                 EndpointRole::ReadWrite,
                 EndpointRole::Pooled,
+                // All nodes share one counter, so the port does not matter.
                 EndpointRole::Node(0),
                 EndpointRole::Extra,
             ]
@@ -146,6 +151,8 @@ impl Cluster {
         }
     }
 
+    /// Returns a tracker for one session of the engine named `protocol`, or `None` if it has none.
+    /// Only the first call looks up the engine.
     pub(crate) fn new_tracker(&self, protocol: &str) -> Option<Box<dyn SessionTracker>> {
         let find_factory = || {
             Some(
@@ -195,6 +202,8 @@ impl Cluster {
         Ok(pause)
     }
 
+    /// Waits at most `limit` until only pinned sessions, which cannot move, are left at the
+    /// primary.
     pub(crate) async fn wait_until_paused(&self, pause: &Pause, limit: Duration) {
         let open = || {
             self.open[EndpointRole::ReadWrite.counter_index()].value()
@@ -216,6 +225,8 @@ impl Cluster {
     /// [`Cluster::wait_for_old_sessions`] waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
+        // Any other target than the last one may be another process. A hold does not count, as
+        // sessions outlive it.
         if *target != RouteTarget::Hold
             && std::mem::replace(&mut *self.primary.lock(), target.clone()) != *target
         {

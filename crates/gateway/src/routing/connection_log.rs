@@ -28,6 +28,7 @@ type Part = BTreeMap<(i64, ConnectionAttempt), LoggedConnections>;
 pub(crate) struct ConnectionLog {
     file: PathBuf,
     clock: fn() -> Time,
+    /// The accepted connections with TLS, those without TLS, and the refused ones, in this order.
     parts: Mutex<[Part; 3]>,
     is_unsaved: AtomicBool,
     /// Locked while the file is written, so that a file that was deleted does not come back.
@@ -82,6 +83,7 @@ impl ConnectionLog {
         part.insert(key, new);
     }
 
+    /// Returns the entries of the last [`RETENTION_DAYS`] days.
     pub(crate) fn entries(&self) -> Vec<LoggedConnections> {
         let oldest = (self.clock)().plus_days(-RETENTION_DAYS);
         self.parts
@@ -106,6 +108,7 @@ impl ConnectionLog {
         }
     }
 
+    /// Removes the file, and turns later calls of `save` into no-ops.
     pub(crate) fn delete(&self) {
         *self.is_deleted.lock() = true;
         // A cluster that had no client usually has no file.

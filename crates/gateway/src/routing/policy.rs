@@ -37,8 +37,11 @@ pub(crate) enum EndpointRole {
 }
 
 impl EndpointRole {
+    /// The number of variants, and so of the values of [`Self::counter_index`].
     pub(crate) const KINDS: usize = 6;
 
+    /// Lists the roles that a cluster can have, including those that this route has no endpoint
+    /// for.
     pub(crate) fn all(route: &ClusterRoute) -> impl Iterator<Item = EndpointRole> {
         let nodes = route.nodes.iter().map(|node| EndpointRole::Node(node.listen.port));
         [
@@ -64,6 +67,7 @@ impl EndpointRole {
         }
     }
 
+    /// Returns the endpoint's address, or `None` if the route has no such endpoint.
     pub(crate) fn listen(self, route: &ClusterRoute) -> Option<&SocketAddress> {
         match self {
             EndpointRole::ReadWrite => Some(&route.read_write.listen),
@@ -98,7 +102,9 @@ pub(crate) struct Policy {
     pub(crate) route: ClusterRoute,
     /// While this is set, tracked sessions leave their node as soon as they can.
     pub(crate) pause: Option<Arc<Pause>>,
+    /// The target of the pooled endpoint. It is closed whenever the read-write endpoint is.
     to_pooler: RouteTarget,
+    /// The target of the endpoint for the second protocol, derived from the read-write target.
     to_extra: RouteTarget,
     released: CancellationToken,
 }
@@ -115,10 +121,12 @@ impl Policy {
         };
         Policy { route, pause, to_pooler, to_extra, released: CancellationToken::new() }
     }
+
     /// Returns a token that is cancelled when the last holder drops this policy.
     pub(crate) fn released(&self) -> CancellationToken {
         self.released.clone()
     }
+
     pub(crate) fn target(&self, role: EndpointRole) -> &RouteTarget {
         match role {
             EndpointRole::FromPooler if self.route.pooled.is_none() => &RouteTarget::Closed,
@@ -133,17 +141,20 @@ impl Policy {
             }
         }
     }
+
     /// Whether a connection may be accepted, or may keep waiting.
     pub(crate) fn admits(&self, role: EndpointRole, peer: IpAddr) -> bool {
         *self.target(role) != RouteTarget::Closed
             && (role == EndpointRole::FromPooler && peer.is_loopback()
                 || allow_list::allows(&self.route.allow_list, peer))
     }
+
     /// Whether TLS is required. The pooler is exempt: it uses loopback, and its clients were
     /// checked at the pooled endpoint.
     pub(crate) fn refuses_plain_text(&self, role: EndpointRole) -> bool {
         self.route.require_tls && role != EndpointRole::FromPooler
     }
+
     /// The error for a client outside the allow-list, in the protocol of its endpoint.
     pub(crate) fn refusal(&self, role: EndpointRole) -> &[u8] {
         match (role, &self.route.extra) {
@@ -151,6 +162,7 @@ impl Policy {
             _ => &self.route.refusal,
         }
     }
+
     /// The error for a client that lacks the required TLS, in the protocol of its endpoint.
     pub(crate) fn plain_text_refusal(&self, role: EndpointRole) -> &[u8] {
         match (role, &self.route.extra) {
@@ -158,6 +170,7 @@ impl Policy {
             _ => &self.route.plain_text_refusal,
         }
     }
+
     /// Whether an open session to `backend` may continue.
     pub(crate) fn allows_open_session(
         &self,

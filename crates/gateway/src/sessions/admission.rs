@@ -44,9 +44,11 @@ pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, rol
     cluster.network.threads.spawn(client, |client| serve(session, client));
 }
 
+/// Connects the client to a node, and forwards its bytes. A session to the primary is tracked if
+/// its engine supports that.
 async fn serve(mut session: Session, client: TcpStream) {
     set_tcp_options(&client);
-    let Some(target) = session.connect_backend(Some(&client), Duration::ZERO).await else {
+    let Some((backend, at)) = session.connect_backend(Some(&client), Duration::ZERO).await else {
         return record_and_reset(
             &session.cluster,
             client,
@@ -59,9 +61,9 @@ async fn serve(mut session: Session, client: TcpStream) {
         session.policy.route.protocol.as_ref().filter(|_| session.role.leads_to_primary());
     match protocol.and_then(|protocol| session.cluster.new_tracker(protocol)) {
         Some(tracker) => {
-            Box::pin(TrackedSession::forward(&mut session, client, target, tracker)).await
+            Box::pin(TrackedSession::forward(&mut session, client, (backend, at), tracker)).await
         }
-        None => session.forward(client, target.0, &target.1).await,
+        None => session.forward(client, backend, &at).await,
     }
 }
 

@@ -70,7 +70,8 @@ fn classify(bytes: &[u8], code: u32) -> CancelPrefix {
     }
 }
 
-/// Returns a connection to the first target that answers, and sends `message` to all others.
+/// Returns a connection to the first target that answers, and sends `message` to all others. The
+/// message was only peeked at, so the first target gets it when the session is forwarded.
 pub(super) async fn broadcast(
     network: &Network,
     targets: &[SocketAddress],

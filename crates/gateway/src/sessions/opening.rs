@@ -30,6 +30,9 @@ pub(super) enum SessionOpening {
     NoSession,
 }
 
+/// Waits for the client's first bytes and classifies them. Meanwhile it forwards the node's
+/// greeting, and answers requests for encryption. `cancel_code` identifies the engine's cancel
+/// requests, if it has any.
 pub(super) async fn detect(
     certificates: &Certificates,
     cancel_code: Option<u32>,
@@ -79,6 +82,8 @@ async fn forward_greeting(
     }
 }
 
+/// Whether the client's answer to the greeting has the bit that announces TLS, as in MySQL. The
+/// answer is only peeked at. One that does not arrive in time counts as plain text.
 async fn is_flag_set(client: &TcpStream, flag: TlsFlag) -> io::Result<bool> {
     let answer = async {
         let mut bytes = [0; PEEKED_BYTES];

@@ -63,6 +63,8 @@ impl Pump {
         }
     }
 
+    /// Returns the tracker's mobility, except that a session is busy while bytes are still on their
+    /// way.
     fn mobility(&self) -> SessionMobility {
         match self.tracker.mobility() {
             SessionMobility::Idle if !self.to_node.is_idle() || !self.to_client.is_idle() => {
@@ -102,7 +104,8 @@ impl PumpBuffer {
         self.written == self.released && !self.needs_flush && !self.is_at_eof
     }
 
-    /// Reads and writes what it can without blocking. Returns whether any bytes moved.
+    /// Reads and writes what it can without blocking. Returns whether any bytes moved. `release`
+    /// gets the bytes that are not released yet, and returns how many of them may be forwarded.
     fn step(
         &mut self,
         cx: &mut Context<'_>,

@@ -48,7 +48,9 @@ pub(super) struct Session {
     pub(super) peer: IpAddr,
     /// Whether the session uses TLS. This is `None` until the session is accepted.
     pub(super) tls: Option<bool>,
+    /// The session's entry among the cluster's open connections.
     pub(super) registration: Option<Registration<OpenConnection>>,
+    /// When the wait for a backend began. A reconnection sets it again.
     pub(super) accepted: Instant,
     pub(super) changes: watch::Receiver<Arc<Policy>>,
     pub(super) _permit: OwnedSemaphorePermit,
@@ -82,7 +84,8 @@ impl Session {
     }
 
     /// Connects to a backend, or returns `None` if the client must be refused. `client` is given
-    /// for a new connection, and is watched for a hang-up meanwhile.
+    /// for a new connection, and is watched for a hang-up meanwhile. The wait lasts for the route's
+    /// hold time or for `timeout`, whichever is longer.
     pub(super) async fn connect_backend(
         &mut self,
         client: Option<&TcpStream>,
@@ -107,6 +110,8 @@ impl Session {
         }
     }
 
+    /// Forwards a session that is not tracked. It resets both ends if the session is no longer
+    /// allowed.
     pub(super) async fn forward(
         &mut self,
         mut client: TcpStream,
@@ -232,6 +237,7 @@ impl Session {
         self.registration = Some(self.cluster.connections.register(open));
     }
 
+    /// Whether the session was accepted in plain text, and `policy` requires TLS.
     fn lacks_tls_for(&self, policy: &Policy) -> bool {
         self.tls == Some(false) && policy.refuses_plain_text(self.role)
     }
@@ -302,6 +308,7 @@ async fn connect_to_any(
         stays_connected_until(client, deadline).await;
         return None;
     };
+    // With several targets, any of them may have the connection that a cancel request names.
     if let (Some(code), Some(client), [_, _, ..]) =
         (policy.route.cancel_request_code, client, targets.as_slice())
         && let Some(message) = peek_cancel_request(client, code).await
@@ -315,12 +322,14 @@ async fn connect_to_any(
         let mut ordered: Vec<_> = (0..targets.len())
             .map(|n| &targets[first_index.wrapping_add(n) % targets.len()])
             .collect();
+        // Targets that have recently not answered come last; the others keep their order.
         ordered.sort_by_cached_key(|target| cluster.network.meters.is_unresponsive(target));
         for target in ordered {
             if let Some(backend) = connect(&cluster.network, target, connect_timeout).await {
                 return Some((backend, target.clone()));
             }
         }
+        // A primary that accepts no connection may be restarting.
         if role.leads_to_primary() {
             cluster.end_epoch();
         }

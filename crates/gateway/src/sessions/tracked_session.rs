@@ -30,6 +30,7 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 const UNFINISHED: PinReason = "unfinished transaction or statement";
 const NO_PRIMARY: PinReason = "no primary in time";
 
+/// The session's connection to its current node.
 struct Link {
     backend: Backend,
     at: SocketAddress,
@@ -42,11 +43,14 @@ pub(super) struct TrackedSession<'a> {
     link: Option<Link>,
     /// The counts and the reason to record if this session is closed now.
     close_reason: Option<(Arc<MoveCounts>, PinReason)>,
-    /// This guard is dropped after the session was counted.
+    /// Counts this session as moving between nodes. It is dropped only after the outcome was
+    /// counted, so that a reader who waits for all moves sees that outcome.
     under_way: Option<Counted>,
 }
 
 impl TrackedSession<'_> {
+    /// Forwards the session until it ends. If it has to be reset because of a promotion, the reason
+    /// is added to the pause's counts.
     pub(super) async fn forward(
         session: &mut Session,
         mut client: TcpStream,
@@ -110,6 +114,7 @@ impl TrackedSession<'_> {
         }
     }
 
+    /// Forwards bytes until the session ends, and moves the session when it is idle during a pause.
     async fn pump(&mut self, client: &mut dyn Duplex, pump: &mut Pump) -> Result<(), SessionReset> {
         let mut mobility = SessionMobility::Busy;
         loop {
@@ -118,6 +123,9 @@ impl TrackedSession<'_> {
                 .as_ref()
                 .filter(|_| matches!(mobility, SessionMobility::Pinned(_)))
                 .map(|pause| pause.pinned.enter());
+            // Note in advance why the session is lost if the next route closes it. The reason
+            // outlasts the pause while the route still holds connections, as the promotion is not
+            // over then.
             match (&pause, mobility) {
                 (Some(pause), SessionMobility::Pinned(reason)) => {
                     self.close_reason = Some((pause.move_counts.clone(), reason))
@@ -178,6 +186,7 @@ impl TrackedSession<'_> {
         Ok(())
     }
 
+    /// Turns a tracker's failure into a reset, and notes its reason for the pause's counts.
     fn close_on_error(
         &mut self,
         pause: &Pause,
@@ -200,6 +209,7 @@ impl TrackedSession<'_> {
         Ok(())
     }
 
+    /// Counts the session as kept, which ends its move.
     fn count_arrival(&mut self) {
         self.close_reason.take().into_iter().for_each(|(move_counts, _)| move_counts.count(Ok(())));
         self.under_way = None;

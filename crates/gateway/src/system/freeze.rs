@@ -26,6 +26,7 @@ pub(crate) fn listeners(addresses: &BTreeSet<SocketAddr>) -> BTreeMap<SocketAddr
         sockets.map(|socket| (socket.inode, socket.local_address)).collect();
     let mut found: BTreeMap<_, _> =
         addresses.iter().map(|address| (*address, Processes::new())).collect();
+    // The search is skipped if nothing listens on these addresses.
     for (process, stat) in other_processes().take_while(|_| !by_inode.is_empty()) {
         for fd in process.fd().into_iter().flatten().flatten() {
             if let FDTarget::Socket(inode) = fd.target

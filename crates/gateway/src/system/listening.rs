@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) struct ListeningSockets {
     inherited: Mutex<HashMap<SocketAddr, std::net::TcpListener>>,
+    /// The sockets in use, which a successor gets.
     open: Registry<Arc<TcpListener>>,
     started: CancellationToken,
     is_draining: AtomicBool,
@@ -88,6 +89,7 @@ impl ListeningSockets {
 }
 
 impl Listener {
+    /// Waits for [`ListeningSockets::start`], and then for a connection.
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         self.started.cancelled().await;
         self.socket.accept().await

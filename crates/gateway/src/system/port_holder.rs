@@ -16,7 +16,8 @@ pub fn holder_of(addr: SocketAddr) -> Option<(u32, String)> {
 /// The process that listens on exactly `addr`, unless it is `expected` or a child of it.
 pub fn unexpected_listener_at(addr: SocketAddr, expected: Option<i32>) -> Option<(i32, String)> {
     let stat = find_listener(|at| at == addr)?;
-    (![Some(stat.pid), Some(stat.ppid)].contains(&expected)).then_some((stat.pid, stat.comm))
+    let is_expected = expected == Some(stat.pid) || expected == Some(stat.ppid);
+    (!is_expected).then_some((stat.pid, stat.comm))
 }
 
 fn find_listener(is_wanted: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
@@ -24,8 +25,8 @@ fn find_listener(is_wanted: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
     let inode = sockets.find(|s| s.state == TcpState::Listen && is_wanted(s.local_address))?.inode;
     procfs::process::all_processes().ok()?.flatten().find_map(|process| {
         let mut descriptors = process.fd().ok()?.flatten();
-        descriptors.any(|d| matches!(d.target, FDTarget::Socket(i) if i == inode)).then_some(())?;
-        process.stat().ok()
+        let has_socket = descriptors.any(|d| matches!(d.target, FDTarget::Socket(i) if i == inode));
+        if has_socket { process.stat().ok() } else { None }
     })
 }
 

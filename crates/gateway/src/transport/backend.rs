@@ -22,10 +22,13 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
+/// `Left` is a direct connection to the node, and `Right` is a tunnel to another host.
 type Stream = Either<TcpStream, Box<BufReader<TlsStream<TcpStream>>>>;
 
 pub(crate) struct Backend {
     stream: Stream,
+    /// Counts from the node's point of view: the bytes that are read here are those that it has
+    /// sent.
     meter: Arc<Meter>,
 }
 
@@ -97,6 +100,7 @@ pub(crate) async fn connect(
     Some(Backend { stream, meter: network.meters.get(at) })
 }
 
+/// Returns `None` for a host name. Only IP addresses have gates and tunnels.
 fn address(at: &SocketAddress) -> Option<SocketAddr> {
     at.host.parse().ok().map(|ip| SocketAddr::new(ip, at.port))
 }

@@ -48,6 +48,7 @@ pub fn boot_time() -> u64 {
 }
 
 pub(crate) struct Gates {
+    /// Where the gates are saved. `None` if the gateway runs without tunnels.
     file: Option<PathBuf>,
     /// The gates, by the node for which they were set.
     set: tokio::sync::Mutex<BTreeMap<NodeId, Vec<LeaseGate>>>,
@@ -151,6 +152,8 @@ impl Gates {
         }
     }
 
+    /// Returns the addresses whose gates have been closed for [`FREEZE_AFTER_MS`], unless this
+    /// process has frozen their nodes already. A passive gateway returns none.
     fn due_to_freeze(&self, set: &BTreeMap<NodeId, Vec<LeaseGate>>) -> BTreeSet<SocketAddr> {
         let is_active = !self.is_passive.load(SeqCst);
         let is_due = |gate: &&LeaseGate| {
@@ -220,12 +223,12 @@ impl Gates {
             // frozen.
             self.thaw(&next).await;
         }
+        // The file has each gate as a closed one, so a renewal alone does not change it.
         let closed = |gates: &Vec<LeaseGate>| {
             gates.iter().map(|gate| LeaseGate { until: 0, ..*gate }).collect::<Vec<_>>()
         };
-        if let Some(file) =
-            self.file.clone().filter(|_| is_active && closed(&before) != closed(&gates))
-        {
+        let needs_saving = is_active && closed(&before) != closed(&gates);
+        if needs_saving && let Some(file) = self.file.clone() {
             let saved: BTreeMap<_, _> =
                 next.iter().map(|(node, gates)| (node, closed(gates))).collect();
             let bytes = serde_json::to_vec(&saved).map_err(Error::internal)?;

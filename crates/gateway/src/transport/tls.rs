@@ -63,7 +63,7 @@ pub(crate) async fn begins_handshake(
     mut backend: Option<&mut Backend>,
     requests: &[EncryptionRequest],
 ) -> io::Result<bool> {
-    let mut since = None;
+    let mut waiting_since = None;
     loop {
         let mut bytes = [0; MAX_REQUEST_BYTES];
         let backend_readable = async {
@@ -90,7 +90,8 @@ pub(crate) async fn begins_handshake(
                 }
             }
             FirstBytes::Incomplete
-                if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_TIMEOUT =>
+                if waiting_since.get_or_insert_with(Instant::now).elapsed()
+                    > FIRST_MESSAGE_TIMEOUT =>
             {
                 return Ok(false);
             }

@@ -132,6 +132,7 @@ impl Network {
         self.table.send_replace(Arc::new(table));
     }
 
+    /// Opens and closes listeners to match the table. An address that cannot be bound is skipped.
     pub(crate) async fn listen_now(self: &Arc<Self>) {
         let _changing = self.changing.lock().await;
         self.listen().await;
@@ -146,11 +147,14 @@ impl Network {
         }
     }
 
+    /// Ends all tunnels and their listeners. The saved table stays.
     pub(crate) async fn close(self: &Arc<Self>) {
         self.table.send_replace(Arc::default());
         self.listen().await;
     }
 
+    /// Opens and closes listeners to match the table, and returns why some cannot be opened. A
+    /// draining gateway closes all of them.
     async fn listen(self: &Arc<Self>) -> TunnelProblems {
         let table = self.table.borrow().clone();
         let wanted: Vec<SocketAddr> = table
@@ -204,6 +208,7 @@ impl Network {
             };
             let network = self.clone();
             self.threads.spawn(stream, move |stream| async move {
+                // The address is either that of a remote node, or the one that other hosts call.
                 let forwarded = match network.outbound_tunnel(address) {
                     Some(tunnel) => network.forward_outbound(stream, &tunnel).await,
                     None => network.forward_inbound(stream).await,
@@ -215,6 +220,7 @@ impl Network {
         }
     }
 
+    /// Returns the floating address, which moves between the hosts, if there is one.
     pub(crate) fn floating(&self) -> Option<std::net::IpAddr> {
         self.table.borrow().floating
     }
@@ -231,12 +237,14 @@ impl Network {
         let mut stream =
             self.options()?.identity.connect(tunnel.gateway, Role::Host(&tunnel.host)).await?;
         let address = tunnel.address.to_string();
+        // The other gateway parses this with `read_address`, and confirms with `CONNECTED`.
         stream.write_all(&[&[address.len() as u8], address.as_bytes()].concat()).await?;
         stream.flush().await?;
         timeout(ANSWER_TIMEOUT, stream.read_u8()).await??;
         Ok(stream)
     }
 
+    /// Forwards a connection from this host to a node on another one.
     async fn forward_outbound(
         &self,
         mut local: TcpStream,
@@ -253,6 +261,7 @@ impl Network {
         ended.inspect_err(|_| sockets::reset(local))
     }
 
+    /// Authenticates another host's gateway, and connects it to the local node that it names.
     async fn forward_inbound(&self, stream: TcpStream) -> io::Result<()> {
         let permit = self.unauthenticated.try_acquire().map_err(io::Error::other)?;
         let (mut remote, peer) = self.options()?.identity.accept(stream).await?;
@@ -277,6 +286,8 @@ impl Network {
         ended.inspect_err(|_| sockets::reset(local))
     }
 
+    /// Copies bytes both ways. It fails as soon as the node's gate closes, or a new table fails
+    /// `is_allowed`.
     async fn forward<S>(
         &self,
         node: SocketAddr,
