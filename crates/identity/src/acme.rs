@@ -83,6 +83,7 @@ struct Exchange<'a> {
     settings: &'a Settings,
     client: Client,
     certificates: &'a Certificates,
+    /// The key authorization that the HTTP listener serves, once the CA has set the challenge.
     http_answer: OnceLock<String>,
 }
 
@@ -130,6 +131,7 @@ impl Exchange<'_> {
         account.new_order(&new_order).await
     }
 
+    /// Starts serving the answer to the CA's challenge, and tells the CA that it can check it.
     async fn answer_challenge(&self, order: &mut Order) -> Result<(), Error> {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -159,7 +161,8 @@ impl Exchange<'_> {
     }
 }
 
-/// Finds out why an order is invalid. Some CAs report that only in the challenge.
+/// Finds out why an order is invalid. Some CAs report that only in the challenge. `Ok` holds that
+/// reason, and `Err` means that it could not be fetched.
 async fn validation_error(order: &mut Order) -> Result<Error, Error> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

@@ -256,7 +256,8 @@ impl IdentityProvider {
         let is_complete = id_token.as_ref().is_some_and(|all| {
             claims::groups(all, groups_claim).is_some() && all["email"].is_string()
         });
-        // At other providers, people may be able to choose the values of claims with these names.
+        // The object ID is read only at providers with pairwise subjects, such as Entra ID.
+        // At other providers, people may be able to choose the claims that it is made of.
         let object_id =
             id_token.as_ref().filter(|_| self.has_pairwise_subjects).and_then(claims::object_id);
         let mut sources: Vec<Value> = id_token.into_iter().collect();

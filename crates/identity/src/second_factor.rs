@@ -135,6 +135,8 @@ impl SecondFactor {
         Ok(kind)
     }
 
+    /// Returns the time step of a correct code. During a wait it refuses every code. A wrong code
+    /// is counted, and may start a wait.
     fn check_throttled(&mut self, secret: &Secret, code: &str, now: Time) -> Result<u64> {
         if let Some(until) = self.wait_until.filter(|until| now < *until) {
             return Err(self.too_many_codes_error(until.seconds_since(now).ceil() as u64));
@@ -144,6 +146,7 @@ impl SecondFactor {
         }
         self.wrong_codes = self.wrong_codes.saturating_add(1);
         if let Some(doublings) = self.wrong_codes.checked_sub(WRONG_CODES_BEFORE_WAIT) {
+            // The limit of 16 only keeps the shift from overflowing.
             let wait = (FIRST_WAIT_SECONDS << doublings.min(16)).min(LONGEST_WAIT_SECONDS);
             self.wait_until = Some(now.plus_seconds(wait));
         }

@@ -1,6 +1,7 @@
-//! AWS Signature Version 4, as EC2 and every S3-compatible server check it. Written here rather
-//! than taken from a library because the libraries that sign do not list unfinished uploads, do not
-//! show the server's clock and do not say what a bucket can do, and all three are needed.
+//! Signs requests with AWS Signature Version 4, which EC2 and all S3-compatible servers require.
+//!
+//! Mainstay builds and signs its own requests, because it must list unfinished uploads, read the
+//! server's clock and find out which features a bucket has. The client libraries do not offer that.
 
 use aws_lc_rs::hmac;
 use jiff::{Timestamp, tz::TimeZone};
@@ -26,6 +27,7 @@ pub struct CanonicalRequest<'a> {
     pub path: &'a str,
     pub query: &'a str,
     pub headers: &'a [(&'static str, String)],
+    /// The value of `x-amz-content-sha256`, usually the SHA-256 of the body in hexadecimal.
     pub payload: &'a str,
 }
 
@@ -53,11 +55,11 @@ impl Signer<'_> {
         }
         let _ = write!(canonical, "\n{names}\n{}", request.payload);
         let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
-        let text = format!(
+        let string_to_sign = format!(
             "AWS4-HMAC-SHA256\n{time}\n{scope}\n{}",
             hex::encode(Sha256::digest(&canonical))
         );
-        let signature = hex::encode(hmac_sha256(&self.signing_key(&day), &text));
+        let signature = hex::encode(hmac_sha256(&self.signing_key(&day), &string_to_sign));
         let credential = format!("{}/{scope}", self.access_key);
         added.push(("authorization", format!("AWS4-HMAC-SHA256 Credential={credential},SignedHeaders={names},Signature={signature}")));
         added

@@ -60,6 +60,8 @@ pub async fn connect(
         )
         .await;
         let presented = presented.lock().take();
+        // A server presents one key for each connection. After a wrong key, the next attempt leaves
+        // out its algorithm, until the server has no other one.
         match (connected, presented) {
             (_, Some(key)) if wanted != Some(&fingerprint(&key)) => {
                 algorithms.retain(|algorithm| !is_same_algorithm(algorithm, &key.algorithm()));
@@ -73,6 +75,7 @@ pub async fn connect(
     Err(ConnectError::HostKeyMismatch(other_fingerprints))
 }
 
+/// All RSA algorithms count as one, because they use the same host key.
 fn is_same_algorithm(algorithm: &Algorithm, other: &Algorithm) -> bool {
     algorithm == other || [algorithm, other].iter().all(|k| matches!(k, Algorithm::Rsa { .. }))
 }

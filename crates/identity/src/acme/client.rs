@@ -21,6 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(super) struct Client {
     http: reqwest::Client,
+    /// The header `Retry-After` of the last refusal, shared by all clones.
     retry_after: Arc<Mutex<Option<String>>>,
 }
 
@@ -31,6 +32,7 @@ pub(super) struct JsonReply<T> {
 }
 
 impl Client {
+    /// `trusted` holds PEM certificates that replace the system's.
     pub(super) fn new(trusted: Option<&str>) -> Result<Client, Failure> {
         let built = match trusted {
             Some(pem) => Certificate::from_pem_bundle(pem.as_bytes())

@@ -34,6 +34,7 @@ pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> 
 }
 
 /// Answers requests forever. `answer` is the key authorization, once the CA has set the challenge.
+/// Without a listener, it only waits forever.
 pub(super) async fn serve(listener: Option<TcpListener>, answer: &OnceLock<String>) -> Infallible {
     let Some(listener) = listener else { return std::future::pending().await };
     let mut connections = JoinSet::new();

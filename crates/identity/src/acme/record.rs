@@ -94,6 +94,8 @@ impl Record {
         Record { settings, account, issued, retry }
     }
 
+    /// Returns when to order next: after the pause of a failure, or else at the time of renewal.
+    /// Without a certificate from the configured CA, that is `now`.
     pub fn next_order(&self, now: Time) -> Time {
         let current =
             self.issued.as_ref().filter(|issued| issued.directory == self.settings.directory);
@@ -136,6 +138,8 @@ impl Record {
         self.retry = Some(Retry { attempts, reason, at, after_restart: at });
     }
 
+    /// Stores the new certificate, or the failure with the time of the next attempt. That is the
+    /// end of the pause, or the time that the CA has asked for if that is later.
     pub fn end_order(&mut self, result: Result<IssuedCertificate, Failure>, now: Time) {
         match result {
             Ok(issued) => {
