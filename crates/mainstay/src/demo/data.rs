@@ -25,6 +25,7 @@ impl std::fmt::Display for Fingerprint {
     }
 }
 
+/// The kind of demo data: rows of a PostgreSQL table, or keys in Redis or Valkey.
 #[derive(Debug, Clone, Copy)]
 pub enum Data {
     Rows,
@@ -139,13 +140,15 @@ impl Sql {
             .password(&credentials.password);
         config.dbname(credentials.database.as_deref().unwrap_or(&credentials.user));
         let (client, connection) = config.connect(NoTls).await.map_err(sql_error)?;
-        // Ends with the client; its error is the client's too.
+        // This task ends when the client is dropped. If it fails, the client's queries fail too.
         tokio::spawn(connection);
         Ok(Sql(client))
     }
+
     async fn run(&self, sql: &str) -> Result<()> {
         self.0.batch_execute(sql).await.map_err(sql_error)
     }
+
     async fn fingerprint(&self) -> Result<Fingerprint> {
         let sql = "select count(*), coalesce(md5(string_agg(md5(o::text), '' order by id)), '') from orders o";
         let row = self.0.query_one(sql, &[]).await.map_err(sql_error)?;

@@ -104,10 +104,9 @@ pub(super) async fn lose_and_recover(
         .filter_map(|cluster| Some(format!("{}: {}", cluster.cluster, cluster.reason.as_ref()?)))
         .collect();
     let mut table_rows = vec![];
-    for (name, data, expected, login, _) in before
-        .into_iter()
-        .filter(|_| recovered.clusters.iter().all(|cluster| cluster.reason.is_none()))
-    {
+    // The data is read only if every cluster is back.
+    let are_all_back = faults.is_empty();
+    for (name, data, expected, login, _) in before.into_iter().filter(|_| are_all_back) {
         let actual = data.fingerprint(&login, rows).await?;
         let at = recovered
             .clusters
@@ -130,8 +129,9 @@ pub(super) async fn lose_and_recover(
     ))
 }
 
-/// Changes the data. It reaches the off-site storage in the WAL archive if the engine has one, else
-/// in a backup.
+/// Makes sure that the cluster has recent data to send off-site. With a WAL archive it changes the
+/// data; otherwise it makes a backup. Returns the kind of data, and the time that the off-site
+/// storage has to reach.
 async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> {
     let engine = session
         .get(routes::show_engine(&session.get(routes::show_cluster(cluster)).await?.engine))
@@ -162,6 +162,7 @@ async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Da
     Ok((data, now()))
 }
 
+/// Waits until the off-site storage has the cluster's data and Mainstay's own as of `time`.
 async fn wait_until_offsite(session: &Session, cluster: &str, time: Time) -> Outcome<()> {
     let mut wait = Wait::new(OFFSITE_TIMEOUT, POLL_INTERVAL);
     loop {

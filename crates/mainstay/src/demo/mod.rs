@@ -33,10 +33,13 @@ struct DemoTimings {
     create: f64,
     backup: f64,
     restore: f64,
+    /// How long the cluster was unavailable during the restore in place.
     outage: f64,
     restore_new: f64,
     data_bytes: u64,
+    /// The space that the backup has taken in all storages.
     added_bytes: u64,
+    /// One sentence for each check that failed after a restore.
     faults: Vec<String>,
 }
 
@@ -107,6 +110,7 @@ async fn run_all(workspace: &DemoWorkspace, args: &Demo) -> Outcome<(Server, Str
     ))
 }
 
+/// Lets the user look around, deletes the clusters, and returns `summary` for the last output.
 async fn finish(workspace: &DemoWorkspace, server: &Server, summary: String) -> Outcome<String> {
     wait_for_user(workspace, &server.address, &summary).await?;
     for (name, _) in CLUSTERS {
@@ -262,6 +266,7 @@ async fn restore(session: &Session, request: RestoreRequest) -> Outcome<(f64, Re
     timed(session, routes::run_restore(&request).with_if_match(&plan.hash)).await
 }
 
+/// Adds a sentence to `faults` if the fingerprints differ.
 fn compare(faults: &mut Vec<String>, subject: &str, before: &Fingerprint, after: Fingerprint) {
     if *before != after {
         faults.push(format!("{subject} has {after}, but the backup has {before}"));
@@ -283,6 +288,7 @@ async fn credentials(session: &Session, cluster: &str) -> Outcome<Credentials> {
     session.get(routes::show_credentials(cluster)).await
 }
 
+/// Runs an operation to its end. Returns its duration in seconds, and its result.
 async fn timed<O: DeserializeOwned>(
     session: &Session,
     request: Request<Operation, O>,

@@ -89,10 +89,15 @@ pub struct PlannedRecovery {
     store: Store,
     /// `None` if an earlier run has recovered Mainstay itself.
     staging: Option<Staging>,
+    /// The data directory's lock in a continued recovery. In a new one, `staging` holds it.
     lock: Option<data_dir::Lock>,
+    /// The addresses that change on this machine.
     moves: Moves,
+    /// The hosts that are removed, because a cluster that is recovered had a node there.
     lost_hosts: Vec<Host>,
+    /// All hosts that do not answer.
     silent_hosts: Vec<Host>,
+    /// The storages that could not be read, and the clusters that only the storages know.
     pub coverage: Coverage,
 }
 
@@ -223,10 +228,14 @@ impl PlannedRecovery {
         }
     }
 
+    /// Decides what happens to each cluster and each other host, and describes that in `steps` and
+    /// `warnings`.
     async fn plan_clusters(&mut self) -> Result<()> {
         let mut hosts = store::hosts::all(&mut *self.store.read().await?).await?;
         hosts.retain(|host| host.member.is_some());
         self.silent_hosts = new_machine::silent_hosts(hosts.clone()).await;
+        // A node of the first host is lost if its data is not on this machine. Any other node is
+        // lost if its host does not answer, unless `--keep-hosts` is given.
         let is_lost = |node: &Node| match &node.host {
             None => !new_machine::has_data(&self.data_dir, &node.id),
             Some(id) => {
@@ -236,13 +245,13 @@ impl PlannedRecovery {
         self.clusters = plan::plan(&self.store, &self.request.options, &is_lost).await?;
         for host in hosts {
             let name = &host.name;
-            let is_needed = self
+            let has_cluster_to_recover = self
                 .clusters
                 .iter()
                 .filter(|plan| plan.is_lost())
                 .flat_map(|plan| &plan.nodes)
                 .any(|node| node.host == host.id_unless_first());
-            if is_needed {
+            if has_cluster_to_recover {
                 self.warnings.push(format!(
                     "host {name} does not answer. It will be removed, and newer data on it will not be used. If it is only down, start it \
                      first, or add --keep-hosts"
@@ -273,6 +282,12 @@ impl PlannedRecovery {
                 plan.cluster.name
             ));
         }
+        self.warn_if_disk_too_small();
+        Ok(())
+    }
+
+    fn warn_if_disk_too_small(&mut self) {
+        // A backup has the data of each shard once, and every node of that shard gets a copy.
         let restored_bytes = |plan: &ClusterPlan| {
             Some(
                 plan.best()?.1.data_bytes?
@@ -287,9 +302,9 @@ impl PlannedRecovery {
                 approximate_size(free)
             ));
         }
-        Ok(())
     }
 
+    /// Chooses this machine's addresses in place of the lost one's, and describes the changes.
     async fn plan_addresses(&mut self) -> Result<()> {
         let given = GivenAddresses {
             host: self.request.config.host_address,
@@ -338,11 +353,11 @@ impl PlannedRecovery {
         }
         self.store.close().await;
         let mut warnings = vec![];
-        if let Some(staging) = self.staging.take()
-            && !staging::publish(staging)?
-            && !self.silent_hosts.is_empty()
-        {
-            warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
+        if let Some(staging) = self.staging.take() {
+            let has_ca = staging::publish(staging)?;
+            if !has_ca && !self.silent_hosts.is_empty() {
+                warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
+            }
         }
         drop(self.lock.take());
         let mut config = Config {
@@ -361,6 +376,8 @@ impl PlannedRecovery {
             watcher,
         )
         .await;
+        // Mainstay backs itself up and stops even if the restores have failed. Their error is
+        // returned only after that.
         let backed_up =
             self_backup::check(&server.app, &self.data_dir.join(SELF_BACKUP_DIR), &mut None, true)
                 .await;

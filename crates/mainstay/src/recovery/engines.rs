@@ -5,8 +5,8 @@ use mainstay_builds::{ARCH, Installs};
 use mainstay_drivers::install::Distribution;
 use mainstay_model::{Error, ErrorCode, Result};
 
-/// Fails if the engine, given as name and version, is neither installed nor installable here. If
-/// the engine is not known, it fails only if this machine has no engine at all.
+/// Fails unless the `required` engine, given as name and version, is installed or installable here
+/// in the same major version. With `None`, any engine will do.
 pub(crate) async fn refuse_missing_engine(
     required: Option<(&str, &str)>,
     config: &Config,

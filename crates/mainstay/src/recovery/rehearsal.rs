@@ -95,6 +95,9 @@ fn blank_report(started_at: Time) -> Rehearsal {
     }
 }
 
+/// Restores Mainstay's own backup into `dir`, starts an agent and a control plane on it, and tests
+/// the restore of each cluster. `report` is filled step by step, so it keeps what was found before
+/// an error.
 async fn rehearse(
     request: &Request,
     dir: &Path,
@@ -190,7 +193,7 @@ async fn clean_up(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-// ---- beside a running Mainstay ----
+// ---- rehearsals that a running Mainstay starts ----
 
 struct LogWatcher;
 
@@ -222,6 +225,7 @@ pub(crate) fn start(app: Arc<App>, config: Config, shutdown: CancellationToken) 
     })
 }
 
+/// Records a rehearsal that was running when Mainstay stopped as failed, and deletes its data.
 async fn record_interrupted(app: &App, config: &Config) -> Result<()> {
     let Some(started_at) = rehearsals::list(app).await?.started_at else { return Ok(()) };
     let error = Some("Mainstay stopped during the rehearsal, so nothing is proven; repeat it with `mainstay rehearsal run`".into());
@@ -239,6 +243,8 @@ async fn run_if_due(app: &App, config: &Config, shutdown: &CancellationToken) ->
     let started_at = now();
     let result =
         async { run(&build_request(app, config).await?, &LogWatcher, shutdown).await }.await;
+    // An error becomes a failed report. A rehearsal that the shutdown has cancelled is left to
+    // `record_interrupted` at the next start.
     let Some(report) = result.unwrap_or_else(|e| {
         Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })
     }) else {

@@ -97,6 +97,7 @@ struct Renewal {
     address: IpAddr,
     file: PathBuf,
     record: Record,
+    /// Whether `file` is up to date with `record`. If not, the next check writes it.
     is_saved: bool,
 }
 
@@ -130,6 +131,8 @@ impl Renewal {
         self.is_saved = false;
     }
 
+    /// Orders a certificate if that is due. A failed order is no error here: it is stored in the
+    /// record, which `state` reports.
     async fn order_if_due(&mut self) -> Result<()> {
         self.fetch_advice_if_due().await;
         let now = super::now();

@@ -19,6 +19,9 @@ use std::{
     sync::Arc,
 };
 
+/// Builds the control plane on `store` and this process's agent. It starts neither operations nor
+/// background tasks. `listen` is the address that the API has bound, `certificate` is `None` for
+/// plain HTTP, and `control_plane` is set if the store is in PostgreSQL.
 pub(super) async fn open_app(
     config: &Config,
     data_dir: &Path,
@@ -41,6 +44,8 @@ pub(super) async fn open_app(
         shared_address: config.shared_address.clone(),
         wal_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
+        // The storage `local` stays in the data directory of the host that created it, also while a
+        // standby leads.
         default_storage: local_storage(
             &control_plane
                 .and_then(ControlPlaneConfig::remote_origin)

@@ -1,5 +1,8 @@
 //! Checks the control plane's claim for `mainstay up`: it either leads, or was replaced and then
 //! serves without changing anything.
+//!
+//! A claim is the rank of a control plane, like a term in Raft. Hosts and storages remember the
+//! highest one, so a control plane learns from them that a recovered one has replaced it.
 
 use super::{clones, data_dir, network, serving::ServedAgent};
 use mainstay_control::{App, requests::hosts::claims, services::hosts};
@@ -22,9 +25,11 @@ pub(super) async fn settle(
     shutdown: &CancellationToken,
 ) -> Result<ClaimStatus> {
     let first = hosts::first(app).await?;
-    let missing =
+    let missing_address =
         first.address.filter(|_| first.local_address().is_some_and(mainstay_agent::lacks_address));
-    if let Some(address) = claims::former_address(app).await?.or(missing)
+    // If a control plane still answers at an address that this machine has left or lacks, this
+    // machine is its clone.
+    if let Some(address) = claims::former_address(app).await?.or(missing_address)
         && clones::is_original_at(data_dir, address).await
     {
         app.leadership.step_down(ReplacementCause::CloneOf { address });
@@ -33,7 +38,7 @@ pub(super) async fn settle(
     // standby has only a host's certificate.
     network::renew_certificate(data_dir, &first);
     claims::claim_or_step_down(app).await?;
-    if missing.is_some() {
+    if missing_address.is_some() {
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_first_host(
             app.clone(),
             first,
@@ -53,6 +58,8 @@ pub(super) async fn settle(
     }
 }
 
+/// Records the replacement and cuts this host off from the others. Without the marker file, the
+/// agent has already started failover, so this only writes the marker and asks for a restart.
 async fn step_down(
     app: &App,
     replaced: &ReplacementCause,

@@ -24,11 +24,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn watch_as_member(first: AgentClient, name: String, address: IpAddr) {
     let mut is_logged = false;
     while lacks_address(address) {
-        if matches!(
-            timeout(REPORT_INTERVAL, first.call(&ReportMissingAddress {})).await,
-            Ok(Ok(true))
-        ) && !is_logged
-        {
+        let reply = timeout(REPORT_INTERVAL, first.call(&ReportMissingAddress {})).await;
+        let is_clone = matches!(reply, Ok(Ok(true)));
+        if is_clone && !is_logged {
             is_logged = true;
             tracing::error!(
                 "this machine is a clone of host {name}, which runs at {address}; stop it with `mainstay down --engines`"

@@ -21,17 +21,22 @@ pub type StartRehearsals = fn(Arc<App>, Config, CancellationToken) -> JoinHandle
 pub struct Config {
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
+    /// The address on which the endpoints of new clusters listen.
     pub endpoint_address: Option<IpAddr>,
+    /// The DNS name and the floating address that lead to the endpoints on any host.
     pub shared_address: fleet::SharedAddress,
     /// The address at which other hosts reach this one. It is stored for later starts.
     pub host_address: Option<IpAddr>,
+    /// The local address to which `host_address` is forwarded, if that is on no interface.
     pub host_listen_address: Option<IpAddr>,
     /// The members of the user's own etcd, and the login there.
     pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
+    /// The file with the URL of a PostgreSQL database that replaces SQLite as Mainstay's own.
     pub store_file: Option<PathBuf>,
     /// Whether `mainstay agent run` started this process. That command has no flags for a control
     /// plane.
     pub is_agent: bool,
+    /// The limit for WAL that waits on this host to be archived.
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
@@ -40,10 +45,13 @@ pub struct Config {
     /// The files with the user's own certificate and key for HTTPS.
     pub tls: Option<(PathBuf, PathBuf)>,
     pub acme: Option<mainstay_identity::acme::Settings>,
+    /// The seconds before the first retry of a failed backup copy.
     pub copy_again_after: u32,
     /// The directories below which a project's owner may add storages.
     pub storage_roots: Vec<PathBuf>,
+    /// Overrides the length of a primary's lease, for tests.
     pub lease_ms: Option<u64>,
+    /// Overrides how long a provider's machine is waited for, for tests.
     pub machine_timeout: Option<Duration>,
     /// The directory in which a test names the steps at which operations pause.
     pub pause_dir: Option<PathBuf>,

@@ -1,5 +1,8 @@
 //! The settings and secrets that a host needs to run the control plane when Mainstay's database is
 //! in PostgreSQL. The first host creates them and gives them to its standbys.
+//!
+//! The *origin* is the host on which `mainstay up --store-file` created them. Its flags also apply
+//! while a standby leads.
 
 use super::{config::Config, data_dir, membership, now, tls};
 use mainstay_agent::{DATABASE_FILE, STANDBY_FILE};
@@ -33,15 +36,18 @@ pub struct SharedConfig {
     pub url: Secret,
     /// The key of the store's secrets, in hexadecimal.
     key: Secret,
+    /// The CA's certificate and its key, in PEM.
     ca: [Secret; 2],
     /// The host that was given the flags below. It has the storage `local`, in its data directory.
     origin: HostId,
+    /// The origin's data directory and its name.
     origin_dir: (PathBuf, String),
     listen: SocketAddr,
     public_url: Option<String>,
     /// Each host that leads orders its own certificate.
     #[serde(default)]
     acme: Option<mainstay_identity::acme::Settings>,
+    /// Whether the origin has `--endpoint-address`. A standby then uses its own address for that.
     has_endpoint_address: bool,
     #[serde(default)]
     shared_address: mainstay_model::fleet::SharedAddress,
@@ -76,7 +82,8 @@ impl ControlPlaneConfig {
     }
 
     /// Returns the configuration for a start with these flags, and saves it. The first start with a
-    /// URL moves the database to PostgreSQL.
+    /// URL moves the database to PostgreSQL. Returns `None` if this host neither has nor gets such
+    /// a configuration.
     pub async fn prepare(config: &Config, data_dir: &Path) -> Result<Option<ControlPlaneConfig>> {
         let mut given = config.store_file.as_deref().map(read_url).transpose()?;
         let saved = ControlPlaneConfig::read(data_dir)?;
@@ -99,6 +106,7 @@ impl ControlPlaneConfig {
                 return Ok(None);
             }
             (None, Some(url)) => move_to_postgres(config, data_dir, url).await?,
+            // A standby keeps the origin's settings. Its own flags can change only the URL.
             (Some(control_plane), None) if !control_plane.is_set_by(config) => {
                 return Ok(Some(control_plane));
             }
@@ -109,6 +117,7 @@ impl ControlPlaneConfig {
                 );
                 control_plane
             }
+            // The origin replaces the settings with its current flags.
             (Some(ControlPlaneConfig { own, shared }), url) => {
                 let own =
                     StandbyConfig { address: config.host_address.unwrap_or(own.address), ..own };
@@ -134,6 +143,7 @@ impl ControlPlaneConfig {
         Ok(Some(control_plane))
     }
 
+    /// Builds the configuration with this host as the origin. `own.shared` is replaced.
     fn from_flags(
         config: &Config,
         own: StandbyConfig,

@@ -62,7 +62,8 @@ pub fn lock_path(data_dir: &Path) -> PathBuf {
     data_dir.join("lock")
 }
 
-/// Follows the pid in the lock file if the holder exits as soon as another process wants the lock.
+/// The word after the pid in the lock file that marks a temporary holder, which exits as soon as
+/// another process wants the lock.
 const TEMPORARY: &str = "meanwhile";
 /// How long such a temporary holder may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -72,6 +73,8 @@ const CONTENTION_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How often to check that the data directory still exists.
 const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest path of a socket in the data directory. The kernel's limit is 107 bytes.
+const MAX_SOCKET_PATH_BYTES: usize = 90;
 
 impl Lock {
     /// Takes the lock. A temporary holder is asked to exit first.
@@ -85,7 +88,8 @@ impl Lock {
             let owner = lock_owner(data_dir);
             let timeout = match &owner {
                 Some(owner) if owner.is_temporary => {
-                    if !std::mem::replace(&mut has_signalled, true) {
+                    if !has_signalled {
+                        has_signalled = true;
                         owner.terminate();
                     }
                     EXIT_TIMEOUT
@@ -134,6 +138,8 @@ impl Lock {
         Lock::try_take(data_dir, TEMPORARY)
     }
 
+    /// Takes the lock if it is free, and writes the pid and `mode`, which is empty or
+    /// [`TEMPORARY`].
     fn try_take(data_dir: &Path, mode: &str) -> Result<Option<Lock>> {
         let mut file = OpenOptions::new()
             .read(true)
@@ -248,7 +254,7 @@ pub fn sockets_root() -> Result<PathBuf> {
 /// [`sockets_root`] is used if the data directory's path is too long.
 pub fn socket(data_dir: &Path, name: &str) -> Result<PathBuf> {
     let preferred = data_dir.join("agent").join(name);
-    if preferred.as_os_str().len() <= 90 {
+    if preferred.as_os_str().len() <= MAX_SOCKET_PATH_BYTES {
         return Ok(preferred);
     }
     use std::hash::{DefaultHasher, Hash, Hasher};
@@ -272,9 +278,10 @@ pub fn token_path(data_dir: &Path) -> PathBuf {
 pub fn gateway_socket(data_dir: &Path) -> Result<PathBuf> {
     // The socket needs its own directory, because the gateway sets its mode to 0700.
     let preferred = data_dir.join("agent/gateway/control.sock");
-    if preferred.as_os_str().len() <= 90 {
+    if preferred.as_os_str().len() <= MAX_SOCKET_PATH_BYTES {
         Ok(preferred)
     } else {
+        // The name `x` is a placeholder: only the directory that `socket` chooses is used.
         Ok(socket(data_dir, "x")?.with_file_name("gateway").join("control.sock"))
     }
 }

@@ -63,6 +63,7 @@ enum MissingData {
 /// Decides what is missing. An installation below a mount point that is not mounted does not count:
 /// it is an old copy, or the empty one that the package started with.
 fn find_missing(facts: &DataDiskFacts) -> Option<MissingData> {
+    // The root, which has no parent, is always mounted.
     let is_missing = |point: &&PathBuf| {
         point.parent().is_some()
             && facts.mounted.as_ref().is_some_and(|mounted| !mounted.contains(point))

@@ -34,6 +34,7 @@ pub(crate) async fn run(data_dir: &Path, stops_engines: bool, hands_over: bool) 
             "databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
             data_dir.display()
         ));
+        // This file exists if failover between hosts is set up.
         if data_dir.join("agent/lead/setup.json").exists() {
             note(
                 "unless Mainstay is back within 3 s, replicas on other hosts may take over from the primaries on this host",
@@ -108,11 +109,12 @@ pub struct StoppedCounts {
     pub nodes: usize,
     /// The nodes' servers and their helpers, such as those that receive WAL.
     pub engines: usize,
+    /// The gateways, the poolers and etcd.
     pub gateways: usize,
 }
 
-/// Stops all engines at once and then the gateway, so that clients see their database shut down and
-/// not only a lost connection.
+/// Stops all engines at once, and then the gateways, the poolers and etcd. In that order, clients
+/// see their database shut down and not only a lost connection.
 pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
     let _lock = data_dir::Lock::take(data_dir)?;
     let runtime = open_runtime(data_dir)?;
@@ -122,7 +124,7 @@ pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
             || instance.id.0 == "etcd"
             || instance.id.0.starts_with(mainstay_agent::POOLER_ID_PREFIX)
     };
-    let (gateways, engines): (Vec<_>, Vec<_>) = instances.iter().partition(is_infrastructure);
+    let (infrastructure, engines): (Vec<_>, Vec<_>) = instances.iter().partition(is_infrastructure);
     // A process that cannot be stopped does not keep the others running. etcd passes its leadership
     // on when it is asked to stop.
     let mut results = futures::future::join_all(
@@ -131,7 +133,7 @@ pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
     .await;
     results.extend(
         futures::future::join_all(
-            gateways.iter().map(|instance| runtime.stop(&instance.id, StopMode::Graceful)),
+            infrastructure.iter().map(|instance| runtime.stop(&instance.id, StopMode::Graceful)),
         )
         .await,
     );
@@ -149,6 +151,6 @@ pub(crate) async fn stop_engines(data_dir: &Path) -> Result<StoppedCounts> {
     Ok(StoppedCounts {
         nodes: count_running(&nodes),
         engines: count_running(&engines),
-        gateways: count_running(&gateways),
+        gateways: count_running(&infrastructure),
     })
 }

@@ -9,6 +9,7 @@ const DEFAULT_PORT: u16 = 2379;
 
 /// Returns the addresses of the members and the login, or `None` without `--etcd`.
 pub fn read(flags: &EtcdFlags) -> Result<Option<(Vec<String>, EtcdLogin)>> {
+    // `--etcd` and `--etcd-ca` require each other.
     let Some(ca) = &flags.etcd_ca else { return Ok(None) };
     let read_file = |path: &Path| {
         let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::decode(&bytes));

@@ -135,6 +135,8 @@ struct RetrySchedule {
 }
 
 impl RetrySchedule {
+    /// Whether to start `mainstay finish` now. A `true` is recorded as an attempt, which begins the
+    /// next pause. `is_running` means that some process holds the data directory's lock.
     fn is_due(&mut self, now: Instant, is_running: bool, has_waiting_clients: bool) -> bool {
         if !has_waiting_clients {
             self.last = None;
@@ -166,6 +168,8 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let is_running = data_dir::lock_holder(&data_dir).is_some();
+        // After an attempt, the status is read even while Mainstay runs, so that the pause is reset
+        // only when the clients were let in.
         let needs_status = !is_running || schedule.last.is_some();
         let has_waiting_clients = needs_status
             && is_serving()

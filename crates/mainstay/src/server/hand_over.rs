@@ -43,7 +43,8 @@ async fn request_hand_over(data_dir: &Path) -> Result<Vec<String>> {
     } else {
         AgentClient::local(data_dir::socket(data_dir, SOCKET)?)?
     };
-    // Any reply will do, a refusal too.
+    // This call only tests quickly that the control plane answers, before the long wait below. Any
+    // reply will do, a refusal too.
     let reply = timeout(ANSWER_TIMEOUT, control.call(&IsFirstHostAlertHandled {})).await;
     if reply.ok().is_none_or(|reply| reply.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)) {
         return Err(Error::unavailable(ErrorCode::AgentUnreachable, unreachable));

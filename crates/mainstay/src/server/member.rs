@@ -31,6 +31,9 @@ use std::{
     time::Duration,
 };
 
+/// Joins this machine to an installation: exchanges the token for a certificate, and records the
+/// membership. A Mainstay that runs on the data directory is stopped, so that it can start again as
+/// an agent.
 pub(crate) async fn join(args: Join, data_dir: &Path) -> Result<()> {
     let token = JoinToken::parse(&args.token)?;
     let server = resolve(&args.server).await?;
@@ -44,6 +47,7 @@ pub(crate) async fn join(args: Join, data_dir: &Path) -> Result<()> {
             .is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
     };
     let listen_address = (args.nat && is_on_no_interface()).then_some(local_ip);
+    // Test that the agent's port can be bound, unless a running Mainstay may hold it.
     if running_pid.is_none() {
         let hint = "use another address with --address, or add --nat if that one is forwarded to this machine";
         network::listen(listen_address.unwrap_or(address), hint).await?;
@@ -113,7 +117,7 @@ async fn resolve(server: &str) -> Result<SocketAddr> {
 }
 
 /// Fails if this machine has an installation that is in use. An empty one, which the package starts
-/// on every machine, may become an agent.
+/// on every machine, may become an agent. A host that has joined before may join again.
 async fn refuse_installation(data_dir: &Path) -> Result<()> {
     let database = data_dir.join("mainstay.db");
     let mut is_used = data_dir.join(mainstay_agent::STANDBY_FILE).exists();
@@ -141,6 +145,7 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dialer, IpAdd
         Error::unavailable(ErrorCode::ServerUnreachable, format!("cannot connect to {server}: {e}; {hint}"))
     })?;
     let local_ip = stream.get_ref().0.local_addr()?.ip();
+    // The dialer hands out this one verified connection, and fails if it is called again.
     let unused_stream = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn PeerStream>));
     let take_stream =
         move || unused_stream.lock().take().ok_or_else(|| std::io::Error::other("closed"));
@@ -189,6 +194,8 @@ pub(super) async fn run(
     let served_agent =
         super::serving::serve_agent_with(Some(first), &data_dir, config, None).await?;
     let agent = served_agent.agent.clone();
+    // A control plane and the hosts that the agent knows may call, without a time limit. Any other
+    // caller is disconnected.
     let admit = move |peer: &Peer, _| {
         let host_handler = || {
             agent

@@ -17,6 +17,7 @@ pub(super) struct Membership {
     pub host: HostId,
     pub name: String,
     pub address: IpAddr,
+    /// The local address to which `address` is forwarded, if that is on no interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listen_address: Option<IpAddr>,
     pub first_host: IpAddr,

@@ -51,6 +51,7 @@ impl Hosts {
         Authority::read(&tls::authority_dir(&self.data_dir), now())
     }
 
+    /// Signs and installs this machine's certificate, as the control plane and as the host `first`.
     fn sign_own(&self, first: &HostId, address: IpAddr) -> Result<()> {
         let identity = Identity::of(&self.data_dir);
         let roles = [Role::ControlPlane, Role::Host(first)];
@@ -110,7 +111,7 @@ pub(crate) async fn listen(address: IpAddr, hint: &str) -> Result<TcpListener> {
 }
 
 /// Serves each caller with the handler that `admit` returns for it, and for at most the time that
-/// it returns.
+/// it returns. A caller for which it returns `None` is disconnected.
 pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
 where
     F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn VerbHandler>, Option<Duration>)>
@@ -144,6 +145,8 @@ where
                         .await
                         .ok();
                 };
+                // The bytes are relayed through a pipe, so that this task can end the connection at
+                // the limit. Until then, it counts as unauthenticated.
                 let (served, mut inner) = tokio::io::duplex(16 << 10);
                 admitted.send((Box::new(served), handler)).await.ok()?;
                 let _ = tokio::time::timeout(
@@ -195,6 +198,8 @@ pub(super) fn renew_certificate(data_dir: &Path, first: &Host) {
     }
 }
 
+/// Renews this host's certificate, now and daily, and serves other hosts on its port until
+/// `shutdown`. A port that cannot be bound is retried.
 fn open_at(
     first: Host,
     app: Arc<App>,
@@ -257,6 +262,7 @@ fn open_at(
 struct PeerHandler {
     app: Arc<App>,
     agent: Arc<mainstay_agent::Agent>,
+    /// The joined host that the caller's certificate names, if any.
     host: Option<HostId>,
     /// Whether the caller has the certificate of a first host.
     is_control_plane: bool,
@@ -279,6 +285,8 @@ impl VerbHandler for PeerHandler {
         progress: Progress,
         out: CallStreams,
     ) -> Result<String> {
+        // The order matters: the last arm gets only `JoinInstallation`, as `allows` lets no other
+        // verb of an unknown caller through.
         match &self.host {
             host if call.verb == ReportMissingAddress::NAME => {
                 Ok(clones::report(&self.app, host.as_ref(), self.from).await?.to_string())

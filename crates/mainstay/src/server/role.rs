@@ -1,6 +1,9 @@
 //! Decides whether this process is the first host or only an agent. With a `ControlPlaneConfig`
 //! (the control plane's database is in PostgreSQL) the role can change. The process then restarts
 //! in the other role as after a crash, and databases and endpoints keep running.
+//!
+//! The host that leads holds a *lease*, a row in that database that it keeps renewing. Each time
+//! that a host takes the lease, a new *term* with a higher number begins.
 
 use super::{
     config::Config, control_plane_config::ControlPlaneConfig, data_dir, data_disk, ignore_hangups,
@@ -26,7 +29,7 @@ const LEASE_MS: u64 = 8_000;
 const TAKEOVER_AFTER_MS: u64 = 12_000;
 
 /// Serves in the right role until a signal arrives. Engines and the gateway keep running
-/// afterwards.
+/// afterwards. If the role changes, this executes the program again in place of this process.
 pub(crate) async fn run(config: Config) -> Result<()> {
     ignore_hangups()?;
     let program = std::env::current_exe()?;
@@ -43,13 +46,17 @@ pub(crate) async fn run(config: Config) -> Result<()> {
         false => (None, None),
     };
     let dir = data_dir::resolve(&config.data_dir)?;
+    // An arm that does not return yields the reason for a restart, and the value of
+    // `TERM_VARIABLE`, which is empty unless a term has just begun.
     let (reason, term_start) = match (control_plane, term) {
+        // The first host, with its database in SQLite.
         (None, _) if !membership::has_joined(&dir) => {
             match up::run(config, None, shutdown).await? {
                 up::UpOutcome::Stopped => return Ok(()),
                 up::UpOutcome::ToRestart(reason) => (reason, String::new()),
             }
         }
+        // The host that holds the lease.
         (Some(control_plane), Some(TermStart { term, at })) => {
             let lost =
                 tokio::spawn(renew_lease(Lease::at(control_plane.shared.url.reveal())?, term, at));
@@ -64,6 +71,7 @@ pub(crate) async fn run(config: Config) -> Result<()> {
                 lost = lost => (lost.map_err(Error::internal)?, String::new()),
             }
         }
+        // An agent, which may be a standby or become one.
         (control_plane, _) => {
             control_plane.map_or(Ok(()), |control_plane| {
                 membership::become_member(&dir, &control_plane.own)
@@ -104,6 +112,7 @@ async fn take_lease(lease: &Lease, seen: &LeaseHeartbeat, data_dir: &Path) -> Op
         .map(|()| TermStart { term, at })
 }
 
+/// Returns the term that this process began as a standby, just before it restarted to lead.
 fn term_before_restart() -> Option<TermStart> {
     let passed = std::env::var(TERM_VARIABLE).ok()?;
     let (term, at) = passed.split_once(' ')?;
@@ -117,7 +126,8 @@ fn call_timeout(is_connected: bool) -> Duration {
 }
 
 /// Begins a new term if no other host has taken over since this host's last one. It does not wait
-/// for the store, because the host's nodes need their agent.
+/// for the store, because the host's nodes need their agent. Returns the configuration, if there is
+/// one, and the term, if this host leads.
 async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<TermStart>)> {
     let dir = data_dir::prepare(&config.data_dir)?;
     let _lock = data_dir::Lock::take(&dir)?;
@@ -144,7 +154,8 @@ async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<T
     Ok((Some(control_plane), term))
 }
 
-/// Renews the lease until that fails, and returns why this host no longer leads.
+/// Renews the lease until that fails, and returns why this host no longer leads. `confirmed` is the
+/// boot time at which the last successful request was sent.
 async fn renew_lease(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
     let mut is_connected = false;
     loop {
@@ -168,7 +179,9 @@ async fn renew_lease(lease: Lease, term: i64, mut confirmed: u64) -> &'static st
 /// Watches the lease as a standby, and returns when this host has begun a term. The configuration
 /// is read each time, as a running host can become a standby or stop being one.
 async fn stand_by(data_dir: &Path) -> TermStart {
+    // The database's URL and the lease there, kept for as long as the URL stays the same.
     let mut connected = None;
+    // The lease's last value, and the boot time at which that value was first seen.
     let mut last_heartbeat = None::<(LeaseHeartbeat, u64)>;
     let mut last_error = None;
     loop {
@@ -203,6 +216,8 @@ async fn stand_by(data_dir: &Path) -> TermStart {
                 .unwrap_or((beat, boot_time()))
         });
         let last_term = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
+        // A term that this host began itself can be replaced at once. That of another host must
+        // have gone without renewal for `TAKEOVER_AFTER_MS`.
         if let Some((beat, since)) = &last_heartbeat
             && (beat.term().to_string() == last_term || boot_time() > since + TAKEOVER_AFTER_MS)
             && !mainstay_agent::lacks_address(own.address)

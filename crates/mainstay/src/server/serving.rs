@@ -116,7 +116,10 @@ pub(super) async fn serve_agent_with(
     .await?;
     first.into_iter().for_each(|first| agent.set_first_host(first));
     tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().keep_rules_and_limits()));
-    if claims.is_none() || !data_dir::is_marked_replaced(data_dir) {
+    // A first host that was replaced takes no part in failover, unless `claim::settle` finds that
+    // it leads again.
+    let is_joined_host = claims.is_none();
+    if is_joined_host || !data_dir::is_marked_replaced(data_dir) {
         start_failover(&agent, &stop);
     }
     for node in agent.adopt().await? {

@@ -168,6 +168,7 @@ fn server_names(config: &Config, host_name: &str) -> Vec<String> {
 /// Returns this machine's address on its default route. No packet is sent.
 pub(super) fn outward_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).ok()?;
+    // This address is reserved for documentation, so only the default route leads to it.
     socket.connect(SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9))).ok()?;
     socket.local_addr().ok().map(|address| address.ip())
 }

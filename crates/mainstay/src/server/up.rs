@@ -93,6 +93,8 @@ pub(crate) async fn serve(
     }
 }
 
+/// Opens Mainstay's database: SQLite, or PostgreSQL if `leading` has a configuration and a term. In
+/// PostgreSQL it also records this host as the first one.
 async fn open_store(data_dir: &Path, leading: Option<&(ControlPlaneConfig, i64)>) -> Result<Store> {
     let Some((control_plane, term)) = leading else {
         return Store::open(
@@ -129,6 +131,7 @@ async fn run_server(
     if let Some(staging) = scratch_dir::find(&data_dir, scratch_dir::STAGING) {
         scratch_dir::remove(&staging)?;
     }
+    // This creates the key, or fails early if it is missing or damaged.
     data_dir::sealer(&data_dir)?;
     let control_plane = leading.as_ref().map(|(control_plane, _)| control_plane);
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -141,6 +144,7 @@ async fn run_server(
         control_plane.is_none() && finish::had_host_address(&config, &data_dir),
     )
     .await?;
+    // Start the agent, then the control plane, and decide whether that leads.
     let agent = serve_agent(&config, &data_dir, control_plane).await?;
     finish::save_start_options(&config, &data_dir)?;
     let store = open_store(&data_dir, leading.as_ref()).await?;
@@ -163,17 +167,15 @@ async fn run_server(
         ClaimStatus::Replaced => None,
         ClaimStatus::MustRestart => return Ok(RESTARTS),
     };
-    if runner.is_some() && !config.is_recovering {
+    let leads = runner.is_some();
+    if leads && !config.is_recovering {
         own_history::note_started(&app).await?;
     }
     let fatal = stop_on_fatal_error(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
-    let rehearsals = start_tasks(
-        &app,
-        Config { data_dir: data_dir.clone(), ..config.clone() },
-        runner.is_some(),
-        &shutdown,
-    )?;
+    let task_config = Config { data_dir: data_dir.clone(), ..config.clone() };
+    let rehearsals = start_tasks(&app, task_config, leads, &shutdown)?;
+    // Tell the command line and the user how to reach the server.
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = local_url(address, tls.is_some());
@@ -201,6 +203,7 @@ async fn run_server(
         public_url: config.public_url.clone(),
         tls: tls.map(|https| https.config),
     };
+    // Serve the API until the shutdown, then stop everything.
     let served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()).await;
     shutdown.cancel();
     let _ = tokio::time::timeout(

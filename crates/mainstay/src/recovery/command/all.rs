@@ -42,6 +42,7 @@ use std::{path::PathBuf, time::Instant};
 
 const CONTINUE_HINT: &str = "the same command continues the recovery";
 
+/// Checks the options and builds the request. Then it recovers, or rehearses with `--rehearse`.
 pub(super) async fn run(common: Common, mut args: Recover, key: Key) -> Outcome {
     if common.server.is_some() {
         return Err(Failure::usage(
@@ -88,6 +89,7 @@ pub(super) async fn run(common: Common, mut args: Recover, key: Key) -> Outcome 
     let has_new_login = args.place.is_some();
     report.as_deref().map_or(Ok(()), rehearsal::check_report_file)?;
     let specs = sources::specs(args, key.storages, &key.key).await?;
+    // A rehearsal assumes that this machine is lost, so it uses only off-site storages.
     let storages = specs
         .into_iter()
         .filter(|(_, is_offsite)| *is_offsite || !is_rehearsal)
@@ -120,6 +122,8 @@ pub(super) async fn run(common: Common, mut args: Recover, key: Key) -> Outcome 
     .await
 }
 
+/// Plans the recovery, asks for confirmation, runs it and shows the report. Fails if a cluster did
+/// not come back or a storage could not be read.
 async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     let format = common.output.unwrap_or_default();
     let started = Instant::now();
@@ -165,6 +169,8 @@ async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     }
 }
 
+/// Runs a rehearsal and shows its report, which is also saved to `file`. Without `--data-dir` it
+/// uses a temporary directory.
 async fn rehearse(
     common: &Common,
     mut request: recovery::rehearsal::Request,
@@ -347,6 +353,7 @@ pub(crate) struct Report {
     warnings: Vec<String>,
     unread: Vec<String>,
     notes: Vec<String>,
+    /// The command that starts the recovered Mainstay.
     next: String,
 }
 

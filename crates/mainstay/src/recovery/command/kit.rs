@@ -96,6 +96,8 @@ pub fn choose_newest(
         (candidate.error.is_none() || candidate.unchecked)
             && backup.is_none_or(|id| candidate.id == id)
     };
+    // A storage ranks by the time of its newest backup or WAL, and then by whether that backup was
+    // checked.
     let best_rank = |repositories: &[FoundRepositoryView]| {
         let rank = |repository: &FoundRepositoryView| {
             let backups = repository.backups.iter().filter(is_candidate);

@@ -14,6 +14,7 @@ pub(super) fn show_repositories(
     key: &Secret,
     format: output::Format,
 ) -> Outcome {
+    // The table says why a repository shows no content. Other formats keep the API's value.
     let mut rows = repositories.to_vec();
     for row in rows
         .iter_mut()
@@ -29,10 +30,10 @@ pub(super) fn show_repositories(
     output::show(&rows, format)?;
     let locked =
         repositories.iter().filter(|repository| !repository.opens && !repository.unchecked).count();
-    if locked > 0
-        && !(control_plane_key::is_key(key)
-            && repositories.iter().any(|repository| repository.opens))
-    {
+    // The control-plane key opens only Mainstay's own backups, so locked clusters are expected.
+    let is_working_control_plane_key =
+        control_plane_key::is_key(key) && repositories.iter().any(|repository| repository.opens);
+    if locked > 0 && !is_working_control_plane_key {
         note(format!("this key does not open {locked} of {} repositories", repositories.len()));
     }
     let unchecked = repositories.iter().filter(|repository| repository.unchecked).count();

@@ -38,6 +38,8 @@ use mainstay_recovery::{Kit, advice};
 use serde::Serialize;
 use std::path::PathBuf;
 
+/// Recovers everything (`--all`), Mainstay itself (`--control-plane`) or one cluster (`--cluster`).
+/// With none of these options, it lists the repositories that it finds.
 pub(crate) async fn run(common: Common, args: Recover) -> Outcome {
     let key = kit::read(&args.key)?;
     if args.cluster.is_some() && control_plane_key::is_key(&key.key) {
@@ -206,6 +208,8 @@ async fn recover_with_embedded_server(
     result
 }
 
+/// Restores Mainstay's own data into the data directory, and tells the user what to do next. It
+/// restores no cluster.
 async fn recover_control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outcome {
     let storage = kit.storages.first().ok_or_else(|| Failure::usage("no storage is given"))?;
     if common.server.is_some() {
@@ -287,8 +291,11 @@ struct ControlPlaneReport {
     interrupted_operations: u64,
     lost_copies: u64,
     found_backups: u64,
+    /// The parts of WAL archives that were stored after the backup.
     log_parts: u64,
+    /// The storages that could not be searched, and why.
     unseen: Vec<String>,
+    /// The schedules that still use a folder of the old machine.
     to_old_folders: Vec<String>,
 }
 

@@ -25,6 +25,9 @@ use mainstay_model::{Error, Secret, Time};
 use mainstay_recovery::advice;
 use std::path::{Path, PathBuf};
 
+/// The most warnings of deleted backups for one storage.
+const MAX_DELETION_WARNINGS: usize = 3;
+
 /// Searches storages for repositories, through the server if there is one, and else in this
 /// process.
 pub(super) struct RepositoryFinder<'a> {
@@ -34,6 +37,7 @@ pub(super) struct RepositoryFinder<'a> {
 }
 
 impl RepositoryFinder<'_> {
+    /// Returns the occasions on which backups were deleted in the source's bucket.
     async fn incidents(&self, source: Source) -> Outcome<Vec<Incident>> {
         let Some(session) = self.server else {
             return Ok(recovery::storages::find_incidents(&to_spec(source, None)?).await?);
@@ -64,7 +68,7 @@ impl RepositoryFinder<'_> {
                 for Incident { as_of, detail } in incidents
                     .into_iter()
                     .filter(|incident| self.as_of.is_none_or(|time| incident.as_of < time))
-                    .take(3)
+                    .take(MAX_DELETION_WARNINGS)
                 {
                     let flag = deletions::format_as_of_flag(as_of);
                     note(format!(
@@ -120,6 +124,8 @@ impl RepositoryFinder<'_> {
         }
     }
 
+    /// Lists the repositories of all readable sources. With several sources, each names its
+    /// storage.
     pub async fn list_all(&self, sources: &[Source]) -> Outcome<Vec<FoundRepositoryView>> {
         let mut repositories = vec![];
         for (index, listed) in self.list_each(sources).await? {
@@ -174,6 +180,7 @@ impl Source {
         }
     }
 
+    /// Returns the fields `storage` and `place` of a request. Exactly one of them is set.
     pub fn parts(self) -> (Option<String>, Option<AddStorage>) {
         match self {
             Source::Storage(name) => (Some(name), None),
@@ -218,6 +225,8 @@ pub(super) async fn specs(
     let mut specs = vec![];
     for source in &sources {
         let Source::Place(place) = source else { continue };
+        // Of a kit's storages, those of the kind `snapshot` are skipped. With `--as-of`, only
+        // buckets are used, as no other storage can be read as of an earlier time.
         if !is_named && (place.kind == "snapshot" || as_of.is_some() && place.kind != "s3") {
             continue;
         }
@@ -251,6 +260,7 @@ fn named_source(
         )?)));
     }
     let from = from.unwrap_or_default();
+    // At a server, `--from` is the name of a storage unless it is an absolute path.
     let path = match has_server {
         true if !from.starts_with('/') => return Ok(Source::Storage(from.into())),
         true => from.into(),
@@ -264,6 +274,7 @@ fn named_source(
     })))
 }
 
+/// Converts a source to a storage that this process can open. Fails for a storage of a server.
 pub(super) fn to_spec(source: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
     match source {
         Source::Place(place) => {
