@@ -73,6 +73,7 @@ pub fn parse_network(text: &str) -> Option<IpNet> {
 fn canonical(cidr: IpNet) -> IpNet {
     let mapped = |v6: ipnet::Ipv6Net| {
         let v4: Ipv4Addr = v6.addr().to_ipv4_mapped()?;
+        // The first 96 bits of a mapped address are the fixed prefix `::ffff:`.
         ipnet::Ipv4Net::new(v4, v6.prefix_len().checked_sub(96)?).ok()
     };
     match cidr {
@@ -92,25 +93,27 @@ pub fn is_open(list: &[AllowEntry]) -> bool {
     list.is_empty() || covers_family(list, true)
 }
 
-/// Whether the list lets in all addresses of a family.
+/// Whether the list lets in all IPv4 addresses if `v4` is set, or else all IPv6 addresses.
 fn covers_family(list: &[AllowEntry], v4: bool) -> bool {
     list.iter().any(|e| e.cidr.prefix_len() == 0 && matches!(e.cidr, IpNet::V4(_)) == v4)
 }
 
 /// Warnings about effects of the list that its author may not have intended.
 pub fn warnings(list: &[AllowEntry]) -> Vec<&'static str> {
-    let has_family = |v4| list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)) == v4);
+    let has_v4_entry = list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)));
+    let covers_v4 = covers_family(list, true);
+    let covers_v6 = covers_family(list, false);
     let cases = [
         (
-            list.is_empty() || covers_family(list, true) && covers_family(list, false),
+            list.is_empty() || covers_v4 && covers_v6,
             "with this list, any IP address can connect to the endpoint",
         ),
         (
-            covers_family(list, true) && !covers_family(list, false),
+            covers_v4 && !covers_v6,
             "with this list, any IPv4 address can connect to the endpoint; to allow all IPv6 addresses too, add ::/0",
         ),
         (
-            covers_family(list, false) && !has_family(true),
+            covers_v6 && !has_v4_entry,
             "::/0 covers IPv6 only, so no IPv4 address can connect; to allow all IPv4 addresses too, add 0.0.0.0/0",
         ),
     ];

@@ -26,7 +26,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
 }
 
 /// Parses a duration into milliseconds: `500ms`, `30s`, `5min`, `1.5 hours`, `1h 30m`. A number
-/// without a unit is milliseconds.
+/// without a unit is milliseconds. A fraction of a millisecond is refused.
 pub fn parse_duration(text: &str) -> Option<u64> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
@@ -47,8 +47,8 @@ pub fn parse_rate(text: &str) -> Result<u64> {
         )
     };
     let (number, unit) = split_unit(text.trim().strip_suffix("/s").unwrap_or(text));
-    let is_plain = unit.is_empty() || unit.ends_with('B') || unit == "b";
-    let bytes = factor(unit, 1000).filter(|_| is_plain).and_then(|factor| scaled(number, factor));
+    let is_bytes = unit.is_empty() || unit.ends_with('B') || unit == "b";
+    let bytes = factor(unit, 1000).filter(|_| is_bytes).and_then(|factor| scaled(number, factor));
     bytes.filter(|bytes| *bytes > 0).ok_or_else(invalid)
 }
 
@@ -76,6 +76,7 @@ pub fn normalize_duration(text: &str) -> Option<String> {
     })
 }
 
+/// Whether the text is a whole number, alone or directly followed by one of `units`.
 fn is_normalized(text: &str, units: &[(&str, u64); 5]) -> bool {
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
     unit.is_empty() || unit.len() < text.len() && units.iter().any(|(name, _)| *name == unit)
@@ -93,7 +94,8 @@ fn factor(unit: &str, thousand: u64) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let power =
         unit.chars().next().and_then(|first| "kmgt".find(first)).map_or(0, |at| at as u32 + 1);
-    match &unit[power.min(1) as usize..] {
+    let after_prefix = if power > 0 { &unit[1..] } else { unit.as_str() };
+    match after_prefix {
         "" | "b" => Some(thousand.pow(power)),
         "i" | "ib" if power > 0 => Some(1024u64.pow(power)),
         _ => None,
@@ -128,12 +130,13 @@ pub fn approximate_size(bytes: u64) -> String {
     format_tenths(bytes, &SIZES, "")
 }
 
-/// Formats bytes per second in a form that `parse_rate` parses: `1.5 GB/s`.
+/// Formats bytes per second in a form that `parse_rate` parses: `1.5 GB/s`. It uses the largest
+/// unit in which one decimal place is exact.
 pub fn format_rate(bytes: u64) -> String {
-    let is_short = |(_, factor): &&(&str, u64)| {
+    let is_exact_in_tenths = |(_, factor): &&(&str, u64)| {
         bytes >= *factor && (bytes % factor * 10).is_multiple_of(*factor)
     };
-    match RATES.iter().find(is_short) {
+    match RATES.iter().find(is_exact_in_tenths) {
         Some(unit) => format_tenths(bytes, std::slice::from_ref(unit), " "),
         None => format!("{bytes} B/s"),
     }
