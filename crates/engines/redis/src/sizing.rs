@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 const MB: u64 = 1 << 20;
 const MAX_MEMORY: &str = "maxmemory";
 
+/// Returns `maxmemory` as the memory that the settings need, or nothing if it is not set.
 pub(super) fn resource_needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
     let bytes = settings.get(MAX_MEMORY).and_then(|value| parse_size(value));
     bytes
@@ -20,7 +21,8 @@ pub(super) fn resource_needs(settings: &BTreeMap<String, String>) -> Vec<Resourc
         .collect()
 }
 
-/// Warns if restored data that used `memory_bytes` at its source exceeds `maxmemory`.
+/// Warns if restored data that used `memory_bytes` at its source exceeds `maxmemory`. A `maxmemory`
+/// of 0 means no limit.
 pub(super) fn restore_warning(
     memory_bytes: u64,
     settings: &BTreeMap<String, String>,
@@ -40,7 +42,8 @@ pub(super) fn restore_warning(
     ))
 }
 
-/// Warns if these settings lower `maxmemory` to near or below the memory use in `info`.
+/// Warns if these settings lower `maxmemory` to near or below the memory use in `info`. `evicts`
+/// says whether the server evicts keys at the limit, or refuses writes.
 pub(super) fn lowered_limit_warning(
     info: &Info,
     settings: &BTreeMap<String, String>,
@@ -55,7 +58,8 @@ pub(super) fn lowered_limit_warning(
         .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     let is_lowered =
         info.number::<u64>(MAX_MEMORY).is_none_or(|current| current == 0 || wanted < current);
-    if !is_lowered || used <= wanted / 10 * 9 {
+    let is_over_90_percent = used > wanted / 10 * 9;
+    if !is_lowered || !is_over_90_percent {
         return None;
     }
     let effect = match (used > wanted, evicts) {

@@ -148,10 +148,11 @@ impl SnapshotStream {
     /// Accounts for the bytes after the announcement that are in the buffer already. They may be
     /// the whole file.
     fn account_for_buffered_bytes(&mut self) {
-        let early = (self.end - self.start) as u64;
+        let buffered = (self.end - self.start) as u64;
         if let Framing::Length(announced) = &mut self.framing {
-            self.end -= early.saturating_sub(*announced) as usize;
-            *announced = announced.saturating_sub(early);
+            // Bytes beyond the announced length are not part of the file.
+            self.end -= buffered.saturating_sub(*announced) as usize;
+            *announced = announced.saturating_sub(buffered);
             self.is_complete = *announced == 0;
         } else {
             self.strip_marker();
@@ -221,7 +222,8 @@ impl SnapshotStream {
         Ok(())
     }
 
-    /// Verifies the complete file, and publishes its header.
+    /// Verifies the complete file, and publishes its header. Returns 0, with which `read` reports
+    /// the end of the file.
     fn finish(&mut self) -> io::Result<usize> {
         let damaged = |reason| {
             io::Error::new(

@@ -74,11 +74,13 @@ impl UserManager for RedisFamily {
         self.check_new(node, after).await.map(|()| vec![])
     }
 
+    /// Does nothing, because `enforce` writes the ACLs of every node, including the primary.
     async fn apply(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
 
-    /// Writes the file first, so that a restart in between cannot bring an old password back.
+    /// Writes the ACL file before it changes the running server, so that a restart in between
+    /// cannot bring an old password back.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         node.put_files(vec![acl_file(node)]).await?;
         let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };

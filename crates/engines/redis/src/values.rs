@@ -16,6 +16,7 @@ pub(super) struct StoredValue {
     pub kind: String,
     /// The expiry time, in milliseconds since 1970.
     pub expires: Option<i64>,
+    /// The serialized value, as `DUMP` returns it.
     pub dump: Vec<u8>,
 }
 
@@ -31,6 +32,8 @@ pub(super) struct Server {
 }
 
 impl Server {
+    /// Reads the server's version and clock. A server time that lies between the start and the end
+    /// of the request, or that is not reported, counts as an offset of 0.
     pub async fn new(mut session: Session) -> Result<Server> {
         let before = now_millis();
         let info = session.info().await?;
@@ -62,10 +65,12 @@ impl Server {
         for key in keys {
             pipeline.cmd("TYPE").arg(key).cmd("DUMP").arg(key);
         }
-        let mut times: Vec<Value> =
+        let mut replies: Vec<Value> =
             self.session.query_pipeline("reading the keys", &pipeline).await?;
-        let mut rest = times.split_off(keys.len()).into_iter();
-        let stored = |time| match (time, rest.next(), rest.next()) {
+        // The replies are one expiry time for each key, and then a type and a dump for each key.
+        let mut types_and_dumps = replies.split_off(keys.len()).into_iter();
+        let expiry_times = replies;
+        let parse_value = |time| match (time, types_and_dumps.next(), types_and_dumps.next()) {
             (Value::Int(NO_SUCH_KEY), ..) | (_, _, Some(Value::Nil)) => Ok(None),
             (Value::Int(time), Some(Value::SimpleString(kind)), Some(Value::BulkString(dump))) => {
                 Ok(Some(StoredValue {
@@ -79,7 +84,7 @@ impl Server {
                 "the source answered TYPE or DUMP with something unexpected",
             )),
         };
-        times.into_iter().map(stored).collect()
+        expiry_times.into_iter().map(parse_value).collect()
     }
 
     /// Writes the values with `RESTORE`. `None` deletes the key.
@@ -130,6 +135,7 @@ pub(super) fn out_of_memory_error() -> Error {
     )
 }
 
+/// Returns the key in a form that is safe to show in a message.
 pub(super) fn shown_key(key: &[u8]) -> String {
     sanitize(&String::from_utf8_lossy(key))
 }

@@ -21,6 +21,8 @@ const BATCH_KEYS: usize = 500;
 /// total time.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// Reads the values of all databases. A value that the server cannot read fails the check. An error
+/// means that the check could not run, and says nothing about the data.
 pub(super) async fn read_all(node: &Node) -> Result<Check> {
     let mut session = admin_session_with_timeout(node, REPLY_TIMEOUT).await?;
     let mut read = BTreeMap::new();
@@ -34,6 +36,7 @@ pub(super) async fn read_all(node: &Node) -> Result<Check> {
                     "not checked: the server does not allow the DEBUG command",
                 ));
             }
+            // These refusals come from the server's state, not from a damaged value.
             Err(e)
                 if ["BUSY", "OOM", "MISCONF", "NOPERM", "LOADING"]
                     .iter()

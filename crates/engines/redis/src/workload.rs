@@ -48,6 +48,15 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
             .map(|value| value.to_string())
     };
     let flags = text("flags")?;
+    let is_blocked = flags.contains('b');
+    let is_in_transaction = flags.contains('x');
+    let state = if is_blocked {
+        DbSessionState::Active
+    } else if is_in_transaction {
+        DbSessionState::IdleInTransaction
+    } else {
+        DbSessionState::Idle
+    };
     let user = text("user")
         .filter(|user| ![ADMIN_USER, REPLICATION_USER, "(superuser)"].contains(&user.as_str()))?;
     Some(DbSession {
@@ -57,14 +66,10 @@ fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
         database: text("db"),
         application: text("name"),
         client: None,
+        // The address of a client on a Unix socket is a path.
         peer: text("addr").filter(|address| !address.starts_with('/')),
-        state: match flags {
-            _ if flags.contains('b') => DbSessionState::Active,
-            _ if flags.contains('x') => DbSessionState::IdleInTransaction,
-            _ => DbSessionState::Idle,
-        }
-        .into(),
-        wait: flags.contains('b').then(|| "blocking command".into()),
+        state: state.into(),
+        wait: is_blocked.then(|| "blocking command".into()),
         seconds: text("idle")?.parse().ok()?,
         transaction_seconds: None,
         query: text("cmd").map(|command| command.replace('|', " ").to_uppercase()),
@@ -118,19 +123,22 @@ impl WorkloadInspector for RedisFamily {
             .collect();
         Ok(StatementStats::Recorded {
             all,
+            // A server that reports no uptime must not count as recently started.
             uptime_seconds: info.number("uptime_in_seconds").unwrap_or(f64::MAX),
         })
     }
 
+    /// Measures all keys, or about `SAMPLE_KEYS` of them if there are more. Each database gets a
+    /// part of the sample in proportion to its number of keys.
     async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let mut session = admin_session(node).await?;
         let mut largest = LargestItems::default();
         let mut scanned = 0;
         let info = session.info().await?;
-        for (database, keys) in info.keyspace() {
+        for (database, counts) in info.keyspace() {
             session.query::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
             let mut cursor = 0;
-            let scan_limit = scanned + (keys.keys * SAMPLE_KEYS).div_ceil(info.keys().max(1));
+            let scan_limit = scanned + (counts.keys * SAMPLE_KEYS).div_ceil(info.keys().max(1));
             loop {
                 let (next, keys): (u64, Vec<Vec<u8>>) = session
                     .query("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500))
