@@ -105,6 +105,8 @@ impl<E: BackupSource> Engine for AttachedEngine<E> {
         self.0.discover(runtime, extra).await
     }
 
+    /// Reports a cluster that answers as a ready primary. A problem becomes `post_start_problem`,
+    /// so that `after_start`, and with it the cleanup, is repeated until the problem is gone.
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         match self.0.find_problem(node).await {
             Ok(post_start_problem) => NodeObservation {
@@ -133,6 +135,7 @@ impl<E: BackupSource> SettingsManager for AttachedEngine<E> {
         self.0.parameters()
     }
 
+    /// Does nothing: the settings are read from the plan at each use, and no server has them.
     async fn configure(&self, _node: &Node) -> Result<ConfigureOutcome> {
         Ok(ConfigureOutcome::Unchanged)
     }

@@ -49,6 +49,7 @@ pub(crate) struct Api {
     /// The server's name in error messages.
     pub name: String,
     pub target: HttpTarget,
+    /// The value of the `Authorization` header. If it is empty, no such header is sent.
     pub authorization: String,
     /// How long the server may send nothing before a request fails.
     pub timeout: Duration,
@@ -69,7 +70,8 @@ impl Api {
         Api { timeout, ..self.clone() }
     }
 
-    /// Returns a client for the server, and the server's URL.
+    /// Returns a client for the server, and the server's URL. A client for plain HTTP trusts no CA,
+    /// so that the system's certificates need not be loaded.
     async fn client(&self) -> Result<(Client, String)> {
         let client =
             Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.timeout);
@@ -109,7 +111,8 @@ impl Api {
     }
 
     /// Sends a request without reading the response's body. A `body` that is a string is sent
-    /// verbatim, and any other as JSON.
+    /// verbatim, and any other as JSON. Unlike [`Api::fetch`], it does not enter the network
+    /// namespace of an isolated server.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response> {
         let (client, base_url) = self.client().await?;
         let request = client.request(method, format!("{base_url}{path}"));

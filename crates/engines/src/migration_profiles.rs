@@ -15,7 +15,8 @@ fn schemes(entries: &[(&str, u16, Option<bool>)]) -> Vec<SourceScheme> {
         .collect()
 }
 
-/// The profile of a server that is migrated as a whole, and cannot be made read-only.
+/// The profile of a server that is migrated as a whole, and cannot be made read-only. `tables` and
+/// `rows` are the engine's words for those, such as "topics" and "messages".
 fn whole_server(tables: &str, rows: &str, schemes: Vec<SourceScheme>) -> MigrationProfile {
     MigrationProfile {
         nouns: MigrationNouns::new(tables, rows),

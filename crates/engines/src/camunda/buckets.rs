@@ -93,6 +93,7 @@ fn parse_credentials(text: &str) -> Option<(String, Secret)> {
             .collect::<Vec<_>>()
     };
     let is_word = |value: &str| !value.is_empty() && value.chars().all(|c| c.is_ascii_graphic());
+    // The file must have one ID, one secret, and at most one session token.
     match (
         &*values("aws_access_key_id"),
         &*values("aws_secret_access_key"),

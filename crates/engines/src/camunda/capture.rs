@@ -40,6 +40,7 @@ const BACKUP_MARKER_PREFIX: &str = "made-";
 const GRACE_PERIOD: Duration = Duration::from_secs(60);
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
 
+/// One attempt to make all components write a backup with the backup ID `id`.
 struct BackupAttempt<'a> {
     components: &'a Components,
     stores: &'a Stores,
@@ -49,8 +50,10 @@ struct BackupAttempt<'a> {
 
 /// The components' reports about their completed parts of a backup.
 struct ComponentReports {
+    /// The ID of Zeebe's backup. It differs from the attempt's if Zeebe assigns its own IDs.
     zeebe_id: u64,
     zeebe: Value,
+    /// The search server's reports about the snapshots of the web applications and Optimize.
     applications: Vec<Value>,
     /// The snapshot of the exported records, or `None` if the cluster exports none.
     records: Option<Value>,
@@ -62,6 +65,8 @@ impl ComponentReports {
     }
 }
 
+/// Makes Camunda write a backup to its own stores, and returns the files to copy from there. Their
+/// `finish` fails if the stores have changed during the copy.
 pub(super) async fn capture(
     node: &Node,
     open_bucket: OpenBucket,
@@ -73,6 +78,7 @@ pub(super) async fn capture(
             "an earlier backup of this cluster is still ending",
         )
     })?;
+    // An interrupted backup may have left exporting paused.
     lock.resume(node).await?;
     let components = Components::find(node).await?;
     let stores = Stores::for_node(node, open_bucket, Duration::from_secs(60))?;
@@ -86,6 +92,7 @@ pub(super) async fn capture(
     }
     .await;
     progress.start_phase("resuming exporting");
+    // Exporting is resumed even after a failure, and the backup's error is reported first.
     let resumed = lock.resume(node).await;
     let reports = reports?;
     let () = resumed?;
@@ -140,6 +147,8 @@ async fn reserve_backup_id(node: &Node, components: &Components) -> Result<u64> 
 }
 
 impl BackupAttempt<'_> {
+    /// Backs up the applications, the exported records and Zeebe, and waits for each of the three
+    /// before it starts the next. Exporting must be paused.
     async fn back_up(&self) -> Result<ComponentReports> {
         let Components { zeebe, applications, search } = self.components;
         let id = self.id;
@@ -215,7 +224,8 @@ impl BackupAttempt<'_> {
                     .items(None)
                     .await
                     .map_or(last_bytes, |items| file_sizes(&items).values().sum());
-                if std::mem::replace(&mut last_bytes, bytes) != bytes {
+                if bytes != last_bytes {
+                    last_bytes = bytes;
                     last_growth = Instant::now();
                 }
                 last_listing = Some(Instant::now());

@@ -15,7 +15,9 @@ use std::time::Duration;
 
 /// The backup endpoint up to Camunda 8.7, and of standalone applications.
 const BACKUPS_PATH: &str = "/actuator/backups";
+/// Zeebe's backup endpoint from 8.8 on, where one unified application has several components.
 const RUNTIME_PATH: &str = "/actuator/backupRuntime";
+/// The unified application's backup endpoint for Operate and Tasklist.
 const HISTORY_PATH: &str = "/actuator/backupHistory";
 
 /// Zeebe or a web application, with the path of its backup endpoint.
@@ -72,7 +74,8 @@ impl Components {
         for (title, url_setting) in
             [("Operate", "operate_url"), ("Tasklist", "tasklist_url"), ("Optimize", "optimize_url")]
         {
-            if (!has_history || title == "Optimize") && !setting(node, url_setting).is_empty() {
+            let is_in_history_backup = has_history && title != "Optimize";
+            if !is_in_history_backup && !setting(node, url_setting).is_empty() {
                 applications.push(Component {
                     title,
                     api: management_api(node, title, url_setting),
@@ -92,7 +95,9 @@ impl Components {
             &applications.iter().map(|application| application.title).collect::<Vec<_>>(),
         )?;
         let components = Components { zeebe, applications, search };
-        components.highest_backup_id().await.map(|_| components)
+        // Listing the backups fails for a component that is not set up for them.
+        components.highest_backup_id().await?;
+        Ok(components)
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Component> {
@@ -159,6 +164,7 @@ impl Component {
         } else {
             None
         };
+        // If Zeebe refuses the request without an ID too, the first refusal is reported.
         let response = retry.filter(|retry| retry.status != 400).unwrap_or(response);
         response.body["backupId"]
             .as_u64()
@@ -166,7 +172,8 @@ impl Component {
             .ok_or_else(|| self.api.refusal_error("starting its backup", &response))
     }
 
-    /// Returns the backup's report, or `None` while the backup is in progress.
+    /// Returns the backup's report, or `None` while the backup is in progress or the component has
+    /// a server error. With `may_be_unknown`, an unknown or incomplete backup is in progress too.
     pub async fn report_if_complete(&self, id: u64, may_be_unknown: bool) -> Result<Option<Value>> {
         let response = self.api.fetch(Method::GET, &format!("{}/{id}", self.path), None).await?;
         match text(&response.body["state"]) {
@@ -198,6 +205,7 @@ impl Component {
 }
 
 impl SearchServer {
+    /// Logs in to the search server, and reads the description of the snapshot repository.
     async fn find(node: &Node) -> Result<SearchServer> {
         let url = setting(node, SEARCH_URL);
         let repository = setting(node, REPOSITORY);

@@ -42,6 +42,7 @@ impl BackupSource for Camunda {
     const CAVEAT: &'static str = "A backup has Zeebe, the web applications and the exported records, but not the databases of Identity, \
         Keycloak or Web Modeler. Exporting is soft-paused meanwhile.";
 
+    /// Returns one placeholder, because Camunda runs elsewhere and nothing is installed here.
     async fn discover(&self, _runtime: &dyn Runtime, _extra: &[PathBuf]) -> Vec<InstalledEngine> {
         vec![InstalledEngine {
             version: "8.x".into(),

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 const FOREIGN_INDEX_HINT: &str =
     "if that index belongs to another installation, list its indices in the setting other_indices";
 
+/// The part of Camunda that writes an index: the exporter of records, or an application by title.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Owner {
     Records,
@@ -51,6 +52,7 @@ impl IndexSelection {
             .map(String::as_str)
             .filter(|index| !is_selected_by(&self.others, index))
             .collect();
+        // Each index that looks like Camunda's must be in some part of the backup.
         for index in &own_indices {
             match guess_owner(index) {
                 Some(Owner::Application(title))
@@ -78,6 +80,12 @@ impl IndexSelection {
                 _ => {}
             }
         }
+        self.check_record_patterns(&own_indices)
+    }
+
+    /// Fails unless each pattern of the exported records matches indices of exactly one prefix. The
+    /// default pattern may also match none.
+    fn check_record_patterns(&self, own_indices: &[&str]) -> Result<()> {
         for pattern in self.records.split(',').filter(|pattern| !pattern.starts_with('-')) {
             let mut matching = own_indices.iter().filter(|index| {
                 matches_pattern(pattern, index) && is_selected_by(&self.records, index)
@@ -100,14 +108,16 @@ impl IndexSelection {
                     sanitize(first),
                     sanitize(other)
                 );
-                return refuse(RECORD_INDICES, reason);
+                return Err(Error::invalid(&format!("settings.{RECORD_INDICES}"), reason)
+                    .with_hint(FOREIGN_INDEX_HINT));
             }
         }
         Ok(())
     }
 
     /// Returns patterns for the indices to delete before a restore: those in the backup, and those
-    /// that the cluster creates later with the same names and another suffix.
+    /// that the cluster creates later with the same names and another suffix. `applications` and
+    /// `records` are the indices in the snapshots of the applications and of the exported records.
     pub fn patterns_to_delete(
         &self,
         applications: &[&str],
@@ -119,6 +129,7 @@ impl IndexSelection {
                 format!("matches {}, which is this cluster's own", sanitize(index)),
             ));
         }
+        // If the settings select the default prefix, it counts even if the backup has no records.
         let default_record_index = DEFAULT_RECORD_INDICES.replace('*', "_");
         let records = records.iter().copied().chain(
             Some(&*default_record_index).filter(|index| is_selected_by(&self.records(), index)),
@@ -137,6 +148,7 @@ impl IndexSelection {
                 ["process", "decision"].map(|kind| format!("{prefix}-{kind}-instance-*_v*")),
             );
         }
+        // Any other index stands for all indices that differ from it only after its last `_`.
         for index in applications {
             if !patterns.iter().any(|pattern| matches_pattern(pattern, index)) {
                 patterns.insert(
@@ -162,12 +174,15 @@ fn guess_owner(index: &str) -> Option<Owner> {
     let has_index =
         |name: &str| index.split_once(name).is_some_and(|(_, version)| starts_with_digit(version));
     let parts: Vec<_> = index.split('_').collect();
+    // The name of exported records has a version and a date after its prefix and type.
     let is_dated = parts.windows(2).skip(2).any(|pair| {
         pair.iter().all(|part| starts_with_digit(part)) && pair[0].matches('.').count() == 2
     });
     let is_like_optimize = index
         .rsplit_once("_v")
         .is_some_and(|(_, version)| starts_with_digit(version) && !version.contains('.'));
+    // The first match counts. A name that starts with a dot belongs to the search server. Optimize
+    // names indices after processes, so such a name may contain the word "operate" or "tasklist".
     Some(match () {
         () if index.starts_with('.') => return None,
         () if is_dated

@@ -23,6 +23,8 @@ fn recorded_value<'a>(metadata: &'a BackupMetadata, key: &str) -> &'a str {
     metadata.names.get(key).map_or("", |value| value.trim_end_matches('/'))
 }
 
+/// Returns the steps for this backup, in their order. All commands run in one shell, except those
+/// on the brokers: `$DIR` is the backup's folder, and the copy step sets `$SEARCH` and `$LOGIN`.
 pub(super) fn restore_steps(metadata: &BackupMetadata) -> Vec<RestoreStep> {
     let value = |key: &str| recorded_value(metadata, key);
     let version = &metadata.engine_version;
@@ -78,10 +80,8 @@ fn copy_files_step(metadata: &BackupMetadata) -> RestoreStep {
     let aws_options: String = options
         .map(|(option, key)| format!(" {option} {}", shell_quote(recorded_value(metadata, key))))
         .collect();
-    let copy = |from: &str, store: &str| match shell_quote(&format!(
-        "{}/",
-        recorded_value(metadata, store)
-    )) {
+    let quoted_store = |store: &str| shell_quote(&format!("{}/", recorded_value(metadata, store)));
+    let copy = |from: &str, store: &str| match quoted_store(store) {
         to if is_bucket(store) => {
             format!("aws{aws_options} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}")
         }
@@ -89,16 +89,15 @@ fn copy_files_step(metadata: &BackupMetadata) -> RestoreStep {
             "cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"
         ),
     };
-    let delete_index_files = match shell_quote(&format!(
-        "{}/",
-        recorded_value(metadata, REPOSITORY_DIR)
-    )) {
+    let delete_index_files = match quoted_store(REPOSITORY_DIR) {
         repository if is_bucket(REPOSITORY_DIR) => format!(
             "aws{aws_options} s3 rm --recursive --only-show-errors {repository} --exclude '*' --include 'index-*'"
         ),
         repository => format!("find {repository} -maxdepth 1 -name 'index-*' -delete"),
     };
     let repository_path = format!("/_snapshot/{}", recorded_value(metadata, REPOSITORY));
+    // The repository is unregistered while its files change. Its definition is saved first, without
+    // the enclosing name and the UUID, and is registered again at the end.
     let commands = [
         format!("SEARCH={} LOGIN=''", shell_quote(recorded_value(metadata, SEARCH_URL))),
         curl_command("GET", &repository_path)
@@ -122,6 +121,8 @@ fn copy_files_step(metadata: &BackupMetadata) -> RestoreStep {
     RestoreStep::new("Put the files back into Camunda's stores", text, commands)
 }
 
+/// Returns the step that lists and deletes the cluster's indices. The backup's index patterns
+/// become one regular expression for `awk`.
 fn delete_indices_step(metadata: &BackupMetadata) -> RestoreStep {
     let (patterns, warning) = match metadata.names.get(INDEX_PATTERNS) {
         Some(patterns) => (patterns.as_str(), ""),

@@ -50,6 +50,8 @@ pub(super) type Items = BTreeMap<PathBuf, ChecksummedItem>;
 pub(super) type Listing = BTreeMap<PathBuf, u64>;
 
 impl Stores {
+    /// Opens the stores that the node's settings name. Fails if one is inside the other. `timeout`
+    /// applies to buckets.
     pub fn for_node(node: &Node, open_bucket: OpenBucket, timeout: Duration) -> Result<Stores> {
         let open = |name: &str| -> Result<(PathBuf, Store)> {
             let value = setting(node, name);
@@ -93,11 +95,11 @@ impl Stores {
             });
             items.insert(PathBuf::from(name), ChecksummedItem::Dir);
             for (path, item) in store_items {
+                // A bucket lists no directories, so the parents of each item are added.
                 for dir in path.ancestors().skip(1).filter(|dir| !dir.as_os_str().is_empty()) {
-                    if !matches!(
-                        items.entry(Path::new(name).join(dir)).or_insert(ChecksummedItem::Dir),
-                        ChecksummedItem::Dir
-                    ) {
+                    let parent =
+                        items.entry(Path::new(name).join(dir)).or_insert(ChecksummedItem::Dir);
+                    if !matches!(parent, ChecksummedItem::Dir) {
                         let reason = format!(
                             "{} is both an object and a folder; move it out of the store",
                             sanitize(&dir.to_string_lossy())
