@@ -34,7 +34,7 @@ pub(super) async fn api(node: &Node, user: &str, password: &Secret) -> Result<Ap
 }
 
 /// Runs a statement, and returns its rows. Without `wait_end_of_query`, an error could follow the
-/// status 200.
+/// status 200. `settings` are further URL parameters, each with a leading `&`.
 async fn query(api: &Api, action: &str, sql: &str, settings: &str) -> Result<Rows> {
     let path = format!("/?default_format=JSONCompactStrings&wait_end_of_query=1{settings}");
     let response = api.fetch(Method::POST, &path, Some(&sql.into())).await?;
@@ -95,6 +95,8 @@ impl AssertionQueries for ClickHouse {
         "one SELECT, without FORMAT"
     }
 
+    /// Runs the query read-only as the cluster's user. The result has a line for each row, tabs
+    /// between the columns, and an empty text for NULL, which ClickHouse sends as `ᴺᵁᴸᴸ`.
     async fn run_query(&self, node: &Node, sql: &str, timeout: Duration) -> Result<String> {
         let user = &node.plan.accounts.user;
         let sql = sql.trim().trim_end_matches(';');

@@ -31,11 +31,13 @@ use std::{
 };
 
 const BACKUP_DIR: &str = "backup";
+/// With a table's quoted name after it, the key of that table's row count in a backup's metadata.
 const ROWS_PREFIX: &str = "rows.";
 /// A key in a backup's `names`. The row counts of a backup without it include deleted rows.
 const EXCLUDES_DELETED_ROWS_KEY: &str = "rows_without_deleted";
 
-/// Lists the users' tables, without the inner tables of materialized views.
+/// Lists the users' tables, without the inner tables of materialized views. [`list_tables`] names
+/// the seven columns, and reads them by position.
 const TABLES_QUERY: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND position(t.engine_full, 'TTL') = 0, p.rows, p.parts, \
     t.engine LIKE '%MergeTree', extract(t.create_table_query, '^CREATE TABLE (.*?) [(]') FROM system.tables AS t LEFT JOIN (SELECT \
     database, table, sum(rows) AS rows, sum(cityHash64(name)) AS parts FROM system.parts WHERE active GROUP BY database, table) AS p \
@@ -51,6 +53,7 @@ struct Table {
     stored_rows: Option<u64>,
     /// A hash of the names of the active parts, which changes with every write.
     parts_hash: String,
+    /// Whether the table is of the `MergeTree` family. Only those get a `CHECK TABLE`.
     has_checksums: bool,
 }
 
@@ -91,29 +94,29 @@ async fn count_rows(node: &Node, table: &str) -> Result<u64> {
     })
 }
 
-/// Compares the restored tables and their row counts with the backup's metadata.
+/// Compares the restored tables with the backup's metadata. Every table in `estimates` must exist.
+/// Its rows are compared only if it has a count in `exact`, and they cannot change by themselves.
 async fn compare_rows(node: &Node, metadata: &BackupMetadata) -> Result<Check> {
     let restored = list_tables(node).await?;
     let mut compared = 0;
     let mut differences = vec![];
     for key in metadata.estimates.keys() {
         let name = key.trim_start_matches(ROWS_PREFIX);
-        match (restored.get(name).map(|table| table.stored_rows), metadata.exact.get(key)) {
-            (None, _) => differences.push(format!("{} is missing", sanitize(name))),
-            (Some(Some(stored)), Some(expected)) => {
-                let actual = if metadata.names.contains_key(EXCLUDES_DELETED_ROWS_KEY) {
-                    count_rows(node, name).await?
-                } else {
-                    stored
-                };
-                compared += 1;
-                differences.extend(
-                    (actual != *expected).then(|| {
-                        format!("{} has {actual} rows, but had {expected}", sanitize(name))
-                    }),
-                );
-            }
-            _ => {}
+        let Some(table) = restored.get(name) else {
+            differences.push(format!("{} is missing", sanitize(name)));
+            continue;
+        };
+        let (Some(stored), Some(expected)) = (table.stored_rows, metadata.exact.get(key)) else {
+            continue;
+        };
+        let actual = if metadata.names.contains_key(EXCLUDES_DELETED_ROWS_KEY) {
+            count_rows(node, name).await?
+        } else {
+            stored
+        };
+        compared += 1;
+        if actual != *expected {
+            differences.push(format!("{} has {actual} rows, but had {expected}", sanitize(name)));
         }
     }
     Ok(match differences.is_empty() {
@@ -127,7 +130,7 @@ async fn compare_rows(node: &Node, metadata: &BackupMetadata) -> Result<Check> {
 }
 
 /// Runs a `BACKUP` or `RESTORE` with `ASYNC`, and waits for it as long as the directory
-/// `output_dir` keeps growing.
+/// `output_dir` keeps growing. `settings` are further settings, each with a leading comma.
 async fn run_in_background(
     node: &Node,
     statement: &str,
@@ -207,10 +210,12 @@ impl Backups for ClickHouse {
             .filter(|(name, _)| tables_before.contains_key(name))
         {
             let rows = row_counts.get(&name).copied();
-            metadata.exact.extend(
-                rows.filter(|_| tables_before[&name] == table)
-                    .map(|rows| (format!("{ROWS_PREFIX}{name}"), rows)),
-            );
+            // The rows were counted after the backup, so the count is exact only if nothing was
+            // written to the table since before the backup.
+            let is_unchanged = tables_before[&name] == table;
+            if is_unchanged && let Some(rows) = rows {
+                metadata.exact.insert(format!("{ROWS_PREFIX}{name}"), rows);
+            }
             metadata.estimates.insert(format!("{ROWS_PREFIX}{name}"), rows.unwrap_or(0));
         }
         metadata.names.insert(EXCLUDES_DELETED_ROWS_KEY.into(), "true".into());
@@ -224,6 +229,8 @@ impl Backups for ClickHouse {
         chown_to_node_user(node, &node.paths.data).await.map(|()| vec![checksum_check])
     }
 
+    /// Loads the backup into the empty server, as `RESTORE` needs a running one, and compares the
+    /// row counts.
     async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let data = &node.paths.data;
         let progress = Progress::default();

@@ -91,6 +91,8 @@ fn password_element(password: Option<&Secret>) -> String {
     xml_element("password_sha256_hex", hash)
 }
 
+/// Returns the content of `users.xml`. Without `with_clients`, the cluster's user is left out, and
+/// no password matches for the additional users.
 pub(super) fn users_xml(node: &Node, with_clients: bool) -> String {
     let version = &node.installed.version;
     let accounts = &node.plan.accounts;
@@ -125,8 +127,9 @@ pub(super) fn users_xml(node: &Node, with_clients: bool) -> String {
     )
 }
 
-pub(super) fn service(node: &Node) -> ServiceSpec {
-    let parameters = parameters();
+/// Returns the content of `server.xml`: Mainstay's fixed settings, and the planned values of
+/// `parameters`.
+fn server_config(node: &Node, parameters: &[Parameter]) -> String {
     let data = xml_path(&node.paths.data);
     let mut settings = vec![
         xml_element("logger", xml_element("level", "warning") + &xml_element("console", 1)),
@@ -164,24 +167,27 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     } else {
         String::new()
     };
-    settings.extend(start_parameters::planned_values(&parameters, node).map(
-        |(parameter, value)| {
-            match &*parameter.name {
-                FSYNC_SETTING => xml_element(
-                    "merge_tree",
-                    [FSYNC_SETTING, "fsync_part_directory"]
-                        .map(|name| xml_element(name, u8::from(value == "on")))
-                        .concat()
-                        + &merge_limit,
-                ),
-                name => xml_element(name, start_parameters::in_base_units(parameter, value)),
-            }
-        },
-    ));
-    let server_xml = private_file(
-        node.paths.run.join("server.xml"),
-        xml_element("clickhouse", settings.concat()),
-    );
+    for (parameter, value) in start_parameters::planned_values(parameters, node) {
+        settings.push(match &*parameter.name {
+            // The fsync settings and the merge limit share the one `merge_tree` element.
+            FSYNC_SETTING => xml_element(
+                "merge_tree",
+                [FSYNC_SETTING, "fsync_part_directory"]
+                    .map(|name| xml_element(name, u8::from(value == "on")))
+                    .concat()
+                    + &merge_limit,
+            ),
+            name => xml_element(name, start_parameters::in_base_units(parameter, value)),
+        });
+    }
+    xml_element("clickhouse", settings.concat())
+}
+
+/// Describes the node's process, and the files that it needs.
+pub(super) fn service(node: &Node) -> ServiceSpec {
+    let parameters = parameters();
+    let server_xml =
+        private_file(node.paths.run.join("server.xml"), server_config(node, &parameters));
     let spec = InstanceSpec {
         // ClickHouse's watchdog would be a second process that restarts the server.
         env: [("CLICKHOUSE_WATCHDOG_ENABLE".to_string(), "0".to_string())].into(),

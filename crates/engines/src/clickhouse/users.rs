@@ -62,6 +62,7 @@ impl UserManager for ClickHouse {
             .with_hint(format!("create them again as {USER}, or disable the user instead")))
     }
 
+    /// Does nothing, because `enforce` writes and reloads `users.xml`.
     async fn apply(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
@@ -107,7 +108,8 @@ fn validate_user(user: &DbUser) -> Result<()> {
     Err(Error::invalid("databases", message))
 }
 
-/// A server that is stopped has no queries, and reads its accounts when it starts.
+/// Turns the error that no server runs into success. A stopped server has no queries, and reads its
+/// accounts when it starts.
 fn ignore_stopped_server(result: Result<()>) -> Result<()> {
     result.or_else(|e| if e.code == ErrorCode::NoServer { Ok(()) } else { Err(e) })
 }

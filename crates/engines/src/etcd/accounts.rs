@@ -24,6 +24,9 @@ impl AccountManager for Etcd {
         Credentials { user: USER.into(), password, database: None }
     }
 
+    /// Creates the accounts and turns authentication on, unless the cluster's user can log in
+    /// already. `reconcile_users` then sets up the additional users, and grants all clients their
+    /// roles.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let api = root_api(node);
         let password = &node.plan.accounts.user.password;
@@ -37,6 +40,7 @@ impl AccountManager for Etcd {
                 ("role/add", json!({ "name": USER })),
                 ("role/grant", json!({ "name": USER, "perm": all_keys })),
                 ("user/add", login.clone()),
+                // The user may exist already, with another password.
                 ("user/changepw", login),
                 ("enable", json!({})),
             ] {

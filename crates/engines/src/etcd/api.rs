@@ -132,8 +132,8 @@ impl Status {
         self.alarms.iter().any(|alarm| alarm.contains(name))
     }
 
-    /// Also compares the size, because after the quota is lowered, only the next write raises the
-    /// alarm.
+    /// Whether the database has reached its quota. The size is compared too, because after the
+    /// quota is lowered, only the next write raises the alarm.
     fn is_full(&self, quota: Option<u64>) -> bool {
         self.has_alarm("NOSPACE") || quota.is_some_and(|quota| self.bytes >= quota)
     }
@@ -160,6 +160,7 @@ async fn current_quota(node: &Node) -> Option<u64> {
     parse_size(start_parameters::in_force(node).await.ok()?.get(config::QUOTA)?)
 }
 
+/// Reports a member that has a leader as a ready primary, and one without a leader as starting.
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let without_quorum = NodeObservation {
         state: EngineState::Starting,
@@ -217,7 +218,8 @@ pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     if status.is_full(quota) {
         // Compaction is not needed if the quota was raised. Clients cannot compact, as only `root`
         // may, and deleted keys take space until a compaction.
-        if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {
+        let is_over_80_percent = quota.is_some_and(|quota| status.bytes > quota / 10 * 8);
+        if is_over_80_percent {
             let compaction = json!({ "revision": status.position.bytes, "physical": true });
             let response = api.fetch(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
             if !response.status.is_success() && !response.reason().contains("has been compacted") {

@@ -43,6 +43,8 @@ pub(super) async fn count_keys(node: &Node) -> Result<(u64, WalPosition)> {
     Ok((parse_number(&response["count"]), parse_position(&response)))
 }
 
+/// Records the key count and the revision, and returns a source that requests the snapshot when its
+/// one file is opened.
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let as_of = Some(jiff::Timestamp::now().into());
     let (keys, start) = count_keys(node).await?;
@@ -80,7 +82,9 @@ struct SnapshotCapture {
     metadata: BackupMetadata,
     /// Keys with a lease also expire in a restored copy, so the key count is then not exact.
     has_leases: bool,
+    /// Whether `next` has returned the one entry.
     is_opened: bool,
+    /// The reader sets this when the whole snapshot has arrived and matches its checksum.
     is_complete: Arc<AtomicBool>,
 }
 
@@ -134,9 +138,9 @@ impl SnapshotSource for SnapshotCapture {
         // written during the backup.
         if metadata.start.as_ref() == Some(&stop) {
             metadata.stop = Some(stop);
-            metadata
-                .exact
-                .extend(metadata.estimates.clone().into_iter().filter(|_| !self.has_leases));
+            if !self.has_leases {
+                metadata.exact.extend(metadata.estimates.clone());
+            }
         }
         Ok(metadata)
     }
@@ -191,9 +195,13 @@ impl Read for SnapshotReader {
 /// checksum of the data in the others.
 #[derive(Default)]
 struct SnapshotDecoder {
+    /// The beginning of a message whose end has not arrived yet.
     line: Vec<u8>,
+    /// The bytes of the snapshot that have not been read yet.
     decoded: VecDeque<u8>,
+    /// The hash of all messages' data except `last_blob`.
     hasher: Sha256,
+    /// The data of the latest message. It is the checksum if no other message follows.
     last_blob: Vec<u8>,
 }
 

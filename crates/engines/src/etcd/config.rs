@@ -72,8 +72,9 @@ pub(super) fn single_member_cluster(node: &Node) -> String {
     format!("{}={}", node.plan.name, peer_url(node.plan.address))
 }
 
-/// Describes the node's process. With the `state` `existing`, a node that has lost its data does
-/// not start an empty cluster.
+/// Describes the node's process. `state` is etcd's `--initial-cluster-state`: `new` for the first
+/// start of a cluster, and otherwise `existing`, with which a node that has lost its data does not
+/// start an empty cluster.
 pub(super) fn service(node: &Node, state: &str) -> ServiceSpec {
     let plan = &node.plan;
     let run_file = |name: &str| node.paths.run.join(name);

@@ -100,6 +100,8 @@ impl Engine for Etcd {
         api::probe(node, now).await
     }
 
+    /// Deletes the member list that only a joining node needs, frees space in a full database, and
+    /// admits clients.
     async fn after_start(&self, node: &Node) -> Result<()> {
         mainstay_engine_support::remove_file(&node.paths.data.join(config::INITIAL_CLUSTER))
             .await?;
@@ -144,6 +146,8 @@ impl ManagedServer for Etcd {
         self.prepare_start(node).await.map(drop)
     }
 
+    /// Passes a joining node's member list on as a setting. A node with neither that list nor a
+    /// member directory has lost its data.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         let member_dir = node.paths.data.join(config::MEMBER_DIR);

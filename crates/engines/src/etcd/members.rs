@@ -40,6 +40,8 @@ impl MultiPrimary for Etcd {
         None
     }
 
+    /// Adds the node as a learner through the running `member`, and saves the member list for the
+    /// node's first start. Any earlier member with the node's address is removed first.
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("adding the node to the cluster");
         let api = peer_root_api(node, member);
@@ -48,6 +50,7 @@ impl MultiPrimary for Etcd {
         let added =
             change_membership(&api, "add", json!({ "peerURLs": [own_url], "isLearner": true }))
                 .await?;
+        // The list needs a name for each member. The other members are named by their IDs.
         let cluster_entry = |member: &Value| {
             let url = text(&member["peerURLs"][0]);
             format!("{}={url}", if url == own_url { &node.plan.name } else { text(&member["ID"]) })

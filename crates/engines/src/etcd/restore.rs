@@ -133,8 +133,9 @@ pub(crate) fn is_intact_snapshot(path: &Path) -> std::io::Result<bool> {
     Ok(file_sha256(path, data_length)? == checksum)
 }
 
-/// Derives the revision bump from the clock, which advances faster than etcd writes. A fixed bump
-/// would reuse revisions when a backup is restored twice.
+/// Returns the bump that raises the backup's revision to the current time, counted in steps of 10
+/// microseconds, which pass faster than etcd writes. A fixed bump would reuse revisions when a
+/// backup is restored twice.
 fn revision_jump(metadata: &BackupMetadata) -> u64 {
     let by_clock = jiff::Timestamp::now().as_microsecond().unsigned_abs() / 10;
     by_clock.saturating_sub(metadata.start.as_ref().map_or(0, |position| position.bytes)).max(1)

@@ -63,6 +63,7 @@ impl UserManager for Etcd {
         reconcile_users(node, Some(name)).await
     }
 
+    /// Does nothing: etcd replicates the users that `apply` has set up to every node.
     async fn enforce(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }

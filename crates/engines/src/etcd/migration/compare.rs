@@ -33,12 +33,11 @@ pub(super) async fn compare(
     let mut expired_keys = 0_u64;
     loop {
         // Take the entry with the smaller key, or both entries if their keys are equal.
-        let is_source_first = match (&next_source, &next_cluster) {
-            (Some(left), Some(right)) => (left.key != right.key).then_some(left.key < right.key),
-            _ => None,
+        let (original, copied) = match (&next_source, &next_cluster) {
+            (Some(left), Some(right)) if left.key < right.key => (next_source.take(), None),
+            (Some(left), Some(right)) if left.key > right.key => (None, next_cluster.take()),
+            _ => (next_source.take(), next_cluster.take()),
         };
-        let original = next_source.take_if(|_| is_source_first != Some(false));
-        let copied = next_cluster.take_if(|_| is_source_first != Some(true));
         match (&original, &copied) {
             (None, None) => break,
             (Some(entry), _) if entry.mod_revision > start_revision => {
@@ -70,6 +69,7 @@ pub(super) async fn compare(
         if let Some(entry) = source.find_written_after(start_revision).await? {
             return Err(source_written_error(&entry));
         }
+        // Keys with a lease may have expired, so only missing keys without one count as deleted.
         if keys < equal_keys && count_unleased(source).await? < equal_keys - leased_keys {
             return Err(source_changed("keys were deleted"));
         }

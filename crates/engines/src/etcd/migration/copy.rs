@@ -21,10 +21,13 @@ const RESOURCE_EXHAUSTED: u64 = 8;
 /// Copies all keys to an empty cluster. Keys whose lease ends meanwhile are left out.
 pub(super) async fn copy(source: &mut Store<'_>, node: &Node, progress: &Progress) -> Result<()> {
     let settings = start_parameters::in_force(node).await?;
+    // An unknown limit counts as the lowest value that its setting allows. A batch fills at most
+    // half of a request, unless a single key is larger.
     let max_keys = settings.get("max-txn-ops").and_then(|n| n.parse().ok()).unwrap_or(16_usize);
     let request_limit = settings.get("max-request-bytes").and_then(|size| parse_size(size));
     let max_bytes = request_limit.unwrap_or(64 << 10) as usize / 2;
     let mut scan = KeyScan::new();
+    // For each lease seen so far: `true` if it was granted, and `false` if it had expired.
     let mut granted_leases: BTreeMap<String, bool> = BTreeMap::new();
     let mut batch = vec![];
     let mut batch_bytes = 0;

@@ -53,6 +53,8 @@ impl Migrator for Etcd {
         add_source_checks(node, checks, check_source(source, quota)).await
     }
 
+    /// Leaves the source writable, and returns its revision. `compare` gets that revision as
+    /// `mark`, and fails if a key was written after it.
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
         let (_, revision) = Store::log_in(source).await?.count_and_revision().await?;
         Ok(revision.to_string())

@@ -47,6 +47,7 @@ impl Entry {
     }
 }
 
+/// Logs in to the source. The token is empty if the source has no user or no authentication.
 async fn fetch_token(api: &Api, source: &SourceDatabase) -> Result<String> {
     if source.user.is_empty() {
         return Ok(String::new());
@@ -161,6 +162,7 @@ pub(super) struct KeyScan {
     page: VecDeque<Entry>,
     /// The first key of the next page, or `None` after the last page.
     next_key: Option<Vec<u8>>,
+    /// The most keys that the next page may have.
     limit: usize,
 }
 
@@ -176,6 +178,8 @@ impl KeyScan {
             let response = store.range(&first, json!({ "limit": self.limit })).await?;
             self.page = parse_entries(&response)?;
             if response["more"] == true {
+                // The next page starts right after the last key, at that key plus a zero byte. A
+                // page that does not advance is an error, because the scan would never end.
                 let last = self.page.back().filter(|last| last.key >= first);
                 self.next_key =
                     Some([last.ok_or_else(unexpected_response)?.key.as_slice(), &[0]].concat());
