@@ -79,6 +79,7 @@ async fn set_passwords(node: &Node, only_user: Option<&str>) -> Result<()> {
     retry(|| alter_logins(node, &upsertions, &wanted)).await
 }
 
+/// Stores the credentials in `upsertions`, and deletes those of every login not in `wanted`.
 async fn alter_logins(
     node: &Node,
     upsertions: &[ScramCredentialUpsertion],
@@ -106,16 +107,17 @@ async fn alter_logins(
     )
 }
 
-/// Applies the plan's credentials and ACLs for one user. If all clients are refused, they stay
-/// refused.
+/// Sets one user's passwords, and applies the plan's ACLs. The ACLs of the wildcard login are not
+/// touched, so if `refuse_clients` has denied everything through them, clients stay refused.
 pub(super) async fn apply_user(node: &Node, name: &str) -> Result<()> {
     set_passwords(node, Some(name)).await?;
     acls::reconcile(node, &planned_acls(node), |login| login != WILDCARD).await
 }
 
-/// Admits clients after each start, and ends any raised retention that is due, so that clients find
-/// the retention of the cluster's setting. It does not touch passwords and additional users,
-/// because a node that was down during a change has old ones in its plan.
+/// Admits clients after each start, by deleting the ACLs of `refuse_clients`. It also resets topics
+/// whose retention was raised for a time that is over (see [`retention`]). It does not touch
+/// passwords and additional users, because a node that was down during a change has old ones in its
+/// plan.
 pub(super) async fn admit_clients(node: &Node) -> Result<()> {
     let wanted = acls::cluster_user_acls(USER);
     acls::reconcile(node, &wanted, |login| login == USER || login == WILDCARD).await?;

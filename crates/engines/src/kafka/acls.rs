@@ -168,6 +168,7 @@ pub(super) async fn reconcile(
         extra.reverse();
         let missing: Vec<Acl> = wanted.difference(&current).cloned().collect();
         apply_changes(&mut connection, &extra, &missing).await?;
+        // This error makes `retry` read the ACLs again, until the broker has the changes.
         let message = format!("{} has not applied its accounts", node.plan.name);
         Err(Error::unavailable(ErrorCode::EngineBusy, message))
     })

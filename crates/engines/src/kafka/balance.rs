@@ -50,6 +50,8 @@ pub(super) async fn rebalance_onto_node(node: &Node) -> Result<()> {
     wait_while_any_partition(node, |p| p.has_leader() && p.is_out_of_sync_on(own_id)).await
 }
 
+/// Whether the broker `own_id` is one of the running `members`, and has less than half of its
+/// share. That is never so while there are too few members to leave one out of a partition.
 fn has_too_few_replicas(partitions: &[Partition], members: &[i32], own_id: i32) -> bool {
     let total: usize = partitions.iter().map(|partition| partition.replicas.len()).sum();
     let own_count =

@@ -109,6 +109,7 @@ impl BatchRewriter {
         batch[LEADER_EPOCH_AT..MAGIC_AT].fill(0);
         let producer = i64::from_be_bytes(read_field(batch, PRODUCER_AT));
         let flags = batch[FLAGS_AT];
+        // A producer that is neither idempotent nor transactional has the ID -1.
         if producer < 0 {
             return;
         }

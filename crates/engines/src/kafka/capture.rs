@@ -4,14 +4,14 @@
 //! The groups' offsets are read first, so after a restore a consumer may get a message again, but
 //! skips none.
 //!
+//! A cut is a set of partition offsets that divides no transaction. Its floor is the offset up to
+//! which a partition is copied unchanged, and a tail is the few batches between the floor and the
+//! cut's end.
+//!
 //! The first pass copies each partition up to the floor of a [cut](super::cut). If compaction or
 //! retention has moved a partition's end past that floor, a later cut is made, and another pass
 //! catches up with it. The last pass adds the tails. They come last, because an abort marker cannot
 //! be taken back once it is stored.
-//!
-//! A cut is a set of partition offsets that divides no transaction. Its floor is the offset up to
-//! which a partition is copied unchanged, and a tail is the few batches between the floor and the
-//! cut's end.
 
 use super::{
     cluster::{Cluster, Partition},
@@ -47,6 +47,7 @@ pub(super) const MANIFEST_FORMAT_KEY: &str = "manifest";
 /// The limit for the bytes and for the offsets of a segment. Kafka counts both in 31 bits.
 const MAX_SEGMENT_SIZE: u64 = 1 << 30;
 
+/// Makes the first cut, and returns a source that fetches the messages while its entries are read.
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let mut metadata = new_backup_metadata(node);
     let state = retry(|| read_cluster_state(node)).await?;
@@ -77,6 +78,8 @@ struct ClusterState {
     tails: BTreeMap<String, Tail>,
 }
 
+/// Makes a cut, and reads the groups and topics that belong to it. Offsets that groups have in
+/// partitions outside the backup are dropped.
 async fn read_cluster_state(node: &Node) -> Result<ClusterState> {
     let cluster = Cluster::read(node).await?;
     let mut manifest = Manifest::default();
@@ -105,6 +108,7 @@ async fn read_cluster_state(node: &Node) -> Result<ClusterState> {
     Ok(ClusterState { cluster, manifest, tails })
 }
 
+/// Fills in the topic's retention, index limits and overridden settings.
 async fn describe_topic(connection: &mut Connection, name: &str, topic: &mut Topic) -> Result<()> {
     const TOPIC: i8 = 2;
     const DYNAMIC_TOPIC_CONFIG: i8 = 1;
@@ -144,10 +148,13 @@ type SharedReader = Arc<Mutex<PartitionReader>>;
 /// Reads a partition's batches as one segment file, until the segment is full.
 struct SegmentReader {
     reader: SharedReader,
+    /// The segment's file name.
     name: String,
     base_offset: i64,
     index: IndexLimits,
+    /// How many batches the segment has so far.
     batches: u64,
+    /// The batch whose bytes are being returned.
     batch: Cursor<Vec<u8>>,
 }
 
@@ -157,6 +164,8 @@ impl Read for SegmentReader {
             let mut reader = self.reader.lock();
             let size = reader.log.segments[&self.name];
             let has_room = size < MAX_SEGMENT_SIZE && self.index.has_room(self.batches, size);
+            // An empty segment takes any batch. A batch that does not fit stays in the partition's
+            // reader for the next segment, and this one ends.
             let fits = |offsets: &Range<i64>| {
                 size == 0
                     || has_room && ((offsets.end - self.base_offset) as u64) < MAX_SEGMENT_SIZE
@@ -246,7 +255,8 @@ impl SegmentSource {
         (pass_folder(self.pass).into(), SourceEntryKind::Dir)
     }
 
-    /// Decides what follows a pass that has reached the floor of the cut.
+    /// Prepares the next pass: it reads up to a later cut if a partition has passed this one, and
+    /// otherwise adds the tails. Fails if no pass is left for a later cut.
     fn end_pass(&mut self) -> Result<()> {
         self.pass += 1;
         let past_cut = self.readers.iter().find(|(_, reader)| reader.lock().has_passed_cut());
@@ -267,7 +277,8 @@ impl SegmentSource {
     }
 
     /// Returns the partition's next segment. Its base offset is known only when the previous
-    /// segment has been read. An empty last segment records where the partition ends.
+    /// segment has been read. An empty last segment records where the partition ends. Returns
+    /// `None` when the segments reach the partition's end.
     fn next_segment(&mut self, partition: String) -> Result<Option<(PathBuf, SourceEntryKind)>> {
         let shared = &self.readers[&partition];
         // The previous segment holds the other reference until it has been read.
@@ -275,18 +286,17 @@ impl SegmentSource {
             std::thread::sleep(Duration::from_millis(1));
         }
         let mut reader = shared.lock();
-        let next = reader.peek_offsets()?;
-        if next.is_none() && reader.is_fully_written() {
+        let next_batch = reader.peek_offsets()?;
+        let is_empty = next_batch.is_none();
+        if is_empty && reader.is_fully_written() {
             return Ok(None);
         }
-        let mut base_offset = next.as_ref().map_or(reader.log.offsets.end, |offsets| offsets.start);
+        let is_first = reader.written_end.is_none();
+        let mut base_offset = next_batch.map_or(reader.log.offsets.end, |offsets| offsets.start);
         let start = reader.log.offsets.start;
         // Compaction may have removed the first messages. Their offsets must stay in range, because
         // a consumer whose offset is out of range skips to the end.
-        if reader.written_end.is_none()
-            && next.is_some()
-            && (0..1 << 30).contains(&(base_offset - start))
-        {
+        if is_first && !is_empty && (0..MAX_SEGMENT_SIZE as i64).contains(&(base_offset - start)) {
             base_offset = start;
         }
         let name = format!("{base_offset:020}.log");
@@ -301,10 +311,13 @@ impl SegmentSource {
         if self.pass > 0 {
             reader.log.passes.insert(name.clone(), self.pass);
         }
-        if reader.written_end.is_none() {
+        if is_first {
             reader.log.offsets.start = reader.log.offsets.start.max(base_offset);
         }
-        reader.written_end = next.map_or(Some(base_offset), |_| reader.written_end);
+        // For any other segment, `SegmentReader` advances the end with each batch.
+        if is_empty {
+            reader.written_end = Some(base_offset);
+        }
         let index = self.manifest.topics[&reader.partition.topic].index;
         let path = reader.log.path(&partition, &name);
         let segment = SegmentReader {
@@ -319,6 +332,8 @@ impl SegmentSource {
         Ok(Some((path, file_entry(None, Box::new(|| Ok(Box::new(segment)))))))
     }
 
+    /// Returns the backup's next entry. Each pass yields its folder, and then each partition's
+    /// folder followed by its segments. The manifest comes last.
     fn next_entry(&mut self) -> Result<Option<(PathBuf, SourceEntryKind)>> {
         if self.stage == Stage::NotStarted {
             self.stage = Stage::CopyingToFloor;
@@ -337,15 +352,17 @@ impl SegmentSource {
         if self.stage == Stage::CopyingToFloor {
             self.end_pass()?;
             let folder_entry = self.begin_pass();
+            // A pass with nothing to read gets no folder.
             return if self.pending.is_empty() {
                 self.next_entry()
             } else {
                 Ok(Some(folder_entry))
             };
         }
-        if std::mem::replace(&mut self.stage, Stage::Finished) == Stage::Finished {
+        if self.stage == Stage::Finished {
             return Ok(None);
         }
+        self.stage = Stage::Finished;
         for (name, reader) in &self.readers {
             self.manifest.partitions.insert(name.clone(), reader.lock().log.clone());
         }

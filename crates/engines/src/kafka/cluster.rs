@@ -138,6 +138,7 @@ impl Cluster {
                 for topic in Connection::open(node, *leader).await?.send(&request).await?.topics {
                     for listed in topic.partitions {
                         check_error_code("reading offsets", listed.error_code)?;
+                        // The first round inserts the start, and the second sets the end.
                         let range = ranges
                             .entry(format!("{}-{}", *topic.name, listed.partition_index))
                             .or_insert(listed.offset..listed.offset);
@@ -169,6 +170,7 @@ pub(super) async fn describe_quorum(connection: &mut Connection) -> Result<Quoru
     check_error(ACTION, quorum.error_code, quorum.error_message.as_deref()).map(|()| quorum)
 }
 
+/// Asks Kafka to move each partition to its new list of brokers. It does not wait for the copies.
 pub(super) async fn reassign(
     connection: &mut Connection,
     changes: &[(&Partition, Vec<i32>)],
@@ -189,6 +191,7 @@ pub(super) async fn cancel_reassignment(
     set_replicas(connection, partition, None).await
 }
 
+/// Starts a reassignment to `replicas`. `None` cancels the running one.
 async fn set_replicas(
     connection: &mut Connection,
     partition: &Partition,

@@ -122,6 +122,7 @@ pub(super) fn admin_password(node: &Node) -> String {
     hex::encode(derive_secret(node, "brokers"))
 }
 
+/// Returns the other nodes of the cluster. An isolated node has none.
 fn peers(node: &Node) -> impl Iterator<Item = &mainstay_drivers::engine::ClusterPeer> {
     node.plan.peers.iter().flatten().filter(|_| node.exposure == Exposure::Served)
 }
@@ -134,7 +135,9 @@ pub(super) fn settings_file(node: &Node) -> PathBuf {
     node.paths.run.join("server.properties")
 }
 
-/// Returns the address at which clients are told to connect to this broker.
+/// Returns the address at which clients are told to connect to this broker: its endpoint, or else
+/// its own address. The setting `advertised.host` overrides the host, and the machine's name
+/// replaces a wildcard address.
 fn advertised_address(node: &Node) -> String {
     let plan = &node.plan;
     let (host, port) = plan
@@ -151,6 +154,7 @@ fn advertised_address(node: &Node) -> String {
     mainstay_model::cluster::SocketAddress { host, port }.to_string()
 }
 
+/// Returns the properties of the listeners. An isolated node has no listener for clients.
 fn listener_settings(node: &Node) -> Vec<(&'static str, String)> {
     let address_at = |port| SocketAddr::new(netns::address(node), port);
     let secret = admin_password(node);
@@ -181,6 +185,7 @@ fn listener_settings(node: &Node) -> Vec<(&'static str, String)> {
     ]
 }
 
+/// Returns `server.properties` for a broker that keeps its data in `log_dir`.
 fn server_properties(node: &Node, log_dir: &Path) -> FileSpec {
     // With this registration timeout, a node waits for a majority as long as it takes.
     const FIXED_PROPERTIES: &str = "process.roles=broker,controller
@@ -222,6 +227,7 @@ share.coordinator.state.topic.num.partitions=12
             .map(|name| (name, "1".into())),
     );
     lines.extend(listener_settings(node));
+    // The heap size and the advertised host are parameters of Mainstay, not properties of Kafka.
     for (parameter, value) in start_parameters::planned_values(&parameters, node)
         .filter(|(parameter, _)| ![HEAP_SETTING, ADVERTISED_HOST].contains(&&*parameter.name))
     {
@@ -258,6 +264,7 @@ fn logging_file(node: &Node) -> FileSpec {
     private_file(node.paths.run.join("log4j2.properties"), LOGGING)
 }
 
+/// Returns the arguments of `java` that run one of Kafka's main classes with the planned heap size.
 fn java_arguments(node: &Node, is_short_lived: bool, class: &str) -> Vec<String> {
     let parameters = parameters();
     let home = node.installed.env.get(HOME_VARIABLE).cloned().unwrap_or_default();

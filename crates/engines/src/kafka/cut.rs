@@ -62,6 +62,7 @@ pub(super) struct Cut {
     pub floor: Vec<i64>,
     /// Every transaction that is kept has its markers before these offsets.
     pub ends: Vec<i64>,
+    /// Each transactional producer's own end offsets, by its producer ID.
     by_producer: BTreeMap<i64, Arc<Vec<i64>>>,
 }
 
@@ -92,6 +93,7 @@ pub(super) async fn find_cut(
     let mut listed = observer.list_producers().await?;
     let floor = observer.high_watermarks(&all_partitions).await?;
     listed.extend(observer.list_producers().await?);
+    // The transactional IDs that have no end offsets yet, each with its producer IDs.
     let mut pending = BTreeMap::<String, BTreeSet<i64>>::new();
     for (id, producer) in listed {
         pending.entry(id).or_default().insert(producer);
@@ -112,6 +114,7 @@ pub(super) async fn find_cut(
         let watched_ends = observer.high_watermarks(&watched).await?;
         let after = observer.describe_transactions(&ids).await?;
         cut.ends = observer.high_watermarks(&all_partitions).await?;
+        // A skipped partition was written to after all, so this round's offsets are incomplete.
         if idle.iter().any(|index| cut.ends[*index] != cut.floor[*index]) {
             continue;
         }
@@ -120,6 +123,7 @@ pub(super) async fn find_cut(
             ends[index] = end;
         }
         let ends = Arc::new(ends);
+        // The offsets are valid for each producer that stayed in one state without markers.
         for id in &ids {
             let status = after.get(id);
             if status == before.get(id) && status.is_none_or(TransactionStatus::writes_no_markers) {

@@ -47,6 +47,7 @@ pub(super) async fn elect_missing_leaders(
     let own_id = broker_id(&node.plan.name);
     let mut lost_brokers = removed_brokers(node, connection, &cluster).await?;
     lost_brokers.extend(emptied_broker);
+    // A broker is starting if it listens, but the cluster does not list it yet.
     let mut starting_brokers = vec![];
     for peer in node
         .plan
@@ -55,7 +56,9 @@ pub(super) async fn elect_missing_leaders(
         .flatten()
         .filter(|peer| !cluster.brokers.contains_key(&broker_id(&peer.name)))
     {
-        starting_brokers.extend(is_listening(node, peer).await.then(|| broker_id(&peer.name)));
+        if is_listening(node, peer).await {
+            starting_brokers.push(broker_id(&peer.name));
+        }
     }
     for partition in cluster
         .partitions
@@ -168,6 +171,7 @@ async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i
             remote_files.fetch(&peer.node, &partition.name(), &staging.0).await?;
             files::read_to_string(staging.0.join(EPOCHS_FILE))?
         }
+        // The directory of a node on this host is next to this node's, and has the same layout.
         (Some(peer), _) => files::read_to_string(
             root.with_file_name(peer.node.as_str())
                 .join(own_dir.strip_prefix(root).map_err(Error::internal)?)
@@ -212,6 +216,8 @@ async fn min_insync_replicas(connection: &mut Connection, partition: &Partition)
     Ok(values.next().unwrap_or(1))
 }
 
+/// Requests an unclean election, in which Kafka chooses the first running replica of the
+/// partition's list, even if it is not in sync.
 async fn elect_first_replica(connection: &mut Connection, partition: &Partition) -> Result<()> {
     const ACTION: &str = "electing the leader of a partition";
     const UNCLEAN_ELECTION: i8 = 1;

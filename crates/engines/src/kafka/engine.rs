@@ -186,21 +186,18 @@ impl AssertionQueries for Kafka {
         let (verb, topic) = verb_and_name(query);
         let cluster = cluster::Cluster::read(node).await?;
         match &*verb {
+            // Each topic has exactly one partition 0.
             "topics" if topic.is_empty() => Ok(cluster
                 .user_partitions()
                 .filter(|partition| partition.index == 0)
                 .count()
                 .to_string()),
             "offsets" if !topic.is_empty() => {
-                let ranges = cluster
-                    .offset_ranges(
-                        node,
-                        cluster
-                            .user_partitions()
-                            .filter(|partition| partition.topic == topic)
-                            .collect(),
-                    )
-                    .await?;
+                let partitions: Vec<_> = cluster
+                    .user_partitions()
+                    .filter(|partition| partition.topic == topic)
+                    .collect();
+                let ranges = cluster.offset_ranges(node, partitions).await?;
                 let missing =
                     || Error::failed(NOT_THERE, format!("there is no topic {}", sanitize(topic)));
                 Ok(ranges

@@ -99,6 +99,8 @@ pub(super) async fn read_consumer_offsets(
     Ok(offsets)
 }
 
+/// Returns a share group's first unfinished offset in each of its partitions. Such a group
+/// acknowledges single messages, and commits no offsets.
 async fn read_share_offsets(
     node: &Node,
     connection: &mut Connection,
@@ -267,6 +269,7 @@ pub(super) async fn commit_offsets(
         .try_for_each(|result| check_error_code(&action, result.error_code))
 }
 
+/// Sets the offsets at which a share group starts to read.
 async fn start_share_group(node: &Node, group: &str, offsets: &[CommittedOffset]) -> Result<()> {
     let action = format!("restoring the offsets of the share group {}", sanitize(group));
     // This request must name each topic once.

@@ -90,7 +90,8 @@ pub(super) async fn skip_markers(
     Ok(())
 }
 
-/// Reads the last batch of all partitions that have a lag, with one small request.
+/// Lowers `end` by one in each partition that has a lag and ends with a marker. One small request
+/// reads the last batch of all of them.
 async fn exclude_last_markers(
     connection: &mut Connection,
     lags: &mut [PartitionLag],

@@ -7,7 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The folder of the first pass. A pass is one round in which a backup reads the partitions (see
+/// [`super::capture`]).
 pub(super) const PARTITIONS_DIR: &str = "partitions";
+/// The folders of later passes are `recent-1`, `recent-2` and so on.
 pub(super) const RECENT_DIR_PREFIX: &str = "recent";
 /// The most passes over the partitions that follow the first one.
 pub(super) const LAST_PASS: u8 = 9;
@@ -53,12 +56,15 @@ pub(super) struct IndexLimits {
 }
 
 impl IndexLimits {
+    /// Whether the index of a segment with this many batches and bytes has room for another entry.
+    /// It gets at most one entry for each batch, and one for each `interval`.
     pub(crate) fn has_room(self, batches: u64, bytes: u64) -> bool {
         // Kafka keeps the last entry for the end of the segment.
         batches.min(bytes / (self.interval + 1)) + 1 < self.entries
     }
 }
 
+/// The range of offsets and the segment files that a backup has of one partition.
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(super) struct PartitionLog {
     pub offsets: Range<i64>,

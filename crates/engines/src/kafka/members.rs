@@ -59,6 +59,8 @@ pub(super) async fn running_voters(
         .collect())
 }
 
+/// Reports the node as ready if its broker runs and, in a cluster of several nodes, has a vote in a
+/// quorum that answers.
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let deadline = Instant::now() + Duration::from_millis(2400);
     let without_quorum = NodeObservation {
@@ -98,6 +100,8 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
+/// Describes a ready node. Partitions that lack a replica or a leader are a `post_start_problem`,
+/// so that [`ensure_replicas`] runs again.
 async fn observe_serving(
     node: &Node,
     now: Time,
@@ -112,19 +116,7 @@ async fn observe_serving(
     });
     let mut pending_settings =
         start_parameters::pending_settings(&config::parameters(), node).await.unwrap_or_default();
-    let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
-    let value = config::replication_factor(node).to_string();
-    let in_force = started_with
-        .lines()
-        .find_map(|line| line.strip_prefix(REPLICATION_FACTOR)?.strip_prefix('='));
-    let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
-    pending_settings.extend(in_force.map(|in_force| PendingSetting {
-        name: REPLICATION_FACTOR.into(),
-        value,
-        in_force,
-        primary_first: false,
-        replicas_first: false,
-    }));
+    pending_settings.extend(pending_replication_factor(node));
     NodeObservation {
         state: EngineState::Ready,
         role: Some(NodeRole::Primary),
@@ -143,6 +135,24 @@ async fn observe_serving(
     }
 }
 
+/// Returns the default replication factor as a setting that waits for a restart, if the number of
+/// nodes asks for another one than the broker was started with.
+fn pending_replication_factor(node: &Node) -> Option<PendingSetting> {
+    let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
+    let value = config::replication_factor(node).to_string();
+    let in_force = started_with
+        .lines()
+        .find_map(|line| line.strip_prefix(REPLICATION_FACTOR)?.strip_prefix('='));
+    let in_force = in_force.filter(|in_force| *in_force != value).map(String::from)?;
+    Some(PendingSetting {
+        name: REPLICATION_FACTOR.into(),
+        value,
+        in_force,
+        primary_first: false,
+        replicas_first: false,
+    })
+}
+
 /// Returns new replica lists for the partitions that lack a replica or have one on `leaving`. New
 /// replicas go to the members with the fewest. The first replica of a list is the preferred leader,
 /// which Kafka elects within minutes, so those are balanced too.
@@ -158,10 +168,9 @@ fn plan_replicas<'a>(
         members.iter().map(|member| (*member, replicas_on(member))).collect();
     let mut changes = vec![];
     let mut leader_counts = BTreeMap::<i32, usize>::new();
-    partitions
-        .iter()
-        .filter_map(|partition| partition.replicas.first())
-        .for_each(|first| *leader_counts.entry(*first).or_default() += 1);
+    for leader in partitions.iter().filter_map(|partition| partition.replicas.first()) {
+        *leader_counts.entry(*leader).or_default() += 1;
+    }
     for partition in partitions {
         let mut replicas: Vec<i32> = partition
             .replicas
@@ -181,18 +190,16 @@ fn plan_replicas<'a>(
             replicas.push(*member);
         }
         if replicas != partition.replicas {
-            partition
-                .replicas
-                .iter()
-                .take(1)
-                .for_each(|first| *leader_counts.entry(*first).or_default() -= 1);
+            if let Some(old_leader) = partition.replicas.first() {
+                *leader_counts.entry(*old_leader).or_default() -= 1;
+            }
+            // The running member that leads the fewest partitions comes first.
             replicas.sort_by_key(|replica| {
                 (!members.contains(replica), leader_counts.get(replica).copied().unwrap_or(0))
             });
-            replicas
-                .iter()
-                .take(1)
-                .for_each(|first| *leader_counts.entry(*first).or_default() += 1);
+            if let Some(new_leader) = replicas.first() {
+                *leader_counts.entry(*new_leader).or_default() += 1;
+            }
             changes.push((partition, replicas));
         }
     }
@@ -238,7 +245,7 @@ pub(super) async fn wait_while_any_partition(
 }
 
 /// Gives every partition a leader and enough replicas, and waits until this node's replicas are in
-/// sync.
+/// sync. With three running members or more, it then requires two replicas for an acknowledgement.
 pub(super) async fn ensure_replicas(node: &Node) -> Result<()> {
     if !has_peers(node) {
         return Ok(());
@@ -330,6 +337,8 @@ async fn remove_voter(connection: &mut Connection, id: i32) -> Result<()> {
     )
 }
 
+/// Gives the node's controller a vote. It does nothing if the controller has one already, or does
+/// not follow the quorum as an observer yet.
 async fn add_voter(node: &Node) -> Result<()> {
     let mut connection = Connection::open_local(node).await?;
     let own_id = broker_id(&node.plan.name);
@@ -341,11 +350,10 @@ async fn add_voter(node: &Node) -> Result<()> {
         .iter()
         .filter(|observer| observer.replica_id.0 == own_id)
         .max_by_key(|observer| observer.last_fetch_timestamp);
-    let Some(observer) =
-        newest.filter(|_| quorum.current_voters.iter().all(|voter| voter.replica_id.0 != own_id))
-    else {
+    let Some(observer) = newest else { return Ok(()) };
+    if quorum.current_voters.iter().any(|voter| voter.replica_id.0 == own_id) {
         return Ok(());
-    };
+    }
     let listener = Listener::default()
         .with_name(str_bytes("CONTROLLER"))
         .with_host(str_bytes(&node.plan.address.to_string()))
@@ -359,6 +367,17 @@ async fn add_voter(node: &Node) -> Result<()> {
         .with_listeners(vec![listener]);
     let response = connection.send(&request).await?;
     check_error("giving a node its vote", response.error_code, response.error_message.as_deref())
+}
+
+/// Makes the cluster forget a broker that has stopped for good.
+async fn unregister_broker(node: &Node, id: i32) -> Result<()> {
+    const NOT_REGISTERED: i16 = 102;
+    let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
+    let response = Connection::open_local(node).await?.send(&request).await?;
+    if response.error_code == NOT_REGISTERED {
+        return Ok(());
+    }
+    check_error("forgetting a node", response.error_code, response.error_message.as_deref())
 }
 
 #[async_trait]
@@ -375,6 +394,8 @@ impl MultiPrimary for Kafka {
         None
     }
 
+    /// Formats the node's storage for the cluster of the running `member`. If the node was a member
+    /// before and has lost its data, its partitions get other leaders and its old vote is removed.
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("adding the node to the cluster");
         let own_id = broker_id(&node.plan.name);
@@ -401,12 +422,16 @@ impl MultiPrimary for Kafka {
         config::format_storage(node, Some(&cluster.id)).await
     }
 
+    /// Tries to give the node its vote. A timeout or a transient error is not a failure: the probe
+    /// does not report the node as ready until it has the vote.
     async fn admit_member(&self, node: &Node) -> Result<()> {
         let added =
             tokio::time::timeout(Duration::from_secs(10), add_voter(node)).await.unwrap_or(Ok(()));
         added.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
     }
 
+    /// Waits until every partition with an in-sync replica on this node is fully replicated. A
+    /// removal, a move and a cluster of fewer than three nodes are not checked.
     async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
         let own_id = broker_id(&node.plan.name);
         let name = &node.plan.name;
@@ -430,6 +455,7 @@ impl MultiPrimary for Kafka {
         waited.unwrap_or_else(|_| Err(Error::conflict(ErrorCode::OnlyCopy, message)))
     }
 
+    /// Describes the partitions whose newest messages may be only on the node `absent`, if any.
     async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
         let id = broker_id(&absent.name);
         let cluster = Cluster::read(node).await?;
@@ -451,6 +477,8 @@ impl MultiPrimary for Kafka {
         Ok(leaderless.first().map(describe))
     }
 
+    /// Takes the leaving node's vote, and moves its replicas to the other nodes. If its broker has
+    /// stopped, it is also unregistered.
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         let id = broker_id(&leaving.name);
         let is_running = retry(|| async {
@@ -492,21 +520,7 @@ impl MultiPrimary for Kafka {
             })
             .await?;
             wait_while_any_partition(node, is_moving).await?;
-            const NOT_REGISTERED: i16 = 102;
-            let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-            let unregister_broker = || async {
-                let response = Connection::open_local(node).await?.send(&request).await?;
-                if response.error_code == NOT_REGISTERED {
-                    Ok(())
-                } else {
-                    check_error(
-                        "forgetting a node",
-                        response.error_code,
-                        response.error_message.as_deref(),
-                    )
-                }
-            };
-            retry(unregister_broker).await?;
+            retry(|| unregister_broker(node, id)).await?;
             super::upgrade::unregister_removed_controllers(node).await;
         }
         Ok(())

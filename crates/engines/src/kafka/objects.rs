@@ -104,6 +104,7 @@ async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(BROKER_TIMEOUT, work).await.map_err(timed_out)?
 }
 
+/// Reads the consumer groups of all brokers, by their names. Missing ones are noted in `warnings`.
 async fn all_groups(
     node: &Node,
     cluster: &Cluster,

@@ -33,6 +33,7 @@ pub(super) fn replay(
     floor: i64,
     groups: &mut BTreeMap<String, Vec<CommittedOffset>>,
 ) -> Result<()> {
+    // The key of a marker ends with its type: 0 for an abort, and 1 for a commit.
     const COMMIT: [u8; 2] = [0, 1];
     let mut open = BTreeMap::<i64, Vec<&Record>>::new();
     let mut valid = vec![];
@@ -55,10 +56,12 @@ pub(super) fn replay(
     Ok(())
 }
 
-/// Applies one record to the groups' offsets. Returns `None` if the record is not readable.
+/// Applies one record to the groups' offsets. Its key names a group, a topic and a partition. Its
+/// value has the new offset, and a record without a value deletes the offset. Returns `None` if the
+/// record is not readable.
 fn apply(record: &Record, groups: &mut BTreeMap<String, Vec<CommittedOffset>>) -> Option<()> {
     let mut key = record.key.as_deref()?;
-    // The other types of records are about the members of groups.
+    // The key types 0 and 1 are offsets. The other types are about the members of groups.
     if key.try_get_i16().ok()? > 1 {
         return Some(());
     }

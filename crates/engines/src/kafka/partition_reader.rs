@@ -37,6 +37,8 @@ struct CatchUpTracker {
 }
 
 impl CatchUpTracker {
+    /// Records the reader's position `next` and the partition's `end`, and returns whether too many
+    /// rounds in a row have not reduced the distance between them.
     fn is_falling_behind(&mut self, next: i64, end: i64) -> bool {
         if next >= self.round_end {
             let distance = end - next;
@@ -73,6 +75,7 @@ pub(super) struct PartitionReader {
     progress: Progress,
     pub partition: Partition,
     connection: Option<Connection>,
+    /// The offsets to read, whose end can still move, and the segments written so far.
     pub log: PartitionLog,
     /// The offset to fetch next.
     next: i64,
@@ -147,7 +150,8 @@ impl PartitionReader {
         self.written_end == Some(self.log.offsets.end)
     }
 
-    /// Returns the offsets of the next batch, or `None` at the end.
+    /// Returns the offsets of the next batch, or `None` at the end. If `ready` is empty, it blocks
+    /// to fetch and rewrite more batches, which can move the end.
     pub fn peek_offsets(&mut self) -> Result<Option<Range<i64>>> {
         while self.ready.is_empty() && self.next < self.log.offsets.end {
             let (mut bytes, current_end) = self.handle.clone().block_on(self.fetch())?;
@@ -164,7 +168,9 @@ impl PartitionReader {
                     ))
                 };
                 let offsets = batches::validated_offsets(&batch).map_err(damaged)?;
-                if offsets.start > self.next || !batches::is_complete(&batch, &offsets) {
+                let lacks_messages =
+                    offsets.start > self.next || !batches::is_complete(&batch, &offsets);
+                if lacks_messages {
                     self.move_end(current_end)?;
                 }
                 self.next = offsets.end;
@@ -183,6 +189,7 @@ impl PartitionReader {
         Ok(self.ready.front().map(|(offsets, _)| offsets.clone()))
     }
 
+    /// Extends the range to read up to `end`. Fails if the reader cannot catch up.
     fn move_end(&mut self, end: i64) -> Result<()> {
         if end > self.log.offsets.end && self.catch_up.is_falling_behind(self.next, end) {
             return Err(overtaken_error(&self.partition.name()));
@@ -217,6 +224,8 @@ impl PartitionReader {
         Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"))
     }
 
+    /// Sends one fetch request. It returns no batches if it has skipped deleted messages instead.
+    /// The connection is kept only if batches have arrived, so a retry looks up the leader again.
     async fn fetch_once(&mut self) -> Result<(Bytes, i64)> {
         const OUT_OF_RANGE: i16 = 1;
         let action = format!("reading {}", self.partition.name());

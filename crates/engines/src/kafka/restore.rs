@@ -77,6 +77,8 @@ pub(super) fn restore_warnings(metadata: &BackupMetadata) -> Vec<String> {
     warnings
 }
 
+/// Reads the manifest from the data directory. The names of partitions and segments become paths,
+/// so any that could lead out of that directory is refused.
 fn read_manifest(node: &Node) -> Result<Manifest> {
     let bytes = files::read(node.paths.data.join(MANIFEST))
         .map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
@@ -153,6 +155,8 @@ fn creatable_topic(name: &str, topic: &Topic, age_ms: i64) -> CreatableTopic {
     creatable.with_num_partitions(topic.partitions).with_replication_factor(1)
 }
 
+/// Starts the empty broker as `instance`, creates the backup's topics, and stops the broker. The
+/// topics' retention is raised by `age_ms`, the backup's age.
 async fn create_topics(
     node: &Node,
     instance: &InstanceId,
@@ -220,8 +224,10 @@ async fn describe_offset_mismatches(node: &Node, manifest: &Manifest) -> Result<
     Ok(descriptions.reduce(|joined, description| joined + "; " + &description))
 }
 
+/// Replaces the files of each partition with the backup's segments. The broker must be stopped.
 async fn install_segments(node: &Node, manifest: &Manifest) -> Result<()> {
     let log_dir = config::log_dir(node);
+    // The checkpoint file has its version, a count, and a line `TOPIC INDEX OFFSET` per partition.
     let mut checkpoint = format!("0\n{}\n", manifest.partitions.len());
     for (name, log) in &manifest.partitions {
         // `partition.metadata` stays, because it has the ID of the partition's topic.
@@ -291,6 +297,8 @@ impl Backups for Kafka {
         Ok(vec![checksum_check])
     }
 
+    /// Sets up the accounts, compares the partitions' offsets with the backup's, and restores the
+    /// groups, which needs a running broker.
     async fn check_restore(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let manifest = read_manifest(node)?;
         self.ensure(node).await?;

@@ -82,8 +82,10 @@ struct RaiseState {
 }
 
 impl RaiseState {
-    /// Whether a topic may follow the cluster's setting again. A setting that was raised, but not
-    /// up to `raised_ms`, must not make Kafka delete messages.
+    /// Whether a topic with the retention `raised_ms` may follow the cluster's setting, which is
+    /// `setting_ms`, again. It may if the setting keeps messages at least as long, if the user has
+    /// lowered the setting, or if the restored messages have expired anyway. A setting that was
+    /// raised, but not up to `raised_ms`, must not make Kafka delete messages.
     fn has_ended(self, raised_ms: i64, setting_ms: i64, now_ms: i64) -> bool {
         setting_ms >= raised_ms
             || setting_ms < self.setting_ms

@@ -47,12 +47,14 @@ pub(super) struct Tail {
 /// short transaction.
 pub(super) struct Brokers {
     connections: BTreeMap<i32, Connection>,
-    /// The partitions of user topics and of `__consumer_offsets`.
+    /// The partitions of user topics and of `__consumer_offsets`. A [`Cut`] and `stable_offsets`
+    /// identify a partition by its index in this list.
     partitions: Vec<Partition>,
     /// The coordinator of each transactional ID.
     coordinators: BTreeMap<String, i32>,
     /// The last stable offset of each partition before the groups were read.
     stable_offsets: Vec<i64>,
+    /// The bytes of [`MAX_TAIL_BYTES`] that are not used yet.
     memory_left: usize,
 }
 
@@ -105,6 +107,8 @@ impl Brokers {
                 let batches = self.read_to_cut(&cut, index, floor).await?;
                 tails.insert(partition.name(), Tail { floor, batches, has_producers });
             } else if has_producers {
+                // This is a partition of `__consumer_offsets`. The groups' offsets that were read
+                // earlier may lack the commits from its stable offset on.
                 let stable = self.stable_offsets[index];
                 let batches = self.read_to_cut(&cut, index, stable).await?;
                 offset_log::replay(&offset_log::decode(batches)?, floor, &mut manifest.groups)?;
@@ -113,7 +117,8 @@ impl Brokers {
         Ok(tails)
     }
 
-    /// Reads the batches of a partition from `next` to the end of the cut. Fails if there is a gap.
+    /// Reads the batches of a partition from `next` to the end of the cut, and turns the markers
+    /// that the cut does not keep into aborts. Fails if there is a gap.
     async fn read_to_cut(
         &mut self,
         cut: &Cut,
@@ -187,6 +192,8 @@ impl Brokers {
         try_join_all(pending).await
     }
 
+    /// Returns the end offsets of these partitions, in the same order: the high watermarks for
+    /// `READ_UNCOMMITTED`, and the last stable offsets for `READ_COMMITTED`.
     async fn latest_offsets(&mut self, partitions: &[usize], isolation: i8) -> Result<Vec<i64>> {
         const LATEST: i64 = -1;
         let mut requests = BTreeMap::<i32, ListOffsetsRequest>::new();

@@ -120,6 +120,7 @@ async fn removed_controllers(node: &Node) -> Result<Vec<BrokerId>> {
     Ok(registered.filter(|id| voters.iter().all(|voter| voter.replica_id != *id)).collect())
 }
 
+/// Returns a warning that names the [`removed_controllers`], or `None` if there are none.
 async fn describe_removed_controllers(node: &Node) -> Result<Option<String>> {
     let removed = removed_controllers(node).await?;
     let names: Vec<String> =

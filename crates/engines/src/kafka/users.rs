@@ -13,8 +13,8 @@ use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 const ALLOWED_CHARACTERS: &str = "letters from a to z, digits, dots, hyphens and underscores";
 const MAX_TOPIC_LENGTH: usize = 249;
 
-/// Kafka allows no other characters in topic names, and clients disagree on how to send others in a
-/// login.
+/// Whether the text has only [`ALLOWED_CHARACTERS`]. Kafka allows no others in topic names, and
+/// clients disagree on how to send others in a login.
 fn has_allowed_characters(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }

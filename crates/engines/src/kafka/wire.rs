@@ -37,6 +37,7 @@ pub(super) trait Request: Encodable + HeaderVersion + Sync {
     const VERSION: i16;
 }
 
+/// Implements [`Request`] for each line of the form `API_KEY VERSION: REQUEST -> RESPONSE`.
 macro_rules! requests {
     ($($key:ident $version:literal: $request:ident -> $response:ident,)*) => {$(
         impl Request for $request {
@@ -152,6 +153,8 @@ impl Connection {
             .map(|()| connection)
     }
 
+    /// Sends the request in its usual version, or in the broker's highest if that is lower. The
+    /// caller must check the error codes in the response.
     pub async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         let key = R::KEY as i16;
         let version = self
@@ -170,6 +173,7 @@ impl Connection {
     ) -> Result<R::Response> {
         let header =
             RequestHeader::default().with_request_api_key(key).with_request_api_version(version);
+        // The first four bytes are the message's length, which is filled in after the encoding.
         let mut message = BytesMut::zeroed(4);
         header
             .with_client_id(Some(str_bytes(ADMIN)))
@@ -220,11 +224,13 @@ pub(super) async fn is_listening(node: &Node, peer: &ClusterPeer) -> bool {
         return false;
     };
     let mut connection = Connection::new(stream, peer.name.clone());
-    !node.plan.remote_nodes.contains_key(&peer.node)
-        || !matches!(
-            timeout(TUNNEL_TIMEOUT, connection.send(&ApiVersionsRequest::default())).await,
-            Ok(Err(_))
-        )
+    if !node.plan.remote_nodes.contains_key(&peer.node) {
+        return true;
+    }
+    // A peer on another host is reached through a tunnel. It runs if it answers or stays silent.
+    let request = ApiVersionsRequest::default();
+    let answer = timeout(TUNNEL_TIMEOUT, connection.send(&request)).await;
+    !matches!(answer, Ok(Err(_)))
 }
 
 pub(super) fn str_bytes(text: &str) -> StrBytes {

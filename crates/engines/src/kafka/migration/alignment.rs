@@ -6,6 +6,7 @@
 use super::{messages::CommittedMessage, records::LogRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The result of comparing a message of the source with the next message of the copy.
 #[derive(Debug, PartialEq)]
 pub(super) enum Pairing {
     Equal,
@@ -17,16 +18,21 @@ pub(super) enum Pairing {
 pub(super) struct Alignment {
     /// The source's offsets that are not translated yet.
     untranslated: BTreeSet<i64>,
+    /// Maps offsets of the source to offsets of the copy.
     translated: BTreeMap<i64, i64>,
     /// The offset after the last copy that has matched.
     next_copy_offset: i64,
 }
 
 impl Alignment {
+    /// Starts at the beginning of a partition. `to_translate` are the offsets that groups have
+    /// committed there at the source.
     pub fn new(to_translate: BTreeSet<i64>) -> Alignment {
         Alignment { untranslated: to_translate, translated: BTreeMap::new(), next_copy_offset: 0 }
     }
 
+    /// Compares two messages; both sides must be passed in their order. If they are equal, every
+    /// untranslated offset up to the original's is translated to the copy's offset.
     pub fn pair(&mut self, original: &CommittedMessage, copy: &LogRecord) -> Pairing {
         let record = &original.record;
         // MirrorMaker gives the current time to a message that has none.
@@ -45,7 +51,9 @@ impl Alignment {
         Pairing::Equal
     }
 
-    /// Maps each old offset to its new one. Returns `None` if the copy has too many messages.
+    /// Maps each old offset to its new one. Offsets after the last message map to `copy_end`, the
+    /// copy's end offset. Returns `None` if more copies follow the last match than the source has
+    /// deleted offsets after its last message (`deleted_at_end`).
     pub fn finish(mut self, deleted_at_end: i64, copy_end: i64) -> Option<BTreeMap<i64, i64>> {
         self.translated.extend(self.untranslated.iter().map(|offset| (*offset, copy_end)));
         (copy_end - self.next_copy_offset <= deleted_at_end).then_some(self.translated)

@@ -23,6 +23,8 @@ use tokio::time::timeout;
 
 pub(super) const NO_DUMP: &str = "Kafka has no dumps that could be loaded";
 
+/// Runs the preflight checks. `login` is `None` for a migration from a file, which is refused. A
+/// source that cannot be read is a failed check, not an error.
 pub(super) async fn check(
     node: &Node,
     login: Option<&SourceDatabase>,
@@ -125,6 +127,8 @@ async fn source_size(source: &SourceBrokers, inventory: &TopicInventory) -> Opti
     inventory.offset_ranges.keys().map(|name| sizes.get(name).copied()).sum()
 }
 
+/// Checks the source's topics and transactions, and warns of what a migration does not do.
+/// `target_id` is Kafka's cluster ID of the target.
 fn check_contents(source: &TopicInventory, target_id: &str) -> Vec<MigrationCheck> {
     let mut checks =
         vec![MigrationCheck::ok("login", "all brokers of the source accept the login")];

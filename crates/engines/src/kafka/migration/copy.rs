@@ -47,6 +47,7 @@ fn mismatch_error(partition: &str, problem: &str) -> Error {
     Error::integrity(format!("the copy of {partition} {problem}; start the migration again"))
 }
 
+/// One run of the copy. `inventory` describes the source as it was at the start.
 struct TopicImport<'a> {
     source: SourceBrokers,
     target: TargetBrokers,
@@ -94,6 +95,7 @@ pub(super) async fn copy(
     Ok(notes)
 }
 
+/// Returns a note that names the partitions whose copy ends at another offset than the original.
 fn renumbering_note(
     source: &TopicInventory,
     verified: &BTreeMap<String, VerifiedPartition>,
@@ -128,6 +130,8 @@ impl TopicImport<'_> {
             temporary.insert(name.into(), Some(value.into()));
         }
         let mut final_settings = BTreeMap::new();
+        // For the notes: the overrides that are not copied, and the defaults of the source's
+        // brokers that become overrides.
         let mut dropped = BTreeSet::new();
         let mut inherited = BTreeSet::new();
         for (topic, settings) in &self.inventory.settings {
@@ -173,6 +177,7 @@ impl TopicImport<'_> {
                 Err(mirror::failure_error(node, &self.source, &exit).await)
             }
         };
+        // A write to the source also looks like a mismatch, and is the more useful error.
         if verified.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity) {
             self.require_source_unchanged().await?;
         }
@@ -308,6 +313,7 @@ impl TopicImport<'_> {
             .collect()
     }
 
+    /// Commits each group's offsets in the cluster, translated to the offsets of the copies.
     async fn commit_offsets(&self, verified: &BTreeMap<String, VerifiedPartition>) -> Result<()> {
         for (stored, (group, offsets)) in self.inventory.groups.iter().enumerate() {
             let groups_left = pluralize(self.inventory.groups.len() - stored, "group");

@@ -35,6 +35,8 @@ fn count_migrated(target: &TopicInventory) -> MigratedData {
     MigratedData { tables: target.topics.len() as u64, rows: Some(messages), notes: vec![] }
 }
 
+/// Describes the first difference in topics, settings or groups. A group only needs offsets in the
+/// same partitions, because the values were translated.
 fn first_difference(source: &TopicInventory, target: &TopicInventory) -> Option<String> {
     if source.topics != target.topics {
         return Some("topics or their numbers of partitions".into());
@@ -77,6 +79,7 @@ impl Migrator for Kafka {
         check::check(node, source).await
     }
 
+    /// Leaves the source writable, and only returns the mark.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         Ok(source_inventory(node, source).await?.fingerprint())
     }

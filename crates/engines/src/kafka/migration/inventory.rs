@@ -67,7 +67,8 @@ pub(super) fn require_leader<S: BrokerSet>(partition: &Partition) -> Result<i32>
     Err(Error::unavailable(ErrorCode::NoLeader, message))
 }
 
-/// MirrorMaker treats all other topics as internal, whatever its settings are.
+/// Whether MirrorMaker copies a topic of this name. It treats the others as internal, whatever its
+/// settings are.
 fn can_be_mirrored(topic: &str) -> bool {
     !(topic.starts_with("__")
         || topic.starts_with('.')
@@ -181,10 +182,12 @@ pub(super) struct TopicInventory {
     pub topics: BTreeMap<String, i32>,
     pub settings: BTreeMap<String, TopicSettings>,
     pub partitions: Vec<Partition>,
+    /// The offsets of each partition, by its name.
     pub offset_ranges: BTreeMap<String, Range<i64>>,
     pub groups: BTreeMap<String, Vec<CommittedOffset>>,
     /// The names of the partitions that have an open transaction.
     pub with_open_transactions: BTreeSet<String>,
+    /// The users' topics that MirrorMaker cannot copy because of their names.
     reserved_topics: BTreeSet<String>,
     share_groups: BTreeSet<String>,
 }

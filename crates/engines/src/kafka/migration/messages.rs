@@ -40,6 +40,7 @@ struct CommittedFilter {
     seen_end: i64,
     /// How many offsets were deleted by retention or compaction since the last message.
     deleted_offsets: i64,
+    /// The batches of the last response that are not decoded yet.
     fetched: Bytes,
     /// The first offsets and the producers of aborted transactions that have not begun yet.
     aborted: BTreeSet<(i64, i64)>,
@@ -49,6 +50,7 @@ struct CommittedFilter {
 }
 
 impl CommittedFilter {
+    /// Returns the next offset to read.
     fn position(&self) -> i64 {
         self.seen_end.max(self.span.start)
     }
@@ -62,12 +64,15 @@ impl CommittedFilter {
         if batch.offsets.end <= self.position() {
             return Err(io::Error::other("is not the one that was asked for"));
         }
+        // The aborted transactions that begin up to this batch hide their producers' batches, each
+        // until its marker.
         let later = self.aborted.split_off(&(batch.offsets.end, i64::MIN));
         let started = std::mem::replace(&mut self.aborted, later);
         self.aborting_producers.extend(started.into_iter().map(|(_, producer)| producer));
         if batch.ends_transaction() {
             self.aborting_producers.remove(&batch.producer);
         }
+        // Markers and aborted messages are skipped. Only a gap before them counts as deleted.
         if batch.ends_transaction() || self.aborting_producers.contains(&batch.producer) {
             self.deleted_offsets += (batch.offsets.start - self.seen_end).max(0);
             self.seen_end = batch.offsets.end;
@@ -131,6 +136,7 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
         Error::failed(ErrorCode::SourceUnreadable, message)
     }
 
+    /// Fetches the next batches. After a transient error, it looks up the leader and tries again.
     async fn fetch(&mut self) -> Result<()> {
         let mut wait = Wait::new(FETCH_TIMEOUT, Duration::from_millis(500));
         loop {
@@ -150,6 +156,8 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
         }
     }
 
+    /// Fetches batches into the filter. If retention has deleted the next offset, it moves the
+    /// start of the span instead. The connection is kept only if batches have arrived.
     async fn fetch_once(&mut self) -> Result<()> {
         const OUT_OF_RANGE: i16 = 1;
         const READ_COMMITTED: i8 = 1;

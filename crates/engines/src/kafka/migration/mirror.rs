@@ -64,7 +64,8 @@ const FATAL_LOGGERS: [&str; 5] = [
     "runtime.WorkerTask",
 ];
 
-/// Without heartbeats and offset syncs, nothing is written at the source.
+/// The settings that are the same in every migration. Heartbeats are off here, and offset syncs in
+/// [`FLOW_PROPERTIES`], so that nothing is written at the source.
 const FIXED_PROPERTIES: &str = "\
 clusters=mainstay-source,mainstay-target
 config.providers=env
@@ -259,6 +260,7 @@ fn last_causes(log: &str, password: &str) -> Option<String> {
     (!last.is_empty()).then(|| sanitize_server_message(&last))
 }
 
+/// Returns the last errors in one of MirrorMaker's logs, or `None` if it is missing or empty.
 async fn read_log(node: &Node, source: &SourceBrokers, name: &str) -> Option<String> {
     let log = unblocked::read(mirror_dir(node).join(name)).await.ok()?;
     last_causes(&String::from_utf8_lossy(&log), source.login.password.reveal())

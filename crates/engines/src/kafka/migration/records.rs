@@ -10,6 +10,8 @@ use std::{
 
 /// The position of a batch's attributes, which are the first field after its checksum.
 const ATTRIBUTES: usize = 21;
+/// The bits of the attributes: the compression, whether the broker has set the timestamps, and
+/// whether the batch is a transaction marker.
 const CODEC: u16 = 0x07;
 const APPEND_TIME: u16 = 0x08;
 const CONTROL: u16 = 0x20;
@@ -55,6 +57,8 @@ impl RecordBatch {
         self.attributes & CONTROL != 0
     }
 
+    /// Decompresses and decodes the messages. Each stores its time and its offset as a difference
+    /// from the batch's first.
     pub fn records(&self) -> io::Result<Vec<LogRecord>> {
         let mut records = vec![];
         if self.count <= 0 {

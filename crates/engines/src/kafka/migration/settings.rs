@@ -40,7 +40,8 @@ pub(super) struct TopicSettings {
     pub overridden: BTreeSet<String>,
 }
 
-/// Tiered storage and throttled replicas belong to the brokers of the source.
+/// Whether a setting can be copied. Those of tiered storage and of throttled replicas refer to the
+/// brokers of the source.
 fn is_portable(name: &str) -> bool {
     !(name.starts_with("remote.")
         || name.starts_with("local.retention.")
@@ -54,10 +55,11 @@ impl TopicSettings {
         let mut needed = self.values.clone();
         needed.retain(|name, value| {
             let Some(current) = target.values.get(name) else { return false };
-            // Kafka's default is only 12 bytes above the cluster's.
+            // Kafka's default is only 12 bytes above the cluster's, which is not worth an override.
             let is_near = name == "max.message.bytes" && value == "1048588" && current == "1048576";
-            let matters = INHERITED.contains(&name.as_str()) && *current != *value && !is_near;
-            is_portable(name) && (self.overridden.contains(name) || matters)
+            let differs = *current != *value && !is_near;
+            let must_keep_inherited = INHERITED.contains(&name.as_str()) && differs;
+            is_portable(name) && (self.overridden.contains(name) || must_keep_inherited)
         });
         needed
     }

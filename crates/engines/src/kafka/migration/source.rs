@@ -89,6 +89,8 @@ impl SourceBrokers {
         Ok(source)
     }
 
+    /// Resolves an advertised host under the egress policy, and returns the broker at the first
+    /// address that accepts the login. The host of the source's URL keeps its validated address.
     async fn find_broker(
         &self,
         policy: &EgressPolicy,
@@ -217,6 +219,8 @@ impl BrokerSet for SourceBrokers {
     }
 }
 
+/// Limits the connection to the versions of requests that the broker knows. Fails if the broker is
+/// too old.
 async fn agree_on_versions(connection: &mut Connection) -> Result<()> {
     const FETCH: i16 = ApiKey::Fetch as i16;
     let response = connection.send(&ApiVersionsRequest::default()).await?;
