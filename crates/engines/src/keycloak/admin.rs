@@ -47,6 +47,7 @@ pub(crate) async fn password_state(node: &Node) -> Result<PasswordState> {
         .query_opt_scalar(MARKER_QUERY, &[])
         .await
         .map_err(sql(ACTION))?;
+    // There is no row without the table, and a NULL for a table without a marker.
     Ok(match marker {
         None | Some(None) => PasswordState::NoSchema,
         Some(Some(stored)) if stored == password_marker(node) => PasswordState::Set,
@@ -55,8 +56,8 @@ pub(crate) async fn password_state(node: &Node) -> Result<PasswordState> {
 }
 
 /// Sets the administrator's password. It also removes second factors and required actions, because
-/// the owner has no other way to log in after losing a factor. A running server that has cached the
-/// user would not see the change.
+/// the owner has no other way to log in after losing a factor. The marker is updated in the same
+/// transaction. A running server that has cached the user would not see the change.
 pub(super) async fn set_password(node: &Node) -> Result<()> {
     let salt = rand::random::<[u8; 16]>();
     let mut hash = [0; 64];

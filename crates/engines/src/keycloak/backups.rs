@@ -125,6 +125,7 @@ impl Backups for Keycloak {
     }
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
+        // A version such as `26.7.3.pg17` names Keycloak's version and PostgreSQL's.
         let (server, postgres) = version.split_once(".pg").unwrap_or((version, ""));
         let last_step = format!(
             "# Set a password for the role keycloak, then start exactly Keycloak {server} with the database keycloak."

@@ -24,6 +24,7 @@ pub(super) const OWNER: &str = "keycloak";
 pub(super) const HOME: &str = "KEYCLOAK_HOME";
 pub(super) const JAVA: &str = "KEYCLOAK_JAVA";
 const POSTGRES_VERSION: &str = "POSTGRES_VERSION";
+/// Joins Keycloak's version and PostgreSQL's major version in an engine version: `26.7.3.pg17`.
 const VERSION_SEPARATOR: &str = ".pg";
 const SCHEMA_NOTE: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
 
@@ -46,7 +47,8 @@ pub(super) fn pair_with_postgres(
     installed
 }
 
-/// Returns the node as the PostgreSQL engine sees it.
+/// Returns the node as the PostgreSQL engine sees it: with the database's port, version and owner,
+/// and without Keycloak's settings.
 pub(super) fn postgres_node(node: &Node) -> Node {
     let mut inner = node.clone();
     let version = node.installed.env.get(POSTGRES_VERSION).cloned().unwrap_or_default();
@@ -89,6 +91,8 @@ impl AssertionQueries for Keycloak {
 
 #[async_trait]
 impl Upgrades for Keycloak {
+    /// Objects to a change of PostgreSQL's major version, because an upgrade only copies the data
+    /// directory. The note about the schema is always added.
     async fn obstacles(&self, node: &Node, target: &Node) -> Result<Vec<String>> {
         let [(_, old_postgres), (server, new_postgres)] = [node, target]
             .map(|node| node.installed.version.split_once(VERSION_SEPARATOR).unwrap_or_default());

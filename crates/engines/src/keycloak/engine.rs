@@ -34,6 +34,7 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
+/// Returns the names of the builds that Keycloak needs and the host lacks: Java and PostgreSQL.
 fn missing_builds(extra: &[PathBuf]) -> Vec<&'static str> {
     let database = (!mainstay_postgres::is_installed(extra)).then(|| POSTGRES.info().name);
     java::missing_builds(extra).into_iter().chain(database).collect()
@@ -80,6 +81,7 @@ impl Engine for Keycloak {
         }
     }
 
+    /// Returns each combination of an installed Keycloak, a Java and a PostgreSQL.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let homes = package_roots(extra).flat_map(|root| {
             host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
@@ -127,6 +129,7 @@ impl Engine for Keycloak {
             || observation.state != EngineState::Ready
             || observation.role != Some(NodeRole::Primary)
         {
+            // Keycloak's server does not run here, and PostgreSQL's settings are not the user's.
             return NodeObservation { pending_settings: vec![], ..observation };
         }
         let problem = server::explain_problem(node, post_start_problem).await;
@@ -186,6 +189,8 @@ impl SettingsManager for Keycloak {
         }))
     }
 
+    /// All settings belong to Keycloak's server. A node without a running one, such as a replica,
+    /// has nothing to change.
     async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         if server::is_running(node).await? {
             start_parameters::configure(&server::parameters(), node).await
@@ -206,6 +211,7 @@ impl ManagedServer for Keycloak {
         if files::is_file(&version) { Ok(node.clone()) } else { Err(data_lost(node, &version)) }
     }
 
+    /// Describes only PostgreSQL. `after_start` starts Keycloak's server beside a primary.
     fn service(&self, node: &Node) -> ServiceSpec {
         POSTGRES.service(&postgres_node(node))
     }

@@ -33,6 +33,7 @@ SELECT u.enabled,
 struct Comparison {
     /// Identifies the password and the hash without revealing them.
     inputs: [u8; 32],
+    /// `None` if the hash's algorithm is unknown or too costly.
     matches: Option<bool>,
 }
 
@@ -87,6 +88,8 @@ async fn refusal_reason(node: &Node) -> Result<Option<&'static str>> {
     })
 }
 
+/// Whether the cluster's password matches the credential with the columns `secret_data` (`secret`)
+/// and `credential_data` (`method`). Fails if such a hash cannot be checked.
 async fn has_password(node: &Node, secret: String, method: String) -> Result<bool> {
     let password = node.plan.accounts.user.password.reveal().to_string();
     let inputs = derive_secret(node, &format!("comparison {password} {secret} {method}"));

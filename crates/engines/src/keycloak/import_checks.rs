@@ -141,6 +141,7 @@ pub(super) async fn inspect_database(
     Ok(Inspection { schema: Some(schema.into()), checks })
 }
 
+/// Runs a query that returns one JSON text, at the source or else in the cluster's own database.
 async fn query_json<T: DeserializeOwned>(
     node: &Node,
     source: Option<&SourceDatabase>,
@@ -184,6 +185,8 @@ fn only_schema(schemas: &[String]) -> std::result::Result<&str, MigrationCheck> 
     }
 }
 
+/// Checks that the schema holds a complete Keycloak that is not newer than `cluster_version`, and
+/// warns of what the user may not expect after the import.
 fn check_schema(
     summary: &SchemaSummary,
     schema: &str,

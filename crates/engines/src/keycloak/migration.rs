@@ -88,11 +88,12 @@ impl Migrator for Keycloak {
     ) -> Result<Vec<String>> {
         keep_server_stopped(node).await?;
         let notes = POSTGRES.load_dump(&postgres_node(node), dump, progress).await?;
-        // A dump can have a comment of its own for the database.
+        // The import state is the database's comment, which a dump may have overwritten.
         keep_server_stopped(node).await?;
         Ok(notes)
     }
 
+    /// Counts a loaded dump, and also finishes its import, which starts Keycloak's server.
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         finish_import(node, POSTGRES.count_target(&postgres_node(node))).await
     }
@@ -111,6 +112,7 @@ impl Migrator for Keycloak {
         Ok(())
     }
 
+    /// Compares the copy, and also finishes its import, which starts Keycloak's server.
     async fn compare(
         &self,
         node: &Node,
@@ -143,12 +145,15 @@ impl AllowSourceWrites for Keycloak {
     }
 }
 
+/// Records that a migration replaces the database, so that nothing restarts the server, and stops
+/// the server.
 async fn keep_server_stopped(node: &Node) -> Result<()> {
     ImportState::Replacing.write(node, "").await?;
     server::stop(node).await
 }
 
 /// Verifies and adapts the copy, unless an interrupted call has done so, and starts the server.
+/// `verifying` counts or compares the copy, and is not run for one that is adapted already.
 async fn finish_import(
     node: &Node,
     verifying: impl Future<Output = Result<MigratedData>>,

@@ -76,6 +76,7 @@ fn home_dir(node: &Node) -> String {
 /// server comes first.
 pub(super) fn java_programs(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
     let mut dirs = java::bin_dirs(extra);
+    // `ROOT/opt/keycloak` and `ROOT/usr/bin` were unpacked together if they have the same `ROOT`.
     dirs.sort_by_key(|dir| dir.ancestors().nth(2) != home.ancestors().nth(2));
     dirs.into_iter().map(|dir| dir.join("java")).collect()
 }
@@ -166,6 +167,7 @@ pub(super) async fn ensure_serving(node: &Node) -> Result<()> {
         node.runtime.ensure_running(&server_instance(node), &service.spec).await?;
     }
     wait_until_ready(node, service.ready_within).await?;
+    // Without a schema, the password can be set only after the server has created its tables.
     if password == PasswordState::NoSchema { admin::set_password(node).await } else { Ok(()) }
 }
 
@@ -196,7 +198,8 @@ async fn wait_until_ready(node: &Node, idle_timeout: Duration) -> Result<()> {
                 node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
             // An idle server also uses some CPU, so only each full 30 seconds count as progress.
             let work = cpu_seconds as u64 / 30;
-            if std::mem::replace(&mut last_work, work) != work {
+            if work != last_work {
+                last_work = work;
                 wait.reset();
             }
         }
@@ -204,6 +207,8 @@ async fn wait_until_ready(node: &Node, idle_timeout: Duration) -> Result<()> {
     Ok(())
 }
 
+/// Describes the server's process and its `keycloak.conf`. It is the node's companion: a second
+/// process beside PostgreSQL, with its own user and directory.
 fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let parameters = parameters();
@@ -228,6 +233,7 @@ fn service(node: &Node) -> ServiceSpec {
     let wanted = start_parameters::planned_values(&parameters, node).map(|(parameter, value)| {
         (&*parameter.name, start_parameters::in_base_units(parameter, value))
     });
+    // An empty value or `none` leaves an option unset. The heap size is an argument of Java.
     let (heap, others): (Vec<_>, Vec<_>) = wanted
         .filter(|(_, value)| !["", "none"].contains(&&**value))
         .partition(|(name, _)| *name == HEAP_SETTING);

@@ -25,6 +25,8 @@ impl AccountManager for OpenSearch {
         Credentials { user: USER.into(), password, database: None }
     }
 
+    /// Writes the cluster's user only if a request with its login fails, and then sets up the
+    /// additional users.
     async fn ensure(&self, node: &Node) -> Result<()> {
         if !cluster_user_api(node)?.fetch(Method::GET, "/", None).await?.status.is_success() {
             let hash = hash_password(node.plan.accounts.user.password.reveal());
@@ -33,6 +35,7 @@ impl AccountManager for OpenSearch {
         users::reconcile_users(node, None).await
     }
 
+    /// Takes the roles from all users. They keep their passwords, for [`admit_clients`].
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         put_cluster_user(node, json!({ "backend_roles": [] })).await?;
         users::set_users_admitted(node, users::REFUSED).await

@@ -51,6 +51,7 @@ pub(crate) fn api(node: &Node, certificate_name: &str, authorization: String) ->
             authorization,
         ));
     }
+    // An isolated server chooses its own port, and writes its address and process ID to files.
     let sockets = host_files::canonicalize(&node.paths.sockets).unwrap_or_default();
     let first_line = |file: &str| {
         Some(files::read_to_string(sockets.join(file)).ok()?.lines().next()?.to_string())

@@ -63,6 +63,7 @@ struct Repository {
 }
 
 impl Repository {
+    /// Creates the directory under a random name, and links to it from each node on this host.
     async fn new(node: &Node) -> Result<Repository> {
         let name = format!("{REPOSITORY_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
         let parent = repositories_dir(node);
@@ -98,6 +99,7 @@ impl Repository {
             .await
             .map_err(Error::internal)??;
         let items = files.into_iter().map(|(path, item)| (prefix.join(path), item));
+        // The directory itself is an item too, unless `prefix` is empty, and so has no parent.
         let items = items.chain(prefix.parent().map(|_| (prefix.into(), ChecksummedItem::Dir)));
         Ok(Box::new(ChecksummedSource::new(items.collect(), move || {
             // The closure owns the repository, so that it exists until the source is dropped.
@@ -273,6 +275,9 @@ pub(super) async fn refresh(api: &Api) -> Result<()> {
         .map(drop)
 }
 
+/// Takes a snapshot, and returns its files with the document count of each index. The indices are
+/// counted three times: before a refresh, after it, and after the snapshot. The second count is
+/// recorded, and is exact only if the other two show that nothing was written in between.
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let api = admin_api(node)?;
     let as_of = Some(jiff::Timestamp::now().into());
@@ -327,15 +332,9 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     repository.into_source(Path::new(SNAPSHOT_DIR), metadata).await
 }
 
-/// Registers the repository, takes the snapshot, and returns the server's report of it.
-async fn take_snapshot(
-    node: &Node,
-    api: &Api,
-    repository: &Repository,
-    progress: &Progress,
-) -> Result<Value> {
-    const ACTION: &str = "making a snapshot";
-    let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
+/// Builds the request for a snapshot of the indices and data streams in `resolved`, except those of
+/// plugins. Its metadata names the closed indices, which a restore closes again.
+fn snapshot_request(resolved: &Value) -> Value {
     let is_wanted = |entry: &&Value| {
         entry["data_stream"].is_null()
             && !PLUGIN_INDEX_PREFIXES.iter().any(|prefix| text(&entry["name"]).starts_with(prefix))
@@ -355,6 +354,19 @@ async fn take_snapshot(
     } else {
         wanted.iter().map(|entry| text(&entry["name"])).collect()
     };
+    json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } })
+}
+
+/// Registers the repository, takes the snapshot, and returns the server's report of it. It gives up
+/// when neither the repository's directory nor the snapshot's status shows progress.
+async fn take_snapshot(
+    node: &Node,
+    api: &Api,
+    repository: &Repository,
+    progress: &Progress,
+) -> Result<Value> {
+    const ACTION: &str = "making a snapshot";
+    let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
     let name = &repository.name;
     // Verification checks that all nodes see the same files, which nodes on other hosts do not.
     let register_path = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
@@ -365,8 +377,7 @@ async fn take_snapshot(
         Some(&json!({ "type": "fs", "settings": { "location": name } })),
     )
     .await?;
-    let request =
-        json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
+    let request = snapshot_request(&resolved);
     let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
     let path = format!("/_snapshot/{name}/{SNAPSHOT_NAME}?wait_for_completion=true");
     let mut pending = pin!(slow_api.call(ACTION, Method::PUT, &path, Some(&request)));
@@ -382,9 +393,10 @@ async fn take_snapshot(
                     "/_snapshot/{name}/{SNAPSHOT_NAME}/_status?filter_path=snapshots.stats.processed"
                 );
                 let current_status = get(&admin_api(node)?, ACTION, &status_path).await?;
-                if std::mem::replace(&mut last_status, current_status) == last_status {
+                if current_status == last_status {
                     return Err(e);
                 }
+                last_status = current_status;
             }
             Err(e) => return Err(e),
         }

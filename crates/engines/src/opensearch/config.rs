@@ -115,7 +115,9 @@ pub(super) fn resource_needs(settings: &BTreeMap<String, String>) -> Vec<Resourc
 }
 
 pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
-    let value = format_size((share.memory_bytes >> 21).clamp(512, 31 << 10) << 20);
+    const MB: u64 = 1 << 20;
+    let heap_mb = (share.memory_bytes / 2 / MB).clamp(512, 31 * 1024);
+    let value = format_size(heap_mb * MB);
     vec![RecommendedSetting {
         name: HEAP.into(),
         value,
@@ -151,6 +153,7 @@ pub(super) async fn make_directories(node: &Node) -> Result<()> {
     Ok(())
 }
 
+/// Returns the settings that name the certificate files for `layer`: `http` or `transport`.
 fn tls_settings(layer: &str) -> Value {
     let files = [("pemcert", "node.pem"), ("pemkey", "node.key"), ("pemtrustedcas", "ca.pem")];
     files
@@ -186,6 +189,8 @@ fn network_settings(node: &Node) -> [Value; 2] {
     }
 }
 
+/// Describes the node's process and its files. `opensearch.yml` is merged from Mainstay's fixed
+/// settings, the planned parameters and the network settings.
 pub(super) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let parameters = parameters();
@@ -193,6 +198,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     let mut tunable: BTreeMap<&str, String> = start_parameters::planned_values(&parameters, node)
         .map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value)))
         .collect();
+    // These two are not settings of OpenSearch. They become Java's heap and the disk watermarks.
     let heap = tunable.remove(HEAP).unwrap_or_default();
     let disk_free = tunable.remove(DISK_FREE).unwrap_or_default();
     let watermark =
@@ -246,6 +252,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     ServiceSpec { files, spec, ready_within: Duration::from_secs(180) }
 }
 
+/// Formats a parameter's value for OpenSearch, which wants the unit `b` after a number of bytes.
 fn with_unit(parameter: &Parameter, value: &str) -> String {
     start_parameters::in_base_units(parameter, value)
         + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
@@ -300,6 +307,7 @@ pub(super) const PBKDF2_ROUNDS: u32 = 10_000;
 fn initial_security_files(node: &Node) -> impl Iterator<Item = (String, String)> {
     let domain = |order: u32, authenticator: Value, backend: &str| json!({ "http_enabled": true, "order": order, "http_authenticator": authenticator, "authentication_backend": { "type": backend } });
     let key = json!({ "signing_key": STANDARD.encode(token_key(node)), "roles_key": "roles" });
+    // Mainstay logs in with a signed token, and clients with a password.
     let logins = json!({
         "tokens": domain(0, json!({ "type": "jwt", "challenge": false, "config": key }), "noop"),
         "passwords": domain(1, json!({ "type": "basic", "challenge": true }), "internal"),

@@ -95,6 +95,9 @@ impl MultiPrimary for OpenSearch {
         MemberPhase::Joins.write(node).await
     }
 
+    /// Waits until other nodes have copies of the replicated indices. A resync discards the node's
+    /// data, so it is also refused if an index without replicas has a shard here. A removal and a
+    /// move are not checked here: they move all shards off the node.
     async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
         let name = &node.plan.name;
         if matches!(purpose, StopReason::Removal | StopReason::Move)
@@ -102,23 +105,17 @@ impl MultiPrimary for OpenSearch {
         {
             return Ok(());
         }
-        let Some(indices) = wait_and_list_uncopied(node, name, REPLICATED_ONLY).await? else {
-            let shards = Shards::read(&admin_api(node)?).await?;
-            let unreplicated = Some(shards.indices_only_on(name, ALL_INDICES))
-                .filter(|unreplicated| purpose == StopReason::Resync && !unreplicated.is_empty());
-            return unreplicated.map_or(Ok(()), |unreplicated| {
-                Err(only_copy_error(
-                    name,
-                    &format_names(&unreplicated),
-                    "give them a replica, or remove the node instead",
-                ))
-            });
-        };
-        Err(only_copy_error(
-            name,
-            &indices,
-            "start the other nodes, and see that their disks have room",
-        ))
+        if let Some(indices) = wait_and_list_uncopied(node, name, REPLICATED_ONLY).await? {
+            let advice = "start the other nodes, and see that their disks have room";
+            return Err(only_copy_error(name, &indices, advice));
+        }
+        let shards = Shards::read(&admin_api(node)?).await?;
+        let unreplicated = shards.indices_only_on(name, ALL_INDICES);
+        if purpose == StopReason::Resync && !unreplicated.is_empty() {
+            let advice = "give them a replica, or remove the node instead";
+            return Err(only_copy_error(name, &format_names(&unreplicated), advice));
+        }
+        Ok(())
     }
 
     /// The cluster does not report which node had a shard, so every unassigned primary shard
@@ -229,6 +226,7 @@ async fn wait_and_list_uncopied(
         }
         let path = "/_cat/recovery?active_only=true&format=json&bytes=b&h=index,shard,stage,bytes_recovered,translog_ops_recovered";
         let recoveries = get(&api, "waiting for copies of shards", path).await?;
+        // Any change in the running recoveries counts as progress.
         if elements(&recoveries).next().is_some()
             && last_recoveries.replace(recoveries.clone()) != Some(recoveries)
         {

@@ -53,6 +53,7 @@ impl Backups for OpenSearch {
         Ok(vec![checksum_check])
     }
 
+    /// Restores the snapshot, which needs a running server, and compares the document counts.
     async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         let snapshot = restore_snapshot(node).await?;

@@ -4,7 +4,8 @@ use crate::http::elements;
 use mainstay_model::db_user::{DbAccess, DbUser};
 use serde_json::{Value, json};
 
-/// The plugin also checks each part of these requests against the permissions on its index.
+/// The cluster permissions for reading, and below for writing. They open no index by themselves:
+/// the plugin also checks each part of a request against the permissions on its index.
 const CLUSTER_READ: [&str; 3] =
     ["cluster:monitor/main", "cluster:monitor/health", "indices:data/read/*"];
 const CLUSTER_WRITE: [&str; 2] = ["indices:data/write/bulk", "indices:data/write/reindex"];
@@ -24,15 +25,17 @@ const INDEX_READ: [&str; 10] = [
 const INDEX_WRITE: [&str; 3] =
     ["indices:data/write/*", "indices:admin/mapping/*put", "indices:admin/refresh*"];
 
-/// All actions but those that change aliases, or delete, block or clone indices.
+/// A regular expression for all actions but those that change aliases, or delete, block or clone
+/// indices.
 const SAFE_ACTIONS: &str = "/indices:(?!admin/(aliases$|delete|block|resize)).*/";
 
-/// Returns the role of the cluster's user.
+/// Returns the role of the cluster's user. It has [`SAFE_ACTIONS`] on all indices, and the other
+/// actions on all except the security index.
 ///
-/// The server is configured to leave the security index out of a change to `_all`. For that it
-/// replaces the indices in every part of the request, so one `*` among several alias actions would
-/// apply each action to all indices. Such a request is refused, because the role allows those
-/// actions on all indices except the security index.
+/// This split makes the server refuse an unsafe action on `*`, which would be dangerous. The server
+/// is configured to leave the security index out of a change to `_all`. For that it replaces the
+/// indices in every part of the request, so one `*` among several alias actions would apply each
+/// action to all indices.
 pub(super) fn cluster_user_role() -> Value {
     json!({
         "cluster_permissions": [

@@ -72,6 +72,7 @@ impl UserManager for OpenSearch {
         reconcile_users(node, Some(name)).await
     }
 
+    /// Does nothing, because all nodes read their users from the cluster's security index.
     async fn enforce(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
@@ -169,6 +170,7 @@ pub(super) fn hash_password(password: &str) -> String {
         password.as_bytes(),
         &mut hash,
     );
+    // The second field has the rounds in its upper 32 bits, and the hash's bit length in the lower.
     format!(
         "$3${}${}${}",
         u64::from(PBKDF2_ROUNDS) << 32 | 256,

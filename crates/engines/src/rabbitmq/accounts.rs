@@ -31,7 +31,8 @@ impl AccountManager for RabbitMq {
         Credentials { user: USER.into(), password, database: None }
     }
 
-    /// The cluster's user gets its virtual host and permissions only when it is created.
+    /// Enables the metadata store Khepri, sets up all users, and admits clients again if they were
+    /// refused. The cluster's user gets its virtual host and permissions only when it is created.
     /// Afterwards, that user may change them.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let api = management_api(node);

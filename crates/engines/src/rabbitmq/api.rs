@@ -193,6 +193,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         _ => "less disk space is free than disk_free_limit.absolute; free some, consume messages, or lower that setting".into(),
     }
     };
+    // An alarm makes the health check fail, but the node runs: it only blocks publishers.
     let blocked = elements(&response.body["alarms"]).next().map(describe_alarm);
     match response.status {
         status if status.is_success() || blocked.is_some() => NodeObservation {
@@ -218,6 +219,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
+/// Whether the process started so recently that it may not have imported Mainstay's user yet.
 async fn has_just_started(node: &Node, now: Time) -> bool {
     let started = node
         .runtime

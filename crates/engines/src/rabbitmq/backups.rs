@@ -89,7 +89,8 @@ impl ColdBackups for RabbitMq {
 }
 
 /// Reads the files in `copy` or, without a copy, in the node's data directory. In that case the
-/// backup fails if the node is started meanwhile.
+/// backup fails if the node is started meanwhile. `origin` is given if the node is one part of a
+/// backup of all nodes, and is stored beside its files.
 async fn capture_files(
     node: &Node,
     copy: Option<&Path>,
@@ -100,6 +101,7 @@ async fn capture_files(
     let mut items = tokio::task::spawn_blocking(move || checksummed_source::list_tree(&data))
         .await
         .map_err(Error::internal)??;
+    // A restore writes its own membership file.
     items.remove(Path::new(member::FILE));
     if let Some(origin) = origin {
         let bytes = serde_json::to_vec(&origin).map_err(Error::internal)?;
@@ -175,6 +177,7 @@ impl Backups for RabbitMq {
             );
             return Err(Error::failed(ErrorCode::WrongVersion, message));
         }
+        // A backup of several nodes has a folder for each, and those are merged into one node.
         let folders = merge::node_folders(&node.paths.data)?;
         let checks = match folders.is_empty() {
             true => vec![checksummed_source::verify(&node.paths.data).await?],
@@ -185,6 +188,8 @@ impl Backups for RabbitMq {
         Ok(checks)
     }
 
+    /// Imports the definitions if the backup has only those, sets up the accounts, and checks that
+    /// all queues start.
     async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let mut checks = vec![];
         if !has_messages(metadata) {

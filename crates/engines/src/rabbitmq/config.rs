@@ -1,4 +1,7 @@
 //! The parameters of a RabbitMQ node, and the command line and configuration files of its process.
+//!
+//! RabbitMQ's files work only under the node name that wrote them. So a cluster's first node has
+//! the same name in every cluster, and the other nodes are named after their addresses.
 
 use super::{
     member::{FIRST_HOST, FIRST_NODE_NAME, node_name_at},
@@ -132,7 +135,8 @@ pub(super) fn management_socket(node: &Node) -> PathBuf {
     node.paths.sockets.join("api.sock")
 }
 
-/// Returns the environment of the server and its tools.
+/// Returns the environment of the server and its tools. The `absent` paths do not exist, and keep
+/// RabbitMQ from reading the system's configuration.
 pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
     let run_path = |name: &str| arg(&node.paths.run.join(name));
     let data_path = |name: &str| arg(&node.paths.data.join(name));
@@ -206,6 +210,8 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     }
 }
 
+/// Returns the files of the run directory. `advanced.config` has, as Erlang terms, the settings
+/// that are not in `rabbitmq.conf`.
 fn config_files(node: &Node, first_address: IpAddr) -> Vec<FileSpec> {
     let feature_flags = feature_flags_entry(node);
     let advanced = match node.exposure {
@@ -242,8 +248,9 @@ fn config_files(node: &Node, first_address: IpAddr) -> Vec<FileSpec> {
         .collect()
 }
 
-/// A node without data enables all stable feature flags at its first start. Until an upgrade is
-/// finalized, this entry of `advanced.config` makes it leave out those of the newer versions.
+/// Returns the entry of `advanced.config` that makes a new node leave out the feature flags of the
+/// newer versions until an upgrade is finalized. It is empty at other times, when a node without
+/// data enables all stable flags. `{rel, [], FLAGS}` means the default flags without `FLAGS`.
 fn feature_flags_entry(node: &Node) -> String {
     let Some(old) = node.plan.upgraded_from.as_deref().map(minor_series) else {
         return String::new();
@@ -309,6 +316,7 @@ fn rabbitmq_conf(node: &Node) -> String {
     let settings = start_parameters::planned_values(&parameters, node).map(|(parameter, value)| {
         (&parameter.name, start_parameters::in_base_units(parameter, value))
     });
+    // The queue type has its lines already, and a memory limit of 0 leaves RabbitMQ's default.
     let settings =
         settings.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
     lines.extend(settings.map(|(name, value)| format!("{name} = {value}")));

@@ -13,9 +13,11 @@ use serde_json::{Value, json};
 /// hosts.
 const QUEUE_TYPE_PARAMETER: &str = "mainstay-queue-type";
 
+/// The priority is so low that a user's own operator policy wins over Mainstay's.
 const POLICY_PRIORITY: i64 = -1_000_000;
 const ACTION: &str = "setting the defaults of its queues";
 
+/// Returns the value of [`QUEUE_TYPE_PARAMETER`], which is `{"applied": TYPE}`, or null.
 async fn read_recorded_type(api: &Api) -> Result<Value> {
     let parameters = get(api, ACTION, "global-parameters").await?;
     Ok(elements(&parameters)
@@ -23,7 +25,9 @@ async fn read_recorded_type(api: &Api) -> Result<Value> {
         .map_or(Value::Null, |parameter| parameter["value"].clone()))
 }
 
-/// Applies the defaults to the existing virtual hosts. `rabbitmq.conf` affects only new ones.
+/// Applies the defaults to the existing virtual hosts. `rabbitmq.conf` affects only new ones. Each
+/// gets the operator policy that lifts the delivery limit, and those that still have the last
+/// applied queue type get the planned one.
 pub(super) async fn apply(node: &Node) -> Result<()> {
     let api = management_api(node);
     let wanted = queue_type(node);

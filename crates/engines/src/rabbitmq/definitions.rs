@@ -42,12 +42,14 @@ pub(super) async fn export(node: &Node) -> Result<Value> {
             format!("{} exported incomplete definitions", node.plan.name),
         ));
     }
-    let own_names = [OWN_USER, FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
+    let own_user: &[&str] = &[OWN_USER];
+    let cluster_parameters: &[&str] = &[FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
+    // An entry of `kind` is dropped if its `field` has one of the `names`.
     for (kind, field, names) in [
-        ("users", "name", &own_names[..1]),
-        ("permissions", "user", &own_names[..1]),
-        ("topic_permissions", "user", &own_names[..1]),
-        ("global_parameters", "name", &own_names[1..]),
+        ("users", "name", own_user),
+        ("permissions", "user", own_user),
+        ("topic_permissions", "user", own_user),
+        ("global_parameters", "name", cluster_parameters),
         // Only a migration has shovels. They hold a login, and cannot be imported without a plugin.
         ("parameters", "component", &["shovel"][..]),
     ] {
@@ -73,6 +75,8 @@ pub(super) async fn import(node: &Node, wanted: &Value) -> Result<Check> {
     Ok(compare(wanted, &export(node).await?))
 }
 
+/// Checks that each wanted definition was imported. Only the names that identify a definition are
+/// compared, and not its arguments.
 fn compare(wanted: &Value, imported: &Value) -> Check {
     let identity = |entry: &Value| {
         let fields = ["name", "user", "exchange", "source", "destination", "routing_key", "vhost"];

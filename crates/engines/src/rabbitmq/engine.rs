@@ -123,6 +123,8 @@ impl ManagedServer for RabbitMq {
         self.prepare_start(node).await.map(drop)
     }
 
+    /// Passes the address of the cluster's first node on as a setting, unless this is that node.
+    /// Fails if `member.json` is missing, which means that the data is lost.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         if let Some(first) = Member::read(&node).await?.first {

@@ -85,6 +85,7 @@ async fn check_allowlist(node: &Node) -> Result<Option<MigrationCheck>> {
     }))
 }
 
+/// Checks the source's version and indices, and returns those checks with its size.
 async fn check_source(
     node: &Node,
     source: &SourceDatabase,

@@ -38,7 +38,7 @@ pub(super) async fn compare(
     compared
 }
 
-/// Reads the source's inventory, and fails if it has changed since `fingerprints`.
+/// Reads the source's inventory, and fails if it differs from `fingerprints_before`.
 async fn read_unchanged_inventory(
     source: &Api,
     options: &Options,
@@ -74,6 +74,8 @@ fn pair_indices<'a>(
     Ok(pairs)
 }
 
+/// Fails if a definition is missing or a document differs. Definitions, mappings and aliases that
+/// differ are only named in a note.
 async fn compare_all(
     node: &Node,
     source: &Api,

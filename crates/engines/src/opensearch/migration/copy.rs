@@ -77,6 +77,7 @@ impl Transfer<'_> {
         Ok(difference_notes(&inventory, peers))
     }
 
+    /// Creates something in the cluster. `title` is its kind and name in error messages.
     async fn put(&self, title: &str, path: &str, body: Option<&Value>) -> Result<()> {
         let action = format!("creating the {title}");
         let created = admin_api(self.node)?.call(&action, Method::PUT, path, body).await;
@@ -114,6 +115,8 @@ impl Transfer<'_> {
             let created =
                 get(&api, &action, &format!("{path}/_settings?flat_settings=true")).await?;
             let template_settings = &created[newest]["settings"];
+            // The documents have passed through the pipelines at the source already, so the
+            // template's pipelines are off during the copy.
             let no_pipelines = Value::from_iter(PIPELINES.map(|setting| (setting, "_none")));
             let template_pipelines =
                 PIPELINES.map(|setting| (setting, template_settings[setting].clone()));

@@ -51,6 +51,7 @@ impl Kind {
         }
     }
 
+    /// Parses the response that lists this kind, and sorts the definitions by their names.
     fn parse(self, list: &Value) -> Vec<Definition> {
         let definition =
             |name: &str, body: Value| Definition { kind: self, name: name.into(), body };

@@ -36,6 +36,8 @@ impl Migrator for OpenSearch {
         check(node, source).await
     }
 
+    /// Leaves the source writable, and returns its fingerprints as JSON. `compare` gets them as
+    /// `mark`, and fails if the source has changed since.
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {
         let inventory = Inventory::read(&source_api(source)?, &Options::read(source)?).await?;
         serde_json::to_string(&inventory.fingerprints()).map_err(Error::internal)
@@ -57,6 +59,7 @@ impl Migrator for OpenSearch {
         Err(no_dumps())
     }
 
+    /// Always fails, because it is called only after `load_dump`.
     async fn count_target(&self, _node: &Node) -> Result<MigratedData> {
         Err(no_dumps())
     }

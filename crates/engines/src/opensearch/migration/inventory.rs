@@ -38,6 +38,7 @@ pub(super) struct Inventory {
     /// The backing indices of each data stream, oldest first.
     pub streams: BTreeMap<String, Vec<Index>>,
     pub definitions: Vec<Definition>,
+    /// The names that are not copied, because a plugin owns them or the user skips them.
     pub left_out: BTreeSet<String>,
 }
 
@@ -57,6 +58,8 @@ pub(super) fn incomplete_response(api: &Api, subject: &str) -> Error {
 }
 
 impl Inventory {
+    /// Reads the definitions, indices and data streams. Those that `options` leave out are only
+    /// named in `left_out`.
     pub async fn read(api: &Api, options: &Options) -> Result<Inventory> {
         let mut inventory = Inventory::default();
         for definition in Definition::list(api).await? {
@@ -143,6 +146,7 @@ impl Inventory {
 }
 
 impl Index {
+    /// Adds the statistics of one primary shard to the index's sums.
     fn add_primary(&mut self, primary: &Value) {
         // A shard without a sequence number cannot show writes, so it counts as missing.
         let Some(writes) = primary["seq_no"]["max_seq_no"].as_i64() else { return };

@@ -69,6 +69,7 @@ impl Relay {
         }
     }
 
+    /// Accepts one connection, and answers its request. A client's invalid request is not an error.
     async fn serve_one(&self, source: &Api, index: &Index) -> Result<()> {
         let (mut stream, _) = self.listener.accept().await?;
         let Ok(Some(request)) = timeout(READ_TIMEOUT, read_request(&mut stream)).await else {
@@ -116,6 +117,7 @@ fn route(method: &str, target: &str, index: &Index) -> Option<(Method, String)> 
     }
 }
 
+/// Reads one HTTP request. Returns `None` if it is malformed or cannot be read.
 async fn read_request(stream: &mut TcpStream) -> Option<Request> {
     let mut reader = BufReader::new(stream.take(MAX_REQUEST_BYTES));
     let mut request_line = String::new();
@@ -143,7 +145,8 @@ async fn read_request(stream: &mut TcpStream) -> Option<Request> {
     })
 }
 
-/// A reply that does not arrive makes the reindex or the comparison fail, so errors are ignored.
+/// Sends a response, and closes the connection. Errors are ignored, because a reply that does not
+/// arrive makes the reindex or the comparison fail.
 async fn reply(mut stream: TcpStream, status: u16, body: &[u8]) {
     let challenge = if status == 401 { "WWW-Authenticate: Basic realm=\"relay\"\r\n" } else { "" };
     let head = format!(

@@ -65,7 +65,9 @@ impl Settings {
             settings.differences.insert(format!("{WRITE_BLOCK} replaces index.blocks.read_only"));
         }
         // A single node keeps the source's number, so that nodes that are added later get replicas.
-        if let Some(replicas) = index.numeric_setting(REPLICAS).filter(|_| peers > 0)
+        // In a larger cluster, an index gets at least one replica, and at most one for each peer.
+        if peers > 0
+            && let Some(replicas) = index.numeric_setting(REPLICAS)
             && !(1..=peers).contains(&replicas)
         {
             let clamped = replicas.clamp(1, peers);
