@@ -130,20 +130,19 @@ fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     pairs.join(":")
 }
 
+/// Returns the host of a URL, without the brackets of an IPv6 address.
+fn url_host(url: &str) -> Option<String> {
+    let authority = url.split_once("://")?.1.split('/').next()?;
+    let host = match authority.strip_prefix('[') {
+        Some(bracketed) => bracketed.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    host.map(String::from)
+}
+
 /// Returns the names and addresses under which clients may reach this server.
 fn server_names(config: &Config, host_name: &str) -> Vec<String> {
-    let public = config
-        .public_url
-        .as_deref()
-        .and_then(|url| url.split_once("://"))
-        .map(|(_, rest)| rest.split('/').next().unwrap_or(rest));
-    let public = public.map(|authority| {
-        authority
-            .rsplit_once(':')
-            .map_or(authority, |(host, _)| host)
-            .trim_matches(['[', ']'])
-            .to_string()
-    });
+    let public = config.public_url.as_deref().and_then(url_host);
     let listen = config.listen.ip();
     let address = if listen.is_unspecified() { outward_address() } else { Some(listen) };
     let is_name = |host: &&str| {
@@ -171,4 +170,21 @@ pub(super) fn outward_address() -> Option<IpAddr> {
     // This address is reserved for documentation, so only the default route leads to it.
     socket.connect(SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9))).ok()?;
     socket.local_addr().ok().map(|address| address.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_has_its_host_with_and_without_a_port() {
+        for (url, host) in [
+            ("https://[2001:db8::1]", "2001:db8::1"),
+            ("https://[2001:db8::1]:8420/", "2001:db8::1"),
+            ("https://db.example:8420/path", "db.example"),
+            ("https://db.example", "db.example"),
+        ] {
+            assert_eq!(url_host(url).as_deref(), Some(host));
+        }
+    }
 }
