@@ -4,6 +4,9 @@
 //! The contract is small because objects are written once, under the hash of their content, and
 //! never changed. A write is durable and never replaces an object, and a backend needs neither
 //! append nor rename.
+//!
+//! Objects have restic's kinds ([`FileType`]): the config, key files, snapshot files, index files,
+//! and packs, which hold the data.
 
 pub mod check;
 mod last_progress;
@@ -97,7 +100,8 @@ pub trait Objects: SideFiles {
     fn object_lock_time(&self) -> Result<Option<Timestamp>> {
         Ok(None)
     }
-    /// Prevents the deletion of the object before `until`. A longer lock stays.
+    /// Prevents the deletion of the object before `until`. A longer lock stays. Call
+    /// [`Objects::object_lock_time`] first. A backend without object lock does nothing.
     fn lock(&self, kind: FileType, id: &Id, until: Timestamp) -> Result<()> {
         let _ = (kind, id, until);
         Ok(())

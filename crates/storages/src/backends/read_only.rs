@@ -1,8 +1,9 @@
-//! Read-only access to repositories to which another Mainstay is still writing.
+//! Read-only access to repositories to which another Mainstay may still be writing, as during a
+//! rehearsal of disaster recovery.
 //!
 //! The other Mainstay replaces the newest part of a WAL archive every few seconds. So a
-//! repository's snapshot files are cached in memory when they are first listed. Their data stays
-//! for at least 23 hours after they are deleted.
+//! repository's snapshot files are cached in memory when they are first listed. A cached snapshot
+//! stays readable after its file is deleted, because a prune keeps unused data for 23 hours.
 
 use super::{ManualAccess, Object, Objects, SideFiles};
 use bytes::Bytes;

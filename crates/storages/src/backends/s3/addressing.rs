@@ -52,6 +52,8 @@ impl S3Addressing {
         self.bucket.is_some()
     }
 
+    /// Returns the URL of the object `key`, or of the bucket if `key` is empty. `query` must
+    /// already be encoded.
     pub fn target(&self, key: &str, query: &str) -> Result<Target> {
         let path = match &self.bucket {
             Some(bucket) if key.is_empty() => format!("/{}", encode_component(bucket)),
@@ -139,6 +141,7 @@ fn require_allowed_endpoint(text: &str) -> Result<()> {
 /// Returns Amazon's host for `region`, as Amazon serves a bucket only in its region. Other hosts,
 /// including private and dual-stack endpoints, are returned unchanged.
 fn regional_host(host: &str, region: &str) -> String {
+    // The standard names are `s3`, `s3.<region>` and `s3-<region>`, such as `s3.eu-west-1`.
     let is_standard = |name: &str| match name.strip_prefix("s3") {
         Some("") => true,
         Some(rest) => {

@@ -79,6 +79,7 @@ pub struct Client {
     pub journal: Option<MultipartJournal>,
     pub logins: Logins,
     pub is_proxied: bool,
+    /// Set if the client shows the bucket read-only, as it was at an earlier time.
     pub past_view: Option<BucketAsOf>,
     http: reqwest::Client,
     handle: Handle,
@@ -97,6 +98,7 @@ pub struct Client {
 
 /// One failed attempt to send a request.
 struct FailedAttempt {
+    /// When the attempt last sent or received anything.
     quiet_since: Instant,
     reason: String,
     retry_after: Option<Duration>,
@@ -193,18 +195,20 @@ impl Client {
         let is_plain_read = matches!(request.method, Method::GET | Method::HEAD)
             && !request.key.is_empty()
             && request.query.is_empty();
-        match is_plain_read
+        let needs_explanation = is_plain_read
             && matches!(
                 (reply.status, reply.code().as_str()),
                 (403, "" | "AccessDenied") | (400, "")
-            ) {
+            );
+        match needs_explanation {
             true => self.explain_denial(addressing, &request.key, reply).await,
             false => Ok(reply),
         }
     }
 
     /// Lists `key` to find out why reading it was denied. Some servers answer 403 for a missing
-    /// object, and the reply to a `HEAD` has no body with a reason.
+    /// object, and the reply to a `HEAD` has no body with a reason. Returns a 404 if the key does
+    /// not exist, the listing's reply if only that can give a reason, and otherwise `denied`.
     async fn explain_denial(
         &self,
         addressing: &S3Addressing,
@@ -218,6 +222,7 @@ impl Client {
         let listing = self.send_to(addressing, &request, self.current_timeout()).await?;
         let mut objects = Vec::new();
         match parse_page(&listing.body, &mut objects) {
+            // An existing key would be the first one with this prefix.
             Ok(next) if objects.first().map_or(next.is_none(), |first| first.key != key) => {
                 Ok(Reply::missing())
             }
@@ -241,8 +246,8 @@ impl Client {
         }
     }
 
-    /// Sends the request with this addressing, and retries until `timeout` or
-    /// [`Limits::busy_retry_time`] has passed.
+    /// Sends the request with this addressing and with retries. It gives up when the server has
+    /// been silent for `timeout`, or when attempts have failed for [`Limits::busy_retry_time`].
     pub async fn send_to(
         &self,
         addressing: &S3Addressing,
@@ -252,10 +257,11 @@ impl Client {
         let payload = request.payload_hash();
         let request =
             &if request.method == Method::PUT { request.with_md5() } else { request.clone() };
+        // `quiet_since` starts again at each answer of a busy server; `failing_since` never does.
         let mut quiet_since: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
-        // Callers in the quick lane and callers with a shortened timeout do not wait longer for a
-        // busy server.
+        // Short jobs (`PoolLane::Quick`) and callers with a shortened timeout do not wait longer
+        // for a busy server.
         let busy_timeout = if timeout < self.limits.timeout || pool::is_in_quick_lane() {
             timeout
         } else {
@@ -317,6 +323,8 @@ impl Client {
         backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0)
     }
 
+    /// Sends the request once. A retryable status, or no progress for a third of the timeout, is a
+    /// failed attempt. `payload` is the hash of the body.
     async fn attempt(
         &self,
         addressing: &S3Addressing,
@@ -431,6 +439,7 @@ impl Client {
                 })
                 .await;
             last_progress.touch();
+            // The minimum leaves room for an error message when only a few bytes were requested.
             if body.len() + piece.len() > request.max_response_bytes.max(64 << 10) {
                 return Err((
                     format!("the answer has more than {} bytes", request.max_response_bytes),
@@ -440,6 +449,7 @@ impl Client {
             self.limiter.meter.count_received(piece.len());
             body.extend_from_slice(&piece);
         }
+        // `send_to` fills in the number of attempts.
         Ok(Reply { status, headers, body: body.freeze(), attempts: 0 })
     }
 
@@ -514,6 +524,7 @@ async fn detect_addressing(client: &Client) -> Result<S3Addressing> {
         require_allowed_behind_proxy(&parse_endpoint(&location.endpoint)?).await?;
     }
     let configured_region = location.s3_region.as_deref();
+    // The addressing styles to try, in order: `true` is path style, `false` virtual-host style.
     let styles: &[bool] = match location.path_style {
         PathStyle::On => &[true],
         PathStyle::Off => &[false],
@@ -549,7 +560,9 @@ async fn request_location(
 ) -> Result<S3Addressing> {
     let request = BucketRequest::new(Method::GET, "").query("location", "");
     let reply = client.send_to(&addressing, &request, timeout).await?;
-    if let Some(region) = bucket_region(&reply).filter(|_| client.location.s3_region.is_none()) {
+    if let Some(region) = bucket_region(&reply)
+        && client.location.s3_region.is_none()
+    {
         return S3Addressing::new(&client.location, addressing.is_path_style(), Some(&region));
     }
     // The bucket may be missing, or the reply may come from a server that is not S3. A 403 is

@@ -63,6 +63,7 @@ impl S3 {
             self.client.supports_batch_delete.store(false, Ordering::Relaxed);
             return Ok(keys.to_vec());
         }
+        // A reply that is unreadable, or names keys that were not sent, confirms no deletion.
         Ok(failed_keys(&reply)
             .filter(|failed| failed.iter().all(|key| keys.contains(key)))
             .unwrap_or_else(|| keys.to_vec()))

@@ -4,12 +4,12 @@
 //! merged index files, pruned packs and expired backups. So a marker alone proves nothing. Only
 //! changes that Mainstay never makes are reported:
 //!
-//! - to change an object, or to delete the config without leaving a [`TOMBSTONE`];
-//! - to delete the last key, or the last pack or index file while there are snapshots;
-//! - to delete a snapshot that the catalogue has, or that is locked, or the last one without a
-//!   prune after it.
+//! - An object was changed, or the config was deleted without leaving a [`TOMBSTONE`].
+//! - The last key file was deleted, or the last pack or index file while there are snapshots.
+//! - A snapshot was deleted that the catalogue has, that was locked, or that was the last one and
+//!   was not followed by a prune.
 //!
-//! Names are hashes, so the first pages of a long list are a fair sample of it.
+//! Only the first pages of a long listing are read. They are a fair sample, as names are hashes.
 //!
 //! The repository has restic's layout: a config, and directories of key files, snapshot files,
 //! index files and packs (data files). The catalogue is Mainstay's own list of backups. A foreign
@@ -39,6 +39,7 @@ const DAILY_CHECK_PAGES: usize = 1;
 const RECOVERY_PAGES: usize = 20;
 /// The most objects of a directory that are examined with a request each.
 const SAMPLE_SIZE: usize = 5;
+/// The most missing or deleted snapshot files that are examined with a request each.
 const MAX_SNAPSHOT_FILES: usize = 100;
 const CONCURRENCY: usize = 8;
 /// No object of a repository is larger than this.
@@ -60,6 +61,7 @@ struct ConfigHistory {
 
 /// A directory of the repository, or a sample of it.
 struct Directory {
+    /// What findings call one of its objects, such as "key file".
     noun: &'static str,
     objects: Vec<ObjectHistory>,
 }
@@ -158,6 +160,7 @@ impl S3 {
                 .collect(),
         };
         let searches = stream::iter(repositories).map(|(repository, expected)| async move {
+            let (_, cluster, _) = &repository;
             let findings = S3::for_repository(client.clone(), &repository)
                 .find_in_repository(expected)
                 .await?;
@@ -165,7 +168,7 @@ impl S3 {
                 findings
                     .into_iter()
                     .map(|(description, at)| ForeignDeletion {
-                        cluster: repository.1.clone(),
+                        cluster: cluster.clone(),
                         what: description,
                         at: at.into(),
                     })
@@ -175,7 +178,8 @@ impl S3 {
         client.block_on(searches.buffered(client.limits.max_requests).try_concat()).map(Some)
     }
 
-    /// Whether the bucket may have old versions.
+    /// Whether the bucket may have old versions. If the access key may not read that setting, the
+    /// answer is yes.
     async fn has_versions(&self) -> Result<bool> {
         let reply =
             self.client.send(&BucketRequest::new(Method::GET, "").query("versioning", "")).await?;
@@ -185,6 +189,8 @@ impl S3 {
         })
     }
 
+    /// Reads the versions of the config and of the tombstone. Returns `None` if there never was a
+    /// config.
     async fn config_history(&self) -> Result<Option<ConfigHistory>> {
         let mut histories = Vec::new();
         self.client
@@ -270,12 +276,15 @@ impl S3 {
                 );
             }
             None => {
+                // Mainstay prunes after it deletes snapshots, which changes the index. If anything
+                // else was found, a changed index proves nothing.
                 let is_pruned = |at| findings.is_empty() && index.changed_after(at);
                 let emptied = snapshot_files.find_mass_deletion().filter(|(_, at)| !is_pruned(*at));
                 findings.extend(emptied);
                 findings.extend(self.find_deleted_locked_snapshots(&snapshot_files).await?);
             }
         }
+        // A repository without snapshots may rightly have no index files and no packs.
         if snapshot_files.has_objects() || !findings.is_empty() {
             findings.extend([&index, &packs].into_iter().filter_map(Directory::find_mass_deletion));
         }
@@ -285,6 +294,8 @@ impl S3 {
         Ok(findings)
     }
 
+    /// Reads up to `pages` pages of the versions in the directory `name`. `noun` is what findings
+    /// call one of its objects.
     async fn read_directory(
         &self,
         name: &str,
@@ -293,7 +304,9 @@ impl S3 {
     ) -> Result<Directory> {
         let prefix = format!("{}{name}/", self.prefix);
         let mut objects = Vec::new();
-        if !self.client.for_each_history(&prefix, pages, |history| objects.push(history)).await? {
+        let is_complete =
+            self.client.for_each_history(&prefix, pages, |history| objects.push(history)).await?;
+        if !is_complete {
             // Among the markers of a busy WAL archive, the sample may have no current object at
             // all.
             let mut current = Vec::new();
@@ -338,6 +351,7 @@ impl S3 {
         }
     }
 
+    /// Reports a config that was deleted, or overwritten with different content.
     async fn find_changed_config(&self, config: &ObjectHistory) -> Result<Option<Finding>> {
         let Some((at, original)) = config.replaced_at().zip(config.latest_original_version())
         else {
@@ -378,6 +392,8 @@ impl S3 {
         Ok(key.ends_with(&hex::encode(Sha256::digest(content))))
     }
 
+    /// Reports the catalogue's snapshots that the bucket lacks, with the time of the first
+    /// deletion. If no old version shows such a time, nothing is reported.
     async fn find_deleted_snapshots(
         &self,
         expected: &ExpectedRepository,
@@ -417,7 +433,7 @@ impl S3 {
         if deleted.is_empty() {
             return Ok(None);
         }
-        let Some(rule) = self.read_lock_config().await? else { return Ok(None) };
+        let Some(lock_config) = self.read_lock_config().await? else { return Ok(None) };
         // Examine the files that existed for less than a minute last: they are mostly parts of the
         // WAL archive.
         let minute = SignedDuration::from_mins(1);
@@ -425,7 +441,8 @@ impl S3 {
             .sort_by_key(|(_, version, at)| Reverse((at.duration_since(version.at) > minute, *at)));
         let mut checks = Vec::new();
         for (key, version, at) in deleted.into_iter().take(MAX_SNAPSHOT_FILES) {
-            let default_lock_end = version.at.checked_add(rule.default).unwrap_or(Timestamp::MAX);
+            let default_lock_end =
+                version.at.checked_add(lock_config.default).unwrap_or(Timestamp::MAX);
             checks.push(async move {
                 let reply = self
                     .client
@@ -434,13 +451,9 @@ impl S3 {
                 let locked_until: Option<Timestamp> = reply
                     .header("x-amz-object-lock-retain-until-date")
                     .and_then(|text| text.parse().ok());
-                Ok::<_, Error>(
-                    locked_until
-                        .filter(|locked_until| {
-                            locked_until.duration_since(at.max(default_lock_end)) > minute
-                        })
-                        .map(|_| at),
-                )
+                let was_locked = locked_until
+                    .is_some_and(|until| until.duration_since(at.max(default_lock_end)) > minute);
+                Ok::<_, Error>(was_locked.then_some(at))
             });
         }
         let times: Vec<Option<Timestamp>> =

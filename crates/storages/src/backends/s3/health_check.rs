@@ -25,6 +25,8 @@ const MAX_SKEW_SECONDS: i64 = 300;
 /// The minimum size of every part but the last, by S3's rules.
 const MIN_PART_BYTES: usize = 5 << 20;
 
+/// Runs all checks. If the bucket cannot be listed or is a read-only view of an earlier time, only
+/// the access is checked.
 pub async fn check(s3: &S3) -> StorageReport {
     let mut checks = Vec::new();
     let is_reached = check_access(s3, &mut checks).await;
@@ -58,6 +60,7 @@ pub async fn check(s3: &S3) -> StorageReport {
     StorageReport { rows: checks, free_bytes: None, total_bytes: None }
 }
 
+/// Returns a passed check with `success_detail`, or a failed one with the error.
 fn outcome_check(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
         Ok(()) => Check::new(name, true, success_detail),
@@ -209,6 +212,7 @@ impl Probe<'_> {
         }
     }
 
+    /// Fails unless the listing has the test object exactly if `is_expected`.
     async fn check_listing(&self, is_expected: bool) -> Result<()> {
         let is_listed =
             self.s3.list_objects(&self.key).await?.iter().any(|object| object.key == self.key);
@@ -221,6 +225,7 @@ impl Probe<'_> {
         }
     }
 
+    /// Writes the existing test object again with `If-None-Match`, which the server should refuse.
     async fn check_conditional_put(&self, content: &Bytes) -> Check {
         const FALLBACK: &str = "objects are named by their content, and Mainstay checks before it writes the config of a repository";
         let name = "conditional_put";
@@ -264,6 +269,7 @@ impl Probe<'_> {
         }
     }
 
+    /// Starts a multipart upload, sends one part, aborts it, and checks that it is gone.
     async fn check_multipart(&self) -> Result<()> {
         let key = format!("{}-parts", self.key);
         let content = vec![Bytes::from(vec![7; MIN_PART_BYTES]), Bytes::from_static(b"end")];
@@ -278,8 +284,10 @@ impl Probe<'_> {
             )
             .await?;
         let upload_id = xml::parse(&created.body, |root| xml::text(root, "UploadId"))?;
-        let part = self.s3.upload_part(&key, &upload_id, 1, &content).await.map(drop);
-        match (entry, self.s3.abort_upload(&key, &upload_id).await) {
+        // An error of this upload is returned only after the upload was aborted.
+        let part_result = self.s3.upload_part(&key, &upload_id, 1, &content).await.map(drop);
+        let is_aborted = self.s3.abort_upload(&key, &upload_id).await;
+        match (entry, is_aborted) {
             (Some(entry), true) => entry.remove(),
             (Some(entry), false) => entry.mark_interrupted(),
             _ => {}
@@ -289,7 +297,7 @@ impl Probe<'_> {
             .client
             .send(&BucketRequest::new(Method::GET, &key).query("uploadId", &upload_id))
             .await?;
-        part?;
+        part_result?;
         match is_upload_gone(&parts) {
             true => Ok(()),
             false => {
@@ -365,16 +373,16 @@ async fn check_versioning(s3: &S3) -> Check {
 async fn check_object_lock(s3: &S3) -> Check {
     let name = "object_lock";
     let read = |root: Node| {
-        let rule = |name| {
+        let text_of = |name| {
             root.descendants()
                 .find(|n| n.tag_name().name() == name)
                 .and_then(|n| n.text())
                 .map(str::to_owned)
         };
         (
-            rule("ObjectLockEnabled"),
-            rule("Mode"),
-            rule("Days").or_else(|| rule("Years").map(|years| format!("{years} years ="))),
+            text_of("ObjectLockEnabled"),
+            text_of("Mode"),
+            text_of("Days").or_else(|| text_of("Years").map(|years| format!("{years} years ="))),
         )
     };
     match read_setting(s3, "object-lock").await {

@@ -60,6 +60,7 @@ fn child<'a, 'i>(node: Node<'a, 'i>, name: &str) -> Option<Node<'a, 'i>> {
     elements(node).find(|n| n.tag_name().name() == name)
 }
 
+/// Evaluates one rule. Only Google's format has an `Action` element.
 fn evaluate_rule(rule: Node, prefix: &str) -> Verdict {
     let status = text(rule, "Status");
     match (child(rule, "Action"), status.as_str()) {
@@ -71,6 +72,8 @@ fn evaluate_rule(rule: Node, prefix: &str) -> Verdict {
     }
 }
 
+/// Whether the rule, in either format, deletes the noncurrent versions of all objects below
+/// `prefix`.
 fn expires_versions(rule: Node, prefix: &str) -> bool {
     let has = |names: &[&str]| rule.descendants().any(|n| names.contains(&n.tag_name().name()));
     let filters =
@@ -163,6 +166,7 @@ fn evaluate_expiration(node: Node) -> Verdict {
 }
 
 fn evaluate_google_rule(rule: Node, action: Node, prefix: &str) -> Verdict {
+    // Each condition's name with its value. A condition with several values is listed for each.
     let conditions: Vec<(&str, String)> = child(rule, "Condition")
         .into_iter()
         .flat_map(elements)

@@ -53,6 +53,8 @@ pub fn parse_page(body: &[u8], objects: &mut Vec<ListedObject>) -> Result<Option
     })?
 }
 
+/// Returns the names of the directories directly below `prefix`, from a page that was requested
+/// with the delimiter `/`.
 pub fn directory_names(root: roxmltree::Node, prefix: &str) -> Vec<String> {
     let names = root
         .children()

@@ -76,6 +76,7 @@ impl Logins {
         self.earlier.iter().filter_map(Weak::upgrade).chain([self.current.clone()])
     }
 
+    /// Makes [`Logins::replace`] also reach `earlier`, and the clients that it is linked to.
     pub fn link_earlier(&mut self, earlier: &Logins) {
         self.earlier = earlier.all().map(|login| Arc::downgrade(&login)).collect();
     }

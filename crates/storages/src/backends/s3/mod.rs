@@ -140,6 +140,7 @@ impl Objects for S3 {
         let hash = (kind != FileType::Config).then(|| id.to_hex().to_string());
         self.client.block_on(async {
             let mut outcome = self.put(&key, content, hash.clone()).await;
+            // A multipart upload that the server did not complete is started over once.
             if matches!(&outcome, Err(e) if e.code == ErrorCode::StorageUnfinished) {
                 outcome = self.put(&key, content, hash).await;
             }
@@ -174,7 +175,8 @@ impl Objects for S3 {
     fn destroy(&self) -> Result<()> {
         self.client.block_on(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
-            // A full bucket refuses the tombstone, and must still be emptied.
+            // The tombstone shows later that Mainstay itself deleted the repository. An error is
+            // ignored: a full bucket refuses the write, and must still be emptied.
             let _ = self
                 .client
                 .send(&BucketRequest::new(
@@ -200,6 +202,7 @@ impl Objects for S3 {
         })
     }
 
+    /// Also caches the bucket's object lock configuration, which `lock` needs.
     fn object_lock_time(&self) -> Result<Option<Timestamp>> {
         let config = self.client.block_on(self.read_lock_config())?;
         let now = config.as_ref().map(|config| config.now);
@@ -207,6 +210,7 @@ impl Objects for S3 {
         Ok(now)
     }
 
+    /// Does nothing unless `object_lock_time` has found that the bucket has object lock.
     fn lock(&self, kind: FileType, id: &Id, until: Timestamp) -> Result<()> {
         let config = self.lock_config.lock().clone();
         match config {

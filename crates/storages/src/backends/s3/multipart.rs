@@ -27,6 +27,8 @@ struct UploadEnd {
 }
 
 impl S3 {
+    /// Writes an object as a multipart upload. The journal keeps its entry until nothing unfinished
+    /// is left on the server.
     pub(super) async fn put_in_parts(&self, key: &str, content: &[Bytes]) -> Result<PutOutcome> {
         let entry = self.client.journal.as_ref().map(|journal| journal.record(key)).transpose()?;
         let UploadEnd { outcome, is_cleaned_up } = self.run_upload(key, content).await;
@@ -104,6 +106,8 @@ impl S3 {
         }
     }
 
+    /// Uploads all parts, and asks the server to join them. An error with the code
+    /// `StorageUnfinished` means that the caller may start the upload over.
     async fn upload_and_complete(
         &self,
         key: &str,
@@ -234,16 +238,18 @@ impl S3 {
         Ok(())
     }
 
+    /// Lists the unfinished uploads below `prefix`, page by page.
     pub(super) async fn list_uploads(&self, prefix: &str) -> Result<Vec<Upload>> {
         let mut uploads = Vec::new();
         let mut markers = (String::new(), String::new());
         loop {
             let mut request =
                 BucketRequest::new(Method::GET, "").query("uploads", "").query("prefix", prefix);
-            if !markers.0.is_empty() {
+            let (key_marker, upload_id_marker) = &markers;
+            if !key_marker.is_empty() {
                 request = request
-                    .query("key-marker", markers.0.clone())
-                    .query("upload-id-marker", markers.1.clone());
+                    .query("key-marker", key_marker.clone())
+                    .query("upload-id-marker", upload_id_marker.clone());
             }
             let reply = self.client.send_ok("listing unfinished uploads in", &request).await?;
             let (is_truncated, next_markers) = xml::parse(&reply.body, |root| {
@@ -301,7 +307,9 @@ fn split_into_parts(content: &[Bytes], size: usize) -> Vec<Vec<Bytes>> {
             }
             let slice = rest.split_to(rest.len().min(space_left));
             space_left -= slice.len();
-            parts.last_mut().map(|part| part.push(slice)).unwrap_or_default();
+            if let Some(part) = parts.last_mut() {
+                part.push(slice);
+            }
         }
     }
     parts

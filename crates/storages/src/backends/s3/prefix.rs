@@ -126,6 +126,7 @@ impl S3 {
         }
     }
 
+    /// Fails unless the existing object has exactly this content.
     pub async fn require_same_content(&self, key: &str, content: &[Bytes]) -> Result<()> {
         let size = content.iter().map(Bytes::len).sum();
         let request =
@@ -211,9 +212,10 @@ impl S3 {
 
     /// Reads up to `length` bytes from `offset`.
     pub async fn read_range_up_to(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
-        let Some(last_byte) = (offset + length as u64).checked_sub(1).filter(|_| length > 0) else {
+        if length == 0 {
             return Ok(Bytes::new());
-        };
+        }
+        let last_byte = offset + length as u64 - 1;
         let range = format!("bytes={offset}-{last_byte}");
         let request = BucketRequest {
             max_response_bytes: length,

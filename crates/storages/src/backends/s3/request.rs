@@ -80,6 +80,7 @@ impl BucketRequest {
                 && self.headers.iter().any(|(name, _)| *name == "range")
     }
 
+    /// Returns the body's SHA-256 in hex, for the signature.
     pub fn payload_hash(&self) -> String {
         if let Some(hash) = &self.hash {
             return hash.clone();
@@ -104,7 +105,8 @@ impl BucketRequest {
         self.clone().header(MD5_HEADER, BASE64_STANDARD.encode(hash.finalize()))
     }
 
-    /// Counts this request as a read, a write or a deletion, as providers bill it.
+    /// Counts this request as a read, a write or a deletion, as providers bill it. A listing is
+    /// billed as a write.
     pub fn billing_class(&self) -> TrafficCounters {
         let has = |name| self.query.iter().any(|(n, _)| *n == name);
         let is_list = self.method == Method::GET
@@ -120,6 +122,7 @@ impl BucketRequest {
         }
     }
 
+    /// Returns the query string, encoded and sorted as the signature requires.
     pub fn query_text(&self) -> String {
         let mut pairs: Vec<_> = self
             .query

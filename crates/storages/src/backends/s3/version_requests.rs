@@ -26,6 +26,7 @@ impl Client {
         mut visit: impl FnMut(ObjectHistory),
     ) -> Result<bool> {
         let mut pending: BTreeMap<String, Vec<Version>> = BTreeMap::new();
+        // Visits the pending keys in order, except for the last `held_back` of them.
         let mut flush = |pending: &mut BTreeMap<String, Vec<Version>>, held_back: usize| {
             while pending.len() > held_back
                 && let Some((key, mut versions)) = pending.pop_first()
@@ -49,14 +50,19 @@ impl Client {
                 Ok(())
             })
             .await?;
-        flush(&mut pending, usize::from(!is_complete));
+        // If the listing was cut off, the last key may lack versions, so it is not visited.
+        let held_back = if is_complete { 0 } else { 1 };
+        flush(&mut pending, held_back);
         Ok(is_complete)
     }
 
+    /// Returns the versions of exactly this key; `None` if it has none.
     pub async fn fetch_history(&self, key: &str) -> Result<Option<ObjectHistory>> {
         let mut found = None;
         self.for_each_history(key, ALL_PAGES, |history| {
-            found = found.take().or((history.key == key).then_some(history))
+            if found.is_none() && history.key == key {
+                found = Some(history);
+            }
         })
         .await?;
         Ok(found)
@@ -78,12 +84,15 @@ impl Client {
         Ok(names)
     }
 
+    /// Requests a listing of versions, and passes the root of each page to `visit`. Returns whether
+    /// the listing ended within `max_pages`.
     async fn for_each_version_page(
         &self,
         first: BucketRequest,
         max_pages: usize,
         mut visit: impl FnMut(Node) -> Result<()>,
     ) -> Result<bool> {
+        // The key and the version ID after which the next page begins.
         let mut markers = [String::new(), String::new()];
         for _ in 0..max_pages {
             let mut request = first.clone().query("versions", "");
@@ -141,6 +150,7 @@ impl BucketAsOf {
         }
     }
 
+    /// Lists the objects that existed below `prefix` at this time, and caches the result.
     pub(super) async fn list_objects(
         &self,
         client: &Client,

@@ -71,11 +71,13 @@ impl ObjectHistory {
     /// late.
     pub fn as_of(&self, time: Timestamp, packs_deleted_since: Timestamp) -> Option<&Version> {
         let version_then = self.versions.iter().find(|version| version.at <= time)?;
+        // A pack's key ends with `data/<two digits>/<ID>`.
         let is_pack = self.key.rsplit('/').nth(2) == Some("data");
         match &version_then.content {
             // The config is not named by its hash: a repository that was deleted and created again
             // has another one.
             Some(_) if is_config(&self.key) => Some(version_then),
+            // The newest version at that time was a delete marker.
             None if !is_pack || version_then.at < packs_deleted_since => None,
             _ => self.original_version(time),
         }

@@ -194,6 +194,7 @@ impl SftpClient {
         Ok(cached.insert(session).clone())
     }
 
+    /// Forgets the broken session, unless another request has already replaced it.
     async fn drop_session(&self, broken: &Arc<Session>) {
         let mut cached = self.session.lock().await;
         if cached.as_ref().is_some_and(|session| Arc::ptr_eq(session, broken)) {
@@ -201,6 +202,7 @@ impl SftpClient {
         }
     }
 
+    /// Connects with the pinned host key, logs in, and starts the SFTP subsystem.
     async fn open(&self) -> Result<Session> {
         let SftpLocation { host, port, user, host_key, .. } = &self.location;
         let login = Login::read(&self.secret)?;
@@ -282,6 +284,7 @@ impl Login<'_> {
     }
 }
 
+/// A time so long that the library's own timeout never applies.
 const NO_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A stream that records when it last received bytes.

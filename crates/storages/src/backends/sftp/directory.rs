@@ -161,9 +161,10 @@ impl Sftp {
             Ok(Err(error)) => Err(self.write_error(&staged, &error).await),
             Err(e) => Err(e),
         };
-        if !matches!(outcome, Ok(PutOutcome::Written))
-            && !matches!(&outcome, Err(e) if e.is_transient())
-        {
+        let is_renamed = matches!(outcome, Ok(PutOutcome::Written));
+        // If the server is unreachable, the staged file is left to `sweep_tmp`.
+        let is_unreachable = matches!(&outcome, Err(e) if e.is_transient());
+        if !is_renamed && !is_unreachable {
             let _ = self.remove_file(&staged).await;
         }
         outcome
@@ -176,6 +177,7 @@ impl Sftp {
             self.client.with_session(async |session| session.sftp.rename(staged, path).await).await
         };
         let mut renamed = rename().await?;
+        // If the staged file exists, it is the target's directory that is missing.
         if renamed.as_ref().is_err_and(|error| status_of(error) == Some(SftpStatus::NoSuchFile))
             && self.stat(staged).await?.is_some()
         {
@@ -248,6 +250,7 @@ impl Sftp {
         Ok(lists.concat())
     }
 
+    /// Creates restic's directories, including the 256 for packs, and the one for staged files.
     pub async fn create_layout(&self) -> Result<()> {
         for dir in ["keys", "snapshots", "index", "data", LOCKS_DIR, TMP_DIR] {
             self.make_dirs(&format!("{}/{dir}", self.root)).await?;
@@ -313,6 +316,7 @@ impl Sftp {
         Ok(())
     }
 
+    /// Deletes the staged files of interrupted writes that are older than `age`.
     pub async fn sweep_tmp(&self, age: Duration) -> Result<()> {
         let dir = format!("{}/{TMP_DIR}", self.root);
         for entry in self.list_dir(&dir).await?.unwrap_or_default() {
@@ -328,6 +332,7 @@ impl Sftp {
     }
 }
 
+/// Returns `None` if the file's name is not an ID.
 pub fn to_object(file: File) -> Option<Object> {
     let modified = file.attrs.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     Some(Object { id: file.filename.parse().ok()?, size: file.attrs.size.unwrap_or(0), modified })

@@ -43,6 +43,7 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
     Ok(report)
 }
 
+/// Returns a check that names the setting which caused `error`, if the error points to one.
 fn wrong_setting(sftp: &Sftp, error: &Error) -> Option<Check> {
     let (setting, options) = match error.code {
         ErrorCode::HostKeyChanged => ("host_key", "--host-key KEY"),
@@ -121,6 +122,7 @@ async fn check_no_overwrite(sftp: &Sftp, path: &str) -> Result<()> {
     }
 }
 
+/// Fails unless the listing has the file exactly if `is_expected`.
 async fn check_listing(sftp: &Sftp, path: &str, is_expected: bool) -> Result<()> {
     let name = path.rsplit('/').next().unwrap_or_default();
     let is_listed = sftp

@@ -61,7 +61,9 @@ pub async fn make_dir(session: &Session, path: &str) -> SftpResult<()> {
     }
 }
 
+/// Creates a directory and its missing parents.
 pub async fn make_dirs(session: &Session, path: &str) -> SftpResult<()> {
+    // A stack: a directory whose parent is missing is tried again after that parent.
     let mut missing = vec![path];
     while let Some(dir) = missing.pop() {
         match make_dir(session, dir).await {
@@ -99,6 +101,7 @@ pub async fn write_and_sync(session: &Session, path: &str, content: &[Bytes]) ->
     closed.map(drop)
 }
 
+/// Writes `content` to an open file in rate-limited packets, many of them at once.
 async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> SftpResult<()> {
     let mut packets = Vec::new();
     let mut offset = 0u64;
@@ -154,6 +157,7 @@ pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> 
     let mut content = BytesMut::with_capacity(length);
     for piece in results? {
         content.extend_from_slice(&piece);
+        // A short packet marks the end of the file.
         if !content.len().is_multiple_of(PACKET_BYTES) {
             break;
         }
