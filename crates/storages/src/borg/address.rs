@@ -9,6 +9,8 @@ use mainstay_drivers::storage::BorgLocation;
 use mainstay_model::{Error, Result, host_name};
 use std::path::{Component, Path, PathBuf};
 
+/// Where a storage is. Over SSH, `base` is its whole URL, and `host_key` is the pinned key or the
+/// fingerprint of that key.
 pub enum Address {
     Local(PathBuf),
     Ssh { base: String, user: String, host: String, port: u16, host_key: String },
@@ -124,6 +126,8 @@ fn parse_path(text: &str) -> Result<PathBuf> {
     }
 }
 
+/// Accepts a fingerprint, or one public key as `<type> <data>`, and drops a comment after it. A
+/// line that starts like a comment, a marker or a hashed host of `known_hosts` is refused.
 fn parse_host_key(key: Option<&str>) -> Result<String> {
     let invalid = || {
         let reason = "a repository over SSH needs the public key of the host, in the format of known_hosts (ssh-ed25519 AAAA…); get it with \

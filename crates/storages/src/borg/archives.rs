@@ -32,7 +32,8 @@ pub fn parse_backup_id(name: &str) -> Option<BackupId> {
     BackupId::parse(name.strip_prefix(WAL_PREFIX).unwrap_or(name))
 }
 
-/// Whether the snapshot is in the repository of the WAL archive.
+/// Whether the snapshot is in the repository of the WAL archive. The name of its archive shows
+/// that.
 pub fn is_wal_part(snapshot: &str) -> bool {
     snapshot.starts_with(WAL_PREFIX) && parse_backup_id(snapshot).is_some()
 }
@@ -56,6 +57,7 @@ impl BorgArchive {
         parse_backup_id(&self.name)
     }
 
+    /// Whether the archive's label says that it holds WAL, in whichever repository it is.
     pub fn has_wal(&self) -> bool {
         serde_json::from_str::<SnapshotLabel>(&self.comment)
             .is_ok_and(|label| label.kind == WAL_KIND)

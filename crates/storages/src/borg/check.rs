@@ -41,6 +41,7 @@ pub async fn check(
         let path = path.clone();
         report = pool.run(PoolLane::Quick, move |_| Ok(local_check::check(&path))).await?;
     }
+    // Stop if the local directory is unusable. Low free space alone does not stop the check.
     if report.rows.iter().any(|check| !check.ok && check.name != "space") {
         return Ok(report);
     }

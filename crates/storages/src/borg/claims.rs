@@ -23,6 +23,8 @@ impl Repositories {
         })
     }
 
+    /// Records that this Mainstay replaced another one at the time `at`, so that the other one's
+    /// locks can be bypassed or broken. `is_claimed` is whether the storage has this one's claim.
     pub fn record_takeover(&self, location: &BorgLocation, at: Time, is_claimed: bool) {
         if let Ok(address) = Address::parse(location) {
             self.borg.takeovers.record(&address, &address.url(CLAIMS_DIRECTORY), at, is_claimed);

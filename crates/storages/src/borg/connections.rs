@@ -14,11 +14,14 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const MAX_RUNS: usize = 8;
-/// Further long runs take no slot, so that slots are always left for WAL and claims. The write
+/// The most slots that long runs may hold, so that some are always left for WAL and claims. A
+/// further long run waits for a slot, but gives it back at once and runs without one. The write
 /// queue limits the number of backups.
 const MAX_COUNTED_LONG_RUNS: usize = 6;
-/// The pool reads no more backups at once, so further runs would wait with an open connection.
+/// The most long reads at once. The pool has no more readers, so further runs would only wait with
+/// an open connection.
 const MAX_LONG_READS: usize = 2;
+/// If no run has started for this long, one starts beyond the limit.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,6 +29,7 @@ pub enum RunKind {
     Short,
     /// A run that writes a backup, or reads it back.
     LongWrite,
+    /// A run that restores or verifies a backup.
     LongRead,
 }
 
@@ -67,6 +71,7 @@ impl Server {
         }
     }
 
+    /// Waits for a slot. A long run keeps it only within [`MAX_COUNTED_LONG_RUNS`].
     async fn open(&self, kind: RunKind) -> Result<Connection> {
         let mut permits = vec![];
         if kind == RunKind::LongRead {

@@ -40,12 +40,10 @@ impl Repo {
         operands: &[String],
     ) -> Result<ToolOutput> {
         let result = self.run(options, operands, LONG_TIMEOUT).await;
-        let Some(dir) = self
-            .local_path()
-            .filter(|_| result.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace))
-        else {
+        if !result.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace) {
             return result;
-        };
+        }
+        let Some(dir) = self.local_path() else { return result };
         if let Err(e) = fs::remove_file(dir.join(RESERVE_NAME)) {
             tracing::info!("no space could be reserved in {}: {e}", dir.display());
         }
@@ -78,7 +76,8 @@ impl Repo {
     }
 }
 
-/// Sets `max_segment_size` in the repository's config, and returns its previous value.
+/// Sets `max_segment_size` in the repository's config, and returns its previous value. A config
+/// without that setting stays unchanged, and `size` is returned.
 fn set_segment_size(repository: &Path, size: &str) -> Result<String> {
     let path = repository.join("config");
     let staged = repository.join("config.new");

@@ -60,7 +60,7 @@ pub fn append_only_error(repo: &Repo, consequence: &str) -> Error {
 }
 
 /// Whether the repository is append-only. A local repository says so in its config. A server does
-/// not report it, but it also skips compactions.
+/// not, so this runs a compaction, which an append-only server skips, and caches the answer.
 pub async fn is_append_only(repo: &Repo) -> Result<bool> {
     if let Address::Local(_) = *repo.address {
         return Ok(is_append_only_locally(repo));
@@ -101,12 +101,14 @@ async fn compact(repo: &Repo) -> Result<Option<u64>> {
     Ok(None)
 }
 
+/// Runs `borg compact`. Returns the bytes freed, or `None` if Borg did not report any number.
 pub async fn compact_once(repo: &Repo) -> Result<Option<u64>> {
     Ok(freed_bytes(
         &repo.run_with_reserve(&["compact", "--info"], std::slice::from_ref(&repo.url)).await?,
     ))
 }
 
+/// Parses a message such as "compaction freed about 1.5 MB" in Borg's log.
 fn freed_bytes(output: &ToolOutput) -> Option<u64> {
     error_output::log_messages(output).iter().find_map(|message| {
         let (_, rest) = message.split_once("compaction freed about ")?;
@@ -166,6 +168,7 @@ struct CacheStats {
     unique_csize: u64,
 }
 
+/// Returns the size of the repository's data after compression and deduplication.
 pub async fn stored_bytes(repo: &Repo) -> Result<u64> {
     let output =
         repo.run(&["info", "--json"], std::slice::from_ref(&repo.url), SHORT_TIMEOUT).await?;
@@ -189,6 +192,7 @@ pub async fn destroy_local(repo: &Repo) -> Result<()> {
     repo.pool.run(PoolLane::Quick, move |_| remove_directories(&path)).await
 }
 
+/// Deletes the key repositories next to the local repository at `path`, and then that repository.
 fn remove_directories(path: &Path) -> Result<()> {
     let sibling = |name: &OsStr| path.with_file_name(name);
     let key_prefix = format!("{}.key-", path.file_name().unwrap_or_default().to_string_lossy());

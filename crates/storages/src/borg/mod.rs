@@ -91,6 +91,7 @@ impl Repositories {
         check::check(&self.borg, &self.pool, spec, location).await
     }
 
+    /// Lists the storage's repositories, from its directory or from the list kept on its server.
     pub async fn discover(
         &self,
         spec: &StorageSpec,
@@ -114,6 +115,7 @@ impl Repositories {
         }
     }
 
+    /// Builds a `Repo` with Mainstay's own key as its passphrase. It does not run Borg.
     fn repo(
         &self,
         repository: &RepositoryRef,
@@ -142,6 +144,7 @@ impl Repositories {
         })
     }
 
+    /// Opens the repository. If its passphrase is cached from an earlier opening, Borg is not run.
     pub async fn open(
         &self,
         repository: &RepositoryRef,
@@ -153,7 +156,9 @@ impl Repositories {
         let handle = handle_key(repository)?;
         let keys = repository.keys.clone();
         let cached = repo.state.passphrase(&handle, &keys.own);
-        if let Some(passphrase) = cached.filter(|_| repo.address.may_exist(&repo.url)) {
+        if let Some(passphrase) = cached
+            && repo.address.may_exist(&repo.url)
+        {
             return Ok(Arc::new(BorgStorage::new(Repo { passphrase, ..repo }, keys)));
         }
         let guard = repo.state.run_lock.clone().write_owned().await;
@@ -209,6 +214,7 @@ impl Repositories {
 }
 
 impl Repo {
+    /// Returns a handle for the same address and login, for commands that need no passphrase.
     fn without_passphrase(&self) -> UnencryptedRepo {
         UnencryptedRepo {
             borg: self.borg.clone(),
@@ -316,6 +322,7 @@ impl Storage for BorgStorage {
         progress: &Progress,
     ) -> Result<StoredSnapshot> {
         validate_label(label)?;
+        // If the server refuses a separate repository for WAL, the part is stored with the backups.
         if label.kind == WAL_KIND
             && self.repo.uncache_if_missing(self.wal.prepare(&self.repo).await)?
         {
@@ -377,7 +384,8 @@ impl Storage for BorgStorage {
         if others.is_empty() {
             return Ok(());
         }
-        // An upload of WAL deletes the part that it replaced, and must not wait for a backup.
+        // Old WAL parts may be among the backups. An upload of WAL deletes the part that it
+        // replaced, and must not wait for a backup.
         let is_wal =
             others.iter().all(|snapshot| self.repo.state.old_wal_parts.lock().contains(snapshot));
         let busy = |_| {

@@ -66,6 +66,7 @@ pub fn create(path: &Path, mode: u32) -> io::Result<()> {
 const NONBLOCK: i32 = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
 const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
+/// Waits up to [`POLL_TIMEOUT`] for `events`, and returns those that occurred.
 fn poll_file(file: &File, events: PollFlags) -> io::Result<PollFlags> {
     let mut fds = [PollFd::new(file, events)];
     match poll(&mut fds, Some(&POLL_TIMEOUT)) {
@@ -87,6 +88,7 @@ impl Writer {
         loop {
             match OpenOptions::new().write(true).custom_flags(NONBLOCK).open(path) {
                 Ok(file) => return Ok(Writer { file, session: session.clone() }),
+                // The pipe has no reader yet.
                 Err(e) if e.raw_os_error() == Some(Errno::NXIO.raw_os_error()) => {}
                 Err(e) => return Err(e),
             }
@@ -133,6 +135,7 @@ impl Read for Reader {
             if self.session.is_cancelled() {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
+            // Read the flag before polling, so that data written just before the end is not missed.
             let has_ended = self.session.has_ended();
             let events = poll_file(&self.file, PollFlags::IN)?;
             if events.intersects(PollFlags::IN | PollFlags::HUP) {

@@ -77,12 +77,14 @@ pub struct Borg {
     base: PathBuf,
     program: Option<PathBuf>,
     host_id: Mutex<Option<String>>,
+    /// The host keys that were fetched, by host, port and pinned fingerprint.
     host_keys: Mutex<HashMap<(String, u16, String), String>>,
     /// The installation time of the program that last passed its self-test.
     self_tested: Mutex<Option<SystemTime>>,
     connections: Connections,
     pub(super) takeovers: Takeovers,
     repository_mutexes: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// Whether all commands that write are refused.
     pub(super) is_read_only: bool,
 }
 
@@ -174,12 +176,14 @@ impl Borg {
         self.base.join("runs")
     }
 
+    /// Creates the directory for one run. `login` is the private SSH key of a remote repository.
     pub async fn new_run_directory(
         &self,
         pool: &Pool,
         address: &Arc<Address>,
         login: Option<Secret>,
     ) -> Result<Arc<RunDirectory>> {
+        // Fail early if Borg is missing. The first call of `host_id` creates the directory of runs.
         self.program()?;
         self.host_id()?;
         let runs_dir = self.runs_dir();
@@ -192,7 +196,7 @@ impl Borg {
     }
 
     /// Returns the whole host key, which ssh needs. If only its fingerprint is pinned, the key is
-    /// fetched from the host once.
+    /// fetched from the host once. It is empty for a local repository.
     async fn host_key(&self, address: &Address) -> Result<String> {
         let Some((host, port, pin)) = address.pinned_host() else { return Ok(String::new()) };
         if !sftp::is_fingerprint(pin) {
@@ -267,6 +271,8 @@ impl Borg {
         self.exec_on(connection, invocation).await
     }
 
+    /// Runs Borg, and holds the connection's slot until it ends. The caller must check the exit
+    /// status. After a command has succeeded, later runs skip Borg's self-test.
     pub(super) async fn exec_on(
         &self,
         _connection: Connection,

@@ -62,6 +62,8 @@ impl Drop for AbandonOnDrop {
     }
 }
 
+/// Stores a backup, unless an earlier call has published it. The pending archive of an interrupted
+/// attempt is deleted first.
 pub async fn put(
     repo: &Repo,
     label: &SnapshotLabel,
@@ -204,6 +206,7 @@ pub struct CreatedArchive {
     stats: ArchiveStats,
 }
 
+/// Runs `borg create` under the pending name, while another thread feeds it the source.
 async fn create_archive(
     repo: &Repo,
     label: &SnapshotLabel,
@@ -289,11 +292,13 @@ fn chunker_params(chunking: Chunking) -> String {
 /// Feeds a source to `borg create`: the paths through one pipe, and each file through its own.
 struct BorgFeeder<'a> {
     repo: &'a Repo,
+    /// Borg's working directory, in which the source's entries are recreated for Borg to read.
     tree: PathBuf,
     session: &'a PipeSession,
     tracker: &'a Arc<JobTracker>,
     paths: Writer,
     files: Vec<ListedFile>,
+    /// Each symbolic link with its target. They are fed last.
     links: Vec<(PathBuf, PathBuf)>,
 }
 
@@ -328,6 +333,7 @@ impl<'a> BorgFeeder<'a> {
         }
     }
 
+    /// Feeds the source's entries, then Mainstay's two metadata files, and last the symbolic links.
     fn feed_source(
         &mut self,
         label: SnapshotLabel,
@@ -499,6 +505,7 @@ fn path_text(path: &Path) -> Result<&str> {
     text.ok_or_else(|| Error::failed(ErrorCode::SourceInvalid, reason()))
 }
 
+/// Pads the path at its start, so that it fills one block together with its delimiter.
 fn pad_path(path: &str) -> String {
     let padding = BLOCK_CHARS - 1 - path.chars().count();
     let slash = if padding % 2 == 1 { "/" } else { "" };

@@ -147,6 +147,7 @@ fn stream_error(e: io::Error, session: &PipeSession) -> Error {
     }
 }
 
+/// Reports a failed read as a broken pipe, so that Borg's own error is preferred to it.
 fn read_error(e: io::Error) -> Error {
     pipe_error(io::Error::new(io::ErrorKind::BrokenPipe, e))
 }
@@ -233,6 +234,7 @@ fn mismatch_error(archive: &str, path: &Path, reason: &str) -> Error {
     Error::integrity(format!("{} in archive {archive} {reason}", path.display()))
 }
 
+/// Fails unless the size and the SHA-256 that were read match the list of files.
 fn require_listed_content(
     archive: &str,
     listed: &ListedFile,
@@ -275,12 +277,12 @@ pub async fn compare_files(
             let listed = expected.remove(path).ok_or_else(|| {
                 mismatch_error(&name, path, "was not in the backup, or is there twice")
             })?;
-            let actual = read_and_hash(file, |block| {
+            let (size, sha256) = read_and_hash(file, |block| {
                 progress.add(block.len() as u64);
                 Ok(())
             })?;
-            *bytes += actual.0;
-            require_listed_content(&name, &listed, actual)
+            *bytes += size;
+            require_listed_content(&name, &listed, (size, sha256))
         })
         .await?;
     match unseen.keys().min() {
@@ -346,6 +348,7 @@ impl SinkWriter {
         Ok(None)
     }
 
+    /// Restores and verifies the next file of the archive. Mainstay's metadata files are skipped.
     fn write_file(&mut self, path: &Path, file: &mut dyn Read) -> Result<()> {
         if [record::NAME, record::FILE_LIST].iter().any(|name| path == Path::new(name)) {
             return Ok(());

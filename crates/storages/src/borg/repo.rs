@@ -40,12 +40,14 @@ pub struct BorgRepoState {
     pub run_lock: Arc<RwLock<()>>,
     /// The passphrases that have opened the repository, by the key of each handle.
     pub passphrases: Mutex<HashMap<[u8; 32], CachedPassphrase>>,
+    /// Whether the server is append-only, once that was tested.
     pub append_only: OnceCell<bool>,
     /// Whether the disk was found full since the last successful write.
     pub is_full: AtomicBool,
     /// The state of the repository with the WAL archive, which uses `wal_state` in place of
     /// `run_lock`.
     pub wal: OnceLock<Arc<BorgRepoState>>,
+    /// Used only in the state of the WAL archive's repository.
     pub wal_state: Arc<tokio::sync::Mutex<WalState>>,
     /// Parts of the WAL archive that earlier versions stored beside the backups.
     pub old_wal_parts: Mutex<HashSet<String>>,
@@ -58,8 +60,9 @@ pub struct CachedPassphrase {
 }
 
 impl BorgRepoState {
-    /// Returns the cached passphrase. With other credentials a repository is opened again, but not
-    /// while a backup uses it, as the WAL archive would wait for that.
+    /// Returns the passphrase that was cached for `handle`. After a change of credentials there is
+    /// none, and the repository must be opened again. While the repository is in use, an entry for
+    /// the same `key` is taken instead, so that WAL uploads do not wait for a backup to end.
     pub fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
         let cached = self.passphrases.lock();
         let by_key = || {
@@ -94,11 +97,13 @@ pub struct Repo {
     /// The repository's URL or path, as Borg takes it.
     pub url: String,
     pub passphrase: Secret,
+    /// The private SSH key, for a remote repository.
     pub login: Option<Secret>,
     pub chunking: Chunking,
     pub limiter: Arc<RateLimiter>,
     /// How many runs share the bandwidth.
     pub parallel_runs: u32,
+    /// Whether this is the repository of the WAL archive.
     pub is_wal: bool,
 }
 
@@ -125,6 +130,8 @@ impl Repo {
         self.borg.new_run_directory(&self.pool, &self.address, self.login.clone()).await
     }
 
+    /// Prepares a run with the passphrase. A read bypasses Borg's lock if the disk is full, if the
+    /// storage is opened read-only, or if a replaced Mainstay may have left the lock.
     pub fn invocation(
         &self,
         run_dir: &Arc<RunDirectory>,
@@ -146,7 +153,7 @@ impl Repo {
     }
 
     /// Runs Borg, and fails unless it succeeds. Retries while another process has the lock, and
-    /// retries a read without a lock if the disk is full.
+    /// retries a read without a lock if the disk is full. The first of `options` is Borg's command.
     pub async fn run(
         &self,
         options: &[&str],
@@ -232,6 +239,8 @@ impl Repo {
         };
         let child = self.borg.exec_on(connection, invocation);
         tokio::pin!(worker, child);
+        // Wait until both have ended, one has failed, or the run is cancelled. After a broken pipe,
+        // Borg is still awaited, as its output has the cause.
         let mut worker_result = None;
         let mut borg_result = None;
         let mut tick = tokio::time::interval(CANCEL_CHECK_INTERVAL);
@@ -269,7 +278,7 @@ impl Repo {
 }
 
 /// Returns the root cause of a failure: first the worker's own error, then Borg's, and last a
-/// broken pipe.
+/// broken pipe. A result is `None` if that side had not ended when the run was stopped.
 fn combine_results<T>(
     verb: &str,
     url: &str,

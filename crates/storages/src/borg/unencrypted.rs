@@ -62,14 +62,16 @@ impl UnencryptedRepo {
                 return outcome.map(|()| output);
             }
         }
+        // Only reads get here: they either skip the lock from the start, or have just found one.
         let options = [options, &["--bypass-lock"][..]].concat();
         let output = self.exec(&options, operands, stdin).await?;
         error_output::require_success(verb, &self.url, &output).map(|()| output)
     }
 
-    /// Breaks the lock of a replaced Mainstay if that is due, after a run with this outcome. It
-    /// needs no passphrase, so it works on any repository. No run of this process may hold the
-    /// lock.
+    /// Handles a lock that a replaced Mainstay may have left, after the command `verb` ended with
+    /// `outcome`. If a write found a lock that is due to be broken, this breaks it. After that, or
+    /// after a successful write, the old lock counts as gone. It needs no passphrase, so it works
+    /// on any repository. No run of this process may hold the lock.
     pub async fn clear_old_lock(&self, verb: &str, outcome: &Result<()>) -> Result<()> {
         if is_read_only_verb(verb) {
             return Ok(());

@@ -36,8 +36,8 @@ const ALTERNATIVE_CHUNKING: Chunking = Chunking::Fixed(32 << 10);
 /// Each change adds two files to the repository, and only a compaction removes them.
 const DELETIONS_PER_COMPACTION: usize = 30;
 const DELETION_BATCH: usize = 50;
-/// The traffic of a part up to this size is charged to the bandwidth afterwards, as most of its
-/// bytes are never sent.
+/// A part up to this size is written at full speed, because Borg already has most of its bytes and
+/// does not send them. The upload then waits as long as the sent bytes would have taken.
 const MAX_UNTHROTTLED_BYTES: u64 = 128 << 20;
 
 /// The Borg repository of one cluster's WAL archive.
@@ -47,7 +47,8 @@ pub struct WalArchive {
     labels: LabelCache,
 }
 
-/// A server may restrict its key to the repositories that an earlier version of Mainstay used.
+/// Whether the server refuses this repository's path. It may restrict its key to the repositories
+/// that an earlier version of Mainstay used.
 fn is_forbidden(e: &Error) -> bool {
     e.code == ErrorCode::Forbidden
 }
@@ -119,6 +120,7 @@ impl WalArchive {
         Ok(true)
     }
 
+    /// Stores a part, unless an earlier call has published it. Call [`WalArchive::prepare`] first.
     pub async fn put(
         &self,
         label: &SnapshotLabel,
@@ -144,8 +146,9 @@ impl WalArchive {
         let written = put::write(&repo, label, source, progress).await;
         // Borg would reuse a damaged chunk at every attempt, and WAL archiving would stall. So
         // switch to the other chunk size.
-        state.uses_alternative_chunking ^=
-            written.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity);
+        if written.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity) {
+            state.uses_alternative_chunking = !state.uses_alternative_chunking;
+        }
         let (stored, compressed_bytes) = written?;
         self.labels.write(&Snapshot {
             id: name.clone(),
@@ -200,6 +203,8 @@ impl WalArchive {
         Ok(bytes)
     }
 
+    /// Lists the parts. Labels come from the local cache; Borg reads only the archives from the
+    /// first uncached one on.
     pub async fn list(&self) -> Result<Vec<Snapshot>> {
         let _guard = self.state.lock().await;
         let names = match self.read_names().await {
