@@ -111,6 +111,8 @@ impl<'a> Archiver<'a> {
             if self.uncut.end == self.batch.bytes.len() {
                 self.submit()?;
             }
+            // The uncut bytes from earlier reads have no chunk boundary, so the first search skips
+            // them. Later searches start after a cut, and skip nothing.
             let mut searched = self.uncut.len();
             match reader.read(&mut self.batch.bytes[self.uncut.end..]) {
                 Ok(0) => break,
@@ -157,6 +159,7 @@ impl<'a> Archiver<'a> {
         Ok((size, self.ids_since(first)))
     }
 
+    /// Returns the byte range in `ids` for the chunks from number `first` to the latest one.
     fn ids_since(&self, first: u64) -> Range<u64> {
         first * size_of::<BlobId>() as u64..self.chunk_count * size_of::<BlobId>() as u64
     }
@@ -171,6 +174,7 @@ impl<'a> Archiver<'a> {
         Ok(self.ids)
     }
 
+    /// Makes a chunk of the next `length` uncut bytes.
     fn cut(&mut self, length: usize, source_header: Option<ChunkHeader>) {
         self.batch
             .chunks
@@ -199,6 +203,7 @@ impl<'a> Archiver<'a> {
         self.pack(chunks)
     }
 
+    /// Records the IDs of finished chunks, and passes the new ones to the packer.
     fn pack(&mut self, chunks: Vec<Chunk>) -> Result<()> {
         for Chunk { id, size, content } in chunks {
             self.ids.push(&id);
@@ -218,6 +223,7 @@ impl<'a> Archiver<'a> {
     }
 }
 
+/// Hashes the batch's chunks, and seals the new ones. It runs on a worker thread.
 fn seal_batch(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
     let mut chunks = Vec::<Chunk>::new();
     let mut previous = &[][..];
@@ -253,6 +259,7 @@ fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
     Ok(Chunk { id, size: plain.len() as u32, content })
 }
 
+/// Looks up a chunk whose content the source left out, because it took it for already stored.
 fn find_omitted(blobs: &Blobs, header: &ChunkHeader) -> Result<Chunk> {
     let is_stored = blobs
         .index

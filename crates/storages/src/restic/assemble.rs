@@ -103,7 +103,8 @@ impl Assembler<'_> {
         cached.map(|(_, tree)| tree).or_else(|| self.blobs.tree(&id).ok())
     }
 
-    /// Returns the next entry of `dir`. A source need not list the parent directories of its files.
+    /// Returns the next entry directly in `dir`, or `None` if the next one is outside it. A source
+    /// need not list the parent directories of its files, so a missing one is made up here.
     fn next_in(&mut self, dir: &Path) -> Option<ReadEntry> {
         let next = &self.entries.peek()?.path;
         let name = next.strip_prefix(dir).ok()?.iter().next()?;
@@ -115,6 +116,8 @@ impl Assembler<'_> {
         }
     }
 
+    /// Adds an entry to the tree, with its new chunks, its chunks in the base, or a mix of both.
+    /// Reused chunks must still exist, and add up to the file's size.
     fn add_entry(
         &self,
         writer: &mut TreeWriter,
@@ -176,6 +179,8 @@ impl Assembler<'_> {
         let size = node.meta.size;
         let mut changed = changed.iter().peekable();
         let mut finder = ChunkFinder::new(&self.blobs.index);
+        // All chunks but the last have the size of the base's first one, so each position in the
+        // file has a fixed chunk number. `base_chunks` advances at every position.
         let chunk_size = self
             .chunk_size(&mut finder, &base_chunks.clone().next().ok_or_else(base_lost)??)?
             .filter(|chunk_size| *chunk_size > 0)
@@ -196,9 +201,11 @@ impl Assembler<'_> {
             }
         });
         writer.add(node, ids)?;
+        // A new chunk that is left over means that the ranges did not fit the base's chunks.
         new_chunks.next().map_or(Ok(()), |_| Err(base_lost()))
     }
 
+    /// Returns the size of a chunk that the repository has or this backup added; otherwise `None`.
     fn chunk_size(&self, finder: &mut ChunkFinder, id: &BlobId) -> Result<Option<u64>> {
         match finder.find(id)? {
             Some((_, blob)) => Ok(Some(blob.size())),

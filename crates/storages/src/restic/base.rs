@@ -14,7 +14,8 @@ use std::{collections::HashMap, path::Path};
 pub const BASE_LOST: ErrorCode = ErrorCode::BaseLost;
 
 /// Lists the snapshot's files whose chunks all exist. Other files are left out, so that the backup
-/// reads them.
+/// reads them. The content of the files in `manifest_paths` is returned too. The index and the
+/// largest tree are left in `cache` for the backup that follows.
 pub fn load(
     repo: &Repo,
     cache: &ReadCache,
@@ -63,10 +64,11 @@ fn inspect_chunks(blobs: &Blobs, content: FileChunks, size: u64) -> Option<Chunk
         let (_, blob) = finder.find(&id.ok()?).ok()??;
         let length = blob.size();
         let first_length = *first_length.get_or_insert(length);
+        // All earlier chunks had the first one's size, and this one is not larger.
         have_same_size &= total == count * first_length && length <= first_length;
         total += length;
         count += 1;
     }
-    let chunk_size = first_length.filter(|_| have_same_size && count > 1);
+    let chunk_size = if have_same_size && count > 1 { first_length } else { None };
     (total == size).then_some(ChunkLayout { chunk_size })
 }

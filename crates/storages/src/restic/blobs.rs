@@ -82,6 +82,7 @@ impl Blobs {
         self.with_any_copy(kind, id, |pack, blob| Ok((*pack, *blob)))
     }
 
+    /// Returns the error for a blob without a good copy. It names the bad packs and index files.
     fn lost_error(&self, index: &Index, kind: BlobType, id: &BlobId) -> Error {
         let objects = &self.repo.objects;
         let describe =
@@ -119,6 +120,7 @@ impl Blobs {
         id: &BlobId,
         open: impl Fn(&Id, &IndexBlob) -> Result<T>,
     ) -> Result<T> {
+        // `known` is the newer index that an earlier call has read, if there is one.
         let known = self.newer_index.lock().clone();
         let failure =
             match self.try_copies(known.as_deref().unwrap_or(&self.index), kind, id, &open) {
@@ -140,6 +142,8 @@ impl Blobs {
             .map_err(|e| if e.kind == ErrorKind::Integrity { failure } else { e })
     }
 
+    /// Calls `open` with each copy that `index` has, until one succeeds or fails with a transient
+    /// error.
     fn try_copies<T>(
         &self,
         index: &Index,
@@ -164,6 +168,7 @@ impl Blobs {
         Err(failure.unwrap_or_else(|| self.lost_error(index, kind, id)))
     }
 
+    /// Reads a blob as it is stored, still encrypted and not verified.
     pub fn read_sealed(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(blob.length as usize);
         for offset in (u64::from(blob.offset)..blob.end()).step_by(MAX_READ_BYTES as usize) {
@@ -174,6 +179,7 @@ impl Blobs {
         Ok(bytes)
     }
 
+    /// Reads and parses a tree from any good copy. Fails if an entry's name is not safe in a path.
     pub fn tree(&self, id: &TreeId) -> Result<Tree> {
         let tree = self.with_any_copy(BlobType::Tree, &blob_id(id), |pack, blob| {
             let mut sealed = self.read_sealed(pack, blob)?;
@@ -249,6 +255,8 @@ impl Blobs {
         mut visit: impl FnMut(PathBuf, &Node, FileChunks) -> Result<()>,
     ) -> Result<Option<(TreeId, Tree)>> {
         let mut largest: Option<(TreeId, Tree)> = None;
+        // Each open directory: its path, its tree's ID, its tree, and the position of its next
+        // node.
         let mut stack = vec![(PathBuf::new(), *root, self.tree(root)?, 0)];
         while let Some((dir, _, tree, position)) = stack.last_mut() {
             let Some((node, content)) = tree.get(*position) else {

@@ -34,8 +34,8 @@ thread_local! {
     // Setting these up takes about as long as their work on a small blob.
     static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::default();
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
-    // Fresh memory costs a page fault for every 4 KiB, a fifth of the time of a backup with large
-    // chunks.
+    // These buffers are reused. Fresh memory costs a page fault for every 4 KiB, a fifth of the
+    // time of a backup with large chunks.
     static SEALED_BUFFER: RefCell<Vec<u8>> = RefCell::default();
     static PLAIN_BUFFER: RefCell<Vec<u8>> = RefCell::default();
 }

@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
 use std::collections::{HashMap, HashSet};
 
+/// How long after a full read a pack counts as recently read.
 const RECENT_READ_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Default)]

@@ -90,6 +90,8 @@ impl Repo {
             .map_err(|e| self.report_damage(pack, &e.message))
     }
 
+    /// Returns the directory on this host for this repository's markers, if there is a state
+    /// directory.
     fn local_dir(&self) -> Option<PathBuf> {
         // A past view has its own markers: an old version of an overwritten pack may be good.
         let view = if self.objects.is_past_view() { "-past" } else { "" };
@@ -113,6 +115,7 @@ impl Repo {
             self.local_dir().ok_or_else(|| Error::internal("there is no directory for it"))?;
         make_dir(&dir)?;
         fs::File::create(dir.join(&*pack.to_hex()))?.sync_all()?;
+        // Sync this directory, `damaged` and the state directory, as the first two may be new.
         dir.ancestors().take(3).try_for_each(sync_dir)
     }
 

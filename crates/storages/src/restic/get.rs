@@ -92,12 +92,14 @@ pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Resul
     Ok(())
 }
 
+/// The byte ranges to restore of each file, in ascending order.
 type Ranges = BTreeMap<PathBuf, Vec<Range<u64>>>;
 
 fn total_length(ranges: &[Range<u64>]) -> u64 {
     ranges.iter().map(|range| range.end.saturating_sub(range.start)).fold(0, u64::saturating_add)
 }
 
+/// Whether one of the sorted `ranges` contains `offset`.
 fn covers(ranges: &[Range<u64>], offset: u64) -> bool {
     ranges
         .get(ranges.partition_point(|range| range.end <= offset))
@@ -147,6 +149,7 @@ pub fn get_wal_part(
     restore_tree(repo, &blobs, &parsed.file.tree, WAL_PART_LIMITS, writer)
 }
 
+/// Walks the tree, and sends each wanted entry and its blobs through a [`Pipeline`] to `writer`.
 fn restore_tree(
     repo: &Repo,
     blobs: &Arc<Blobs>,
@@ -207,6 +210,7 @@ fn fetch(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
     }
 }
 
+/// One step of a restore. The blobs that follow an entry are that file's content.
 enum Step {
     Entry(SnapshotEntry),
     /// A blob, and the index of the batch's range that contains it.
@@ -225,11 +229,13 @@ struct Batch {
 }
 
 impl Batch {
+    /// Adds a blob. It extends the pack's last range if the blob is near, and otherwise starts a
+    /// new one.
     fn add(&mut self, pack: Id, blob: IndexBlob) {
         let start = u64::from(blob.offset);
         let is_near = |number: &usize| {
-            (self.ranges[*number].1.start..=self.ranges[*number].1.end + MAX_GAP_BYTES)
-                .contains(&start)
+            let (_, range) = &self.ranges[*number];
+            (range.start..=range.end + MAX_GAP_BYTES).contains(&start)
         };
         let number =
             self.last_range.get(&pack).copied().filter(is_near).unwrap_or(self.ranges.len());
@@ -237,7 +243,7 @@ impl Batch {
             self.ranges.push((pack, start..start));
             self.last_range.insert(pack, number);
         }
-        let range = &mut self.ranges[number].1;
+        let (_, range) = &mut self.ranges[number];
         self.bytes += blob.end().saturating_sub(range.end);
         range.end = range.end.max(blob.end());
         self.steps.push(Step::Blob(blob, number));
@@ -258,7 +264,8 @@ impl BatchSlice {
     }
 }
 
-/// Returns the verified content of all blobs of the slice.
+/// Returns the verified content of all blobs of the slice. Blobs of one size are opened in groups.
+/// A blob that was not fetched or is damaged is read again from any good copy.
 fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     let mut packs = vec![];
     let mut stored = vec![];
@@ -282,7 +289,7 @@ fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
             continue;
         }
         let size = blob.size() as usize;
-        // Files of databases have long runs of zeros.
+        // A repeat of the previous blob is copied. Files of databases have long runs of zeros.
         if next > 0 && stored[next - 1].0.id == blob.id {
             plain.copy_within(offset - size..offset, offset);
         } else {
@@ -321,12 +328,15 @@ impl Pipeline<'_> {
         }
     }
 
+    /// Sends the current batch to the fetchers, and passes on the oldest one if their queue is
+    /// full.
     fn fetch(&mut self) -> Result<()> {
         self.fetchers
             .push(std::mem::take(&mut self.batch))?
             .map_or(Ok(()), |(batch, fetched)| self.decode(&batch, fetched))
     }
 
+    /// Splits a fetched batch into slices for the decoders, and writes the slices that they return.
     fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Fetched>) -> Result<()> {
         let fetched = Arc::new(fetched);
         let mut first = 0;
@@ -370,6 +380,7 @@ struct OpenFile {
     written: u64,
 }
 
+/// Writes the decoded slices to the sink, in order.
 struct Writer<'a> {
     sink: &'a dyn SnapshotSink,
     selection: Option<&'a Ranges>,
@@ -379,6 +390,8 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Writes one slice. `plain` has the content of all its blobs, which may belong to several
+    /// files.
     fn write(&mut self, slice: &BatchSlice, plain: &[u8]) -> Result<()> {
         if self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
             return Err(cancelled());

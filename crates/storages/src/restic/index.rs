@@ -44,6 +44,7 @@ pub enum PackHealth {
     /// The pack is marked for deletion, or is in no index file.
     Unindexed,
     Damaged,
+    /// An index file lists the pack, but the storage does not have it.
     Missing,
 }
 
@@ -148,6 +149,7 @@ impl Index {
         let indexed_count = index.packs.len();
         let stored =
             if scope == Scope::SmallFiles { vec![] } else { repo.objects.list(FileType::Pack)? };
+        // Read the index files again until none has vanished since the previous listing.
         for round in 0.. {
             let previous =
                 std::mem::replace(&mut listed, index.read_new_files(repo, &mut failures)?);
@@ -162,6 +164,7 @@ impl Index {
                 return Err(Error::unavailable(ErrorCode::RepositoryChanged, message));
             }
         }
+        // A file that could not be read matters only if it still exists.
         for (id, e) in failures.into_iter().filter(|(id, _)| listed.contains(id)) {
             if e.kind != ErrorKind::Integrity {
                 return Err(e);
@@ -175,12 +178,14 @@ impl Index {
             index.compare_with_listing(repo, indexed_count, &sizes);
         }
         if scope == Scope::Everything {
+            // Packs that this process is uploading get their index file later.
             let unindexed = sizes
                 .into_iter()
                 .filter(|(id, _)| !index.pack_numbers.contains_key(id) && !uploads.contains(id))
                 .collect();
             index.read_headers(repo, unindexed)?;
         }
+        // Apply the damage that is already known, and record what this reading has found.
         let damaged = repo.load_damage()?;
         for pack in index.packs.iter_mut().filter(|pack| damaged.contains(&pack.id)) {
             pack.health = pack.health.max(PackHealth::Damaged);
@@ -198,7 +203,8 @@ impl Index {
         Ok(index)
     }
 
-    /// Adds the index files that were not read yet. Returns the IDs of all listed files.
+    /// Adds the index files that were not read yet. Returns the IDs of all listed files. A file
+    /// that cannot be read goes into `failures`, unless its error is transient.
     fn read_new_files(
         &mut self,
         repo: &Repo,
@@ -244,12 +250,14 @@ impl Index {
         let existing = self.pack_numbers.get(&pack.id).copied();
         if let Some(existing) = existing.map(|number| &self.packs[number]) {
             let is_better = existing.is_marked && !is_marked;
+            // The file whose entry loses is the redundant one.
             self.redundant_files.extend(if is_better { existing.file } else { file });
             if !is_better {
                 return;
             }
         }
         let number = existing.unwrap_or(self.packs.len());
+        // A pack's blobs are added to the table only once.
         let rows = existing
             .map(|number| self.packs[number].rows.clone())
             .filter(|rows| !rows.is_empty())
@@ -279,6 +287,7 @@ impl Index {
         for (number, pack) in self.packs.iter_mut().enumerate() {
             match sizes.get(&pack.id) {
                 None if number < indexed_count => pack.health = PackHealth::Missing,
+                // Without a list of its blobs, the pack has no expected size.
                 Some(&size) if pack.rows.is_empty() => pack.size = size,
                 Some(&size) if size != pack.size => repo.mark_damaged(&pack.id),
                 _ => {}

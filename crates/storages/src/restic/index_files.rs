@@ -66,6 +66,7 @@ impl<'a> IndexWriter<'a> {
         self.add(pack, true)
     }
 
+    /// Adds a pack, as in use or as marked for deletion, and writes the file once it is full.
     pub fn add(&mut self, pack: IndexPack, is_to_delete: bool) -> Result<()> {
         self.blobs += pack.blobs.len().max(1);
         let list = if is_to_delete { &mut self.file.packs_to_delete } else { &mut self.file.packs };
@@ -73,6 +74,7 @@ impl<'a> IndexWriter<'a> {
         if self.blobs >= MAX_BLOBS_PER_FILE { self.flush() } else { Ok(()) }
     }
 
+    /// Writes the packs that were added since the last file. Call it after the last pack.
     pub fn flush(&mut self) -> Result<()> {
         let file = std::mem::take(&mut self.file);
         if std::mem::take(&mut self.blobs) > 0 {

@@ -26,6 +26,7 @@ use scrypt::Params;
 use std::collections::HashMap;
 
 const USERNAME_PREFIX: &str = "mainstay-";
+/// The cost of the key derivation, as a power of two. It is low on purpose.
 const SCRYPT_LOG_N: u8 = 10;
 
 /// Writes a key file with which the password opens the master key.
@@ -62,7 +63,8 @@ pub enum OtherKeys {
     Remove,
 }
 
-/// Adds a key file for each of `keys` that has none.
+/// Adds a key file for each of `keys` that has none. It then deletes the damaged key files or, with
+/// [`OtherKeys::Remove`], all other key files.
 pub fn add_missing(repo: &Repo, keys: &RepositoryKeys, other_keys: OtherKeys) -> Result<()> {
     let _guard = repo.state.keys_lock.lock();
     let existing = key_files_by_fingerprint(repo)?;
@@ -144,6 +146,7 @@ pub fn try_password(repo: &Repo, secret: &Secret) -> Result<()> {
             .with_code(ErrorCode::WrongKey),
         false => from_rustic(action, e),
     })?;
+    // Fingerprints of the same text are equal only under the same master key.
     match Cipher::new(opened.key()).fingerprint("") == repo.cipher.fingerprint("") {
         true => Ok(()),
         false => Err(Error::integrity("a key file has the master key of another repository")),
@@ -157,6 +160,7 @@ fn key_files_by_fingerprint(repo: &Repo) -> Result<HashMap<String, Id>> {
         let Ok(file) = read_key_file(repo, &object.id) else { continue };
         match file.username.as_deref().and_then(|name| name.strip_prefix(USERNAME_PREFIX)) {
             Some(fingerprint) => existing.insert(fingerprint.to_owned(), object.id),
+            // A file without a fingerprint is recognised only if it has opened the repository.
             None if repo.opening_key_file == Some(object.id) => {
                 existing.insert(repo.opening_fingerprint.clone(), object.id)
             }

@@ -54,6 +54,7 @@ pub struct LockFile {
     uid: u32,
     #[serde(default)]
     gid: u32,
+    /// Mainstay's addition to the format; `None` in a lock of restic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     mainstay: Option<Owner>,
 }
@@ -88,6 +89,8 @@ impl LockFile {
         }
     }
 
+    /// Classifies the lock for the process `owner` on `host`. `is_alive` says whether a process ID
+    /// exists on that host.
     pub fn status(
         &self,
         owner: &Owner,

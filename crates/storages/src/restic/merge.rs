@@ -29,7 +29,9 @@ pub enum MergeOutcome {
 
 /// Merges up to [`MAX_FILES_PER_MERGE`] small index files.
 pub fn merge(repo: &Repo) -> Result<MergeOutcome> {
+    // Taking the cached files also restarts the count of uploads until the next merge.
     let cached = std::mem::take(&mut repo.state.wal_cache.lock().index_files);
+    // A storage that refuses deletions would keep the old files beside the merged one.
     if repo.state.cannot_remove_locks.load(Ordering::Relaxed) {
         return Ok(MergeOutcome::Done);
     }
@@ -70,9 +72,11 @@ pub fn merge(repo: &Repo) -> Result<MergeOutcome> {
             .try_for_each(|(pack, is_marked)| writer.add(pack, is_marked))
     })?;
     writer.flush()?;
+    // The old files may only be deleted under the lock. Duplicate entries do no harm.
     if lock.has_lapsed() {
         return Ok(MergeOutcome::Done);
     }
+    // `remove_unlocked` returns the files that object lock has kept.
     let removed = merged.len() - remove_unlocked(repo, FileType::Index, &merged)?.len();
     // If object lock keeps most of the files, another merge would only read them again.
     let is_done = is_last || removed < MAX_FILES_PER_MERGE / 2;
@@ -84,13 +88,13 @@ pub fn merge(repo: &Repo) -> Result<MergeOutcome> {
 fn select_files_to_merge(mut files: Vec<Object>) -> Vec<Id> {
     files.retain(|file| file.size < SMALL_INDEX_BYTES);
     files.sort_by_key(|file| file.size);
-    let mut smaller = 0;
+    let mut bytes_before = 0;
     let mut count = 0;
     for (number, file) in files.iter().enumerate() {
-        if file.size <= smaller {
+        if file.size <= bytes_before {
             count = number + 1;
         }
-        smaller += file.size;
+        bytes_before += file.size;
     }
     files.iter().take(count).map(|file| file.id).collect()
 }
@@ -106,6 +110,7 @@ pub fn rebuild(repo: &Repo) -> Result<usize> {
         pack.file.is_none() && !pack.rows.is_empty() && pack.health != PackHealth::Missing
     });
     for pack in unindexed {
+        // A pack without an index entry is a sign of damage, so backups read packs before reuse.
         repo.state.damage.lock().suspect_all();
         writer.add_in_use(index.index_entry(pack)?)?;
     }

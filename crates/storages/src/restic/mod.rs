@@ -1,7 +1,7 @@
 //! One repository in the restic format, version 2, readable by restic itself with any of its keys.
 //!
-//! `rustic_core` creates and opens it. Everything else is implemented here (decisions 0027 and
-//! 0028).
+//! `rustic_core` creates and opens it. Everything else is implemented here; decisions 0027 and 0028
+//! in `docs/decisions` say why.
 //!
 //! restic splits files into chunks, and stores each chunk and each directory listing (a tree) as a
 //! blob. Blobs are bundled into packs, and the index says which pack has which blob.
@@ -106,7 +106,8 @@ pub struct Restic {
 impl Restic {
     pub(crate) fn open(parameters: OpenParameters, mode: OpenMode, pool: Pool) -> Result<Restic> {
         let timeout = parameters.timeout;
-        // The prune of another process waits longer than this for the lock.
+        // An idle lock is released within half of the time that another process's prune waits for
+        // it.
         let wal_lock = Arc::new(WalLock::new(timeout / 2));
         Ok(Restic {
             repo: parameters.open_or_create(mode)?,
@@ -137,6 +138,8 @@ impl Restic {
         .await
     }
 
+    /// Runs blocking `work` in the pool, with its own count of pending reads. The flag that `work`
+    /// gets is set if the caller stops waiting.
     async fn run<T, F>(&self, lane: PoolLane, work: F) -> Result<T>
     where
         T: Send + 'static,
@@ -238,6 +241,7 @@ impl Storage for Restic {
             }
             return Ok(stored);
         }
+        // Ask a running prune to end early. The next prune clears the flag when it starts.
         state.is_backup_waiting.store(true, Ordering::Relaxed);
         let guard = state.backups.clone().read_owned().await;
         let cache = self.cache.clone();

@@ -30,6 +30,9 @@ pub struct NeededBlobs {
 }
 
 impl NeededBlobs {
+    /// Walks the trees of all snapshots in `records`, and keeps one good copy of each blob that
+    /// they use. If a snapshot or a tree is unreadable, all blobs of unmarked packs count as
+    /// needed.
     pub fn find(
         blobs: &Blobs,
         records: &SnapshotFiles,
@@ -77,6 +80,7 @@ impl NeededBlobs {
         self.rows[row.number as usize / 64] ^= 1 << (row.number % 64);
     }
 
+    /// Marks a tree and the chunks of its files as needed, and queues its subtrees.
     fn add_tree(
         &mut self,
         blobs: &Blobs,
@@ -115,7 +119,7 @@ impl NeededBlobs {
     }
 
     /// Keeps one copy of each duplicate blob, after verifying it. It prefers the pack with the
-    /// least unused data.
+    /// least unused data. If no copy is good, all are kept.
     fn choose_copies(
         &mut self,
         blobs: &Blobs,
@@ -124,6 +128,7 @@ impl NeededBlobs {
     ) -> Result<()> {
         let index = &blobs.index;
         let packs = index.packs.iter().zip(&self.bytes);
+        // Lower ranks are better: by health, then by the needed percentage, then by size.
         let ranks: Vec<_> = packs
             .map(|(pack, needed_bytes)| {
                 (pack.health, Reverse(needed_bytes * 100 / pack.size.max(1)), Reverse(pack.size))

@@ -42,6 +42,7 @@ pub struct OpenParameters {
     pub clock: Clock,
 }
 
+/// A repository's master key and config, and the key file that opened it if that is known.
 struct UnlockedRepo {
     master: MasterKey,
     config: ConfigFile,
@@ -105,7 +106,7 @@ impl OpenParameters {
     }
 
     /// Tries Mainstay's own key and then the recovery keys. Its own key may never have been added,
-    /// if the storage is read-only.
+    /// if the storage is read-only. A recovery key that works replaces `self.keys.own`.
     fn open(&mut self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
         let open = |key: &Secret| {
             Repository::new(&repository_options(), backends)?
@@ -134,9 +135,10 @@ impl OpenParameters {
     ) -> Result<UnlockedRepo> {
         let objects = self.objects.as_ref();
         let location = self.objects.location();
-        if error.kind != ErrorKind::Integrity
-            && (error.code != ErrorCode::WrongKey || keys::damaged_files(objects)?.is_empty())
-        {
+        // If the key's own file is damaged, the error may say that the key is wrong.
+        let may_be_damage = error.kind == ErrorKind::Integrity
+            || (error.code == ErrorCode::WrongKey && !keys::damaged_files(objects)?.is_empty());
+        if !may_be_damage {
             return Err(error);
         }
         let Some(master) = keys::find_master_key(objects, &self.keys)? else {
@@ -153,6 +155,7 @@ impl OpenParameters {
             );
             return Err(Error::integrity(message).with_action(repair));
         };
+        // If the config is good, only a key file was damaged.
         let cipher = Cipher::new(master.clone());
         if let Ok(plain) = cipher.open_object(&objects.read(FileType::Config, &Id::default())?) {
             return Ok(UnlockedRepo {
@@ -164,6 +167,7 @@ impl OpenParameters {
         if mode == OpenMode::Existing {
             return Ok(UnlockedRepo { master, config: ConfigFile::default(), key_file: None });
         }
+        // Replace the config only if this master key is the one of the repository's data.
         let index_files = objects.list(FileType::Index)?;
         let can_decrypt = |file: &Object| {
             objects.read(FileType::Index, &file.id).is_ok_and(|bytes| cipher.open(&bytes).is_ok())

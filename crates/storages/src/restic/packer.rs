@@ -188,6 +188,7 @@ impl Packer {
         }
         // A blob that fills a pack becomes that pack without being copied.
         let is_large = sealed.len() >= PACK_BYTES;
+        // A pack holds either data or trees, never both.
         if is_large || self.open_pack.blobs.first().is_some_and(|blob| blob.kind != kind) {
             self.close_pack()?;
         }
@@ -236,6 +237,8 @@ impl Packer {
         Ok(self.index_files.take().unwrap_or_default())
     }
 
+    /// Appends the header to the open pack, and queues its upload. If the queue is full, it waits
+    /// for the oldest upload and indexes that pack.
     fn close_pack(&mut self) -> Result<()> {
         let OpenPack { mut bytes, blobs } = std::mem::take(&mut self.open_pack);
         if blobs.is_empty() {

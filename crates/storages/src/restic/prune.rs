@@ -83,6 +83,8 @@ struct Prune<'a> {
     progress: &'a Progress,
 }
 
+/// Finds the needed blobs, copies them out of damaged and wasteful packs, and then marks or deletes
+/// the unused packs. It fails at once if another process has a lock.
 pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<PruneReport> {
     let _guard = repo.state.index_lock.lock();
     let lock = Lock::try_exclusive(repo)?;
@@ -130,13 +132,16 @@ impl Prune<'_> {
         let needed = &self.needed.bytes;
         let mut used: Vec<usize> = (0..packs.len()).filter(|number| needed[*number] > 0).collect();
         let unused = |number: &usize| packs[*number].size.saturating_sub(needed[*number]);
-        let allowed =
+        let allowed_unused =
             used.iter().map(|number| needed[*number]).sum::<u64>() / NEEDED_PER_UNUSED_BYTE;
-        let mut excess = used.iter().map(unused).sum::<u64>().saturating_sub(allowed);
+        // The unused bytes that rewriting still has to free.
+        let mut excess = used.iter().map(unused).sum::<u64>().saturating_sub(allowed_unused);
         let is_small = |number: &usize| packs[*number].size < PACK_BYTES as u64 / 16;
         let has_many_small =
             used.iter().filter(|number| is_small(number)).count() > MAX_SMALL_PACKS;
+        // New packs may take a quarter of the free space.
         let mut space_left = free_bytes.map_or(u64::MAX, |free_bytes| free_bytes / 4);
+        // Damaged packs come first, and then those with the smallest share of needed data.
         used.sort_by_key(|number| {
             (!self.is_damaged(&packs[*number]), needed[*number] * 1000 / packs[*number].size.max(1))
         });
@@ -178,6 +183,7 @@ impl Prune<'_> {
             for (_, number) in ordered {
                 tracker.require_running()?;
                 let pack = &self.blobs.index.packs[number];
+                // While a backup waits for this prune, only damaged packs are still rewritten.
                 let can_wait = self.repo.state.is_backup_waiting.load(Ordering::Relaxed)
                     && !self.is_damaged(pack);
                 if !can_wait && self.copy_needed_blobs(pack, &mut packer)? {
@@ -218,23 +224,23 @@ impl Prune<'_> {
         Ok(is_complete)
     }
 
+    /// Decides what happens to a pack. If `is_urgent`, an unused pack is deleted without being
+    /// marked first.
     fn action_for(&self, number: usize, is_urgent: bool) -> PackAction {
         let pack = &self.blobs.index.packs[number];
         let is_needed = self.needed.bytes[number] > 0 && !self.repacked.contains(&number);
         let age = pack.time.map(|marked| self.repo.now().duration_since(marked));
         let is_due = age
             .is_some_and(|age| !age.is_negative() && age.unsigned_abs() >= self.repo.keep_delete);
+        // A pack without rows has unknown content, which may be what a snapshot is missing.
         let may_hold_lost_blobs = pack.rows.is_empty()
             && (self.needed.has_lost_blobs || self.needed.unreadable_snapshot_error.is_some());
+        let is_pinned_and_usable =
+            || self.pinned.contains(&pack.id) && !pack.rows.is_empty() && !self.is_damaged(pack);
+        // The order matters: every reason to keep a pack comes before its deletion.
         match pack.health {
             PackHealth::Missing => PackAction::DropFromIndex,
-            _ if is_needed
-                || self.pinned.contains(&pack.id)
-                    && !pack.rows.is_empty()
-                    && !self.is_damaged(pack) =>
-            {
-                PackAction::IndexAsUsed
-            }
+            _ if is_needed || is_pinned_and_usable() => PackAction::IndexAsUsed,
             _ if may_hold_lost_blobs => PackAction::LeaveUnchanged,
             _ if is_urgent || pack.is_marked && is_due => PackAction::Delete,
             _ if pack.is_marked && age.is_some() => PackAction::LeaveUnchanged,
@@ -258,6 +264,7 @@ impl Prune<'_> {
                 .map(|(pack, _)| pack)
         };
         let to_delete: Vec<Id> = packs_with(PackAction::Delete).map(|pack| pack.id).collect();
+        // The packs that object lock has kept; `None` until the deletion has run.
         let mut locked = None;
         match self.rewrite_index(&actions) {
             // Without space for an index file, the packs must be deleted first. Until the index is
@@ -280,6 +287,7 @@ impl Prune<'_> {
         let deleted = || packs_with(PackAction::Delete).filter(|pack| !locked.contains(&pack.id));
         let removed: HashSet<Id> =
             deleted().chain(packs_with(PackAction::DropFromIndex)).map(|pack| pack.id).collect();
+        // Forget what was known about the packs that are gone.
         let damaged = self.repo.load_damage()?;
         damaged.intersection(&removed).for_each(|pack| self.repo.clear_damage(pack));
         self.repo.state.damage.lock().retain(|pack| !removed.contains(pack));
@@ -303,27 +311,27 @@ impl Prune<'_> {
             .filter(|(pack, action)| !is_unchanged(pack, **action))
             .map(|(pack, _)| pack)
             .collect();
-        let mut files: HashSet<Id> = index
+        let mut old_files: HashSet<Id> = index
             .files
             .iter()
             .filter(|(id, size)| **size < SMALL_INDEX_BYTES && !self.pinned.contains(id))
             .map(|(id, _)| *id)
             .collect();
         if changed.is_empty()
-            && files.len() <= 1
+            && old_files.len() <= 1
             && index.redundant_files.is_empty()
             && index.damaged_files.is_empty()
         {
             return Ok(());
         }
-        files.extend(changed.iter().filter_map(|pack| pack.file));
-        files.extend(index.redundant_files.iter().chain(&index.damaged_files));
+        old_files.extend(changed.iter().filter_map(|pack| pack.file));
+        old_files.extend(index.redundant_files.iter().chain(&index.damaged_files));
         let mut writer = IndexWriter::new(self.repo);
         for (pack, action) in index
             .packs
             .iter()
             .zip(actions)
-            .filter(|(pack, _)| pack.file.is_none_or(|file| files.contains(&file)))
+            .filter(|(pack, _)| pack.file.is_none_or(|file| old_files.contains(&file)))
         {
             match action {
                 PackAction::IndexAsUsed => writer.add_in_use(index.index_entry(pack)?)?,
@@ -338,7 +346,7 @@ impl Prune<'_> {
             }
         }
         writer.flush()?;
-        self.remove(FileType::Index, &Vec::from_iter(files)).map(drop)
+        self.remove(FileType::Index, &Vec::from_iter(old_files)).map(drop)
     }
 
     /// Deletes objects, and returns those under object lock. Fails if the repository's lock has

@@ -1,8 +1,8 @@
 //! Writes a backup: stores the files, writes the trees, verifies the result as a reader sees it,
-//! and publishes the snapshot record.
+//! and publishes the snapshot file.
 //!
 //! The source must end without an error, everything written must read back from the storage, and
-//! the stored trees must have as many files and bytes as were read. Only then is the record
+//! the stored trees must have as many files and bytes as were read. Only then is the snapshot file
 //! written, which makes the backup exist.
 
 use super::{
@@ -58,7 +58,8 @@ use std::{
 /// How long another process may delay a backup.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Keys that are added to an index stay in memory, so a larger backup is checked with a new one.
+/// A backup that wrote more index files than this is verified with a newly read index. Entries that
+/// are added to the existing index would all stay in memory.
 const MAX_ADDED_INDEX_FILES: usize = 10;
 
 /// A snapshot that is stored except for its snapshot file.
@@ -71,6 +72,8 @@ pub struct SnapshotContents {
     pub index_files: Vec<(Id, IndexFile)>,
 }
 
+/// Stores a backup under a shared lock, unless another call has published it. After a failure, the
+/// packs that no index file lists are deleted.
 pub fn put(
     repo: &Repo,
     cache: &ReadCache,
@@ -100,9 +103,9 @@ pub fn put(
         let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tracker)?;
         let written = uploader.written().clone();
         // A stalled thread on the spare processor may still hold a reference.
-        let index = Arc::into_inner(blobs)
-            .map(|blobs| blobs.index)
-            .filter(|_| written.indexes.len() <= MAX_ADDED_INDEX_FILES);
+        let index = Arc::into_inner(blobs).map(|blobs| blobs.index);
+        // An index that has too many files to add is freed here, before a new one is read.
+        let index = index.filter(|_| written.indexes.len() <= MAX_ADDED_INDEX_FILES);
         let older_note = verify_snapshot(repo, index, &contents, &written, progress, &tracker)?;
         let mut stopwatch = Stopwatch::start();
         // Another process may have ignored the lock and deleted data of the unfinished backup.
@@ -111,6 +114,7 @@ pub fn put(
         if new_lock.is_some() {
             verify_snapshot(repo, None, &contents, &written, progress, &tracker)?;
         }
+        // A concurrent call may have published the same backup meanwhile.
         let _guard = repo.state.publishing.lock();
         let ids_before: HashSet<Id> = ids_before.into_iter().collect();
         let new_ids = snapshots::list_ids(repo)?.into_iter().filter(|id| !ids_before.contains(id));
@@ -162,6 +166,7 @@ pub fn take_shared_lock(repo: &Repo, progress: &Progress, tracker: &JobTracker) 
     })
 }
 
+/// Returns the error for a lock that was not refreshed in time, so that others may have ignored it.
 pub fn lapsed_error(repo: &Repo) -> Error {
     let message = format!(
         "the lock on the repository at {} could not be kept, so the work was stopped",
@@ -199,6 +204,8 @@ pub fn store(
         let feed = SourceFeed::start(source, label.clone(), tracker)?;
         let read = read_files(&feed, archiver, is_chunked, tracker)
             .inspect_err(|e| tracker.fail(e.clone()));
+        // This comes before the check of `read`, as it waits for the source and has the first
+        // error.
         let record = feed.finish()?;
         let (entries, chunks) = read?;
         stopwatch.lap("read the files");
@@ -220,10 +227,12 @@ pub fn store(
         stopwatch.lap("upload and read back the last packs");
         Ok(SnapshotContents { snapshot, record, chunks, index_files })
     };
+    // If the job has stopped, its first error is the cause, and replaces this one.
     write().or_else(|e| tracker.require_running().and(Err(e)))
 }
 
-/// Stores the content of all files. Returns the entries, and the IDs of their chunks.
+/// Stores the content of all files. Returns the entries, and the IDs of their chunks. `is_chunked`
+/// is whether the source splits its files into chunks itself.
 fn read_files(
     feed: &SourceFeed,
     mut archiver: Archiver,
@@ -316,6 +325,7 @@ fn verify_snapshot(
     let stats = snapshot_stats::collect(&blobs, &contents.snapshot.tree, progress)?;
     stopwatch.lap("check the trees");
     require_same_totals(&stats, tracker)?;
+    // `older` becomes the packs that the snapshot needs and that this backup did not write.
     let mut older: HashSet<Id> = stats.packs.keys().copied().collect();
     let suspect: HashSet<Id> = {
         let mut damage = repo.state.damage.lock();

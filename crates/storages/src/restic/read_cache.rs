@@ -31,8 +31,9 @@ pub struct ReadCache {
 }
 
 impl ReadCache {
-    /// Returns an index that has the snapshot, if any has. It may be out of date, so it is for
-    /// reading blobs, and must not decide whether a snapshot is good.
+    /// Returns the cached index if it has the snapshot's root tree, and otherwise reads a new one.
+    /// It may be out of date, so it is for reading blobs, and must not decide whether a snapshot is
+    /// good.
     pub fn blobs_for(&self, repo: &Repo, parsed: &ParsedSnapshot) -> Result<Arc<Blobs>> {
         let _guard = self.loading.lock();
         let root = blob_id(&parsed.file.tree);
@@ -72,7 +73,7 @@ impl ReadCache {
     }
 
     /// Returns the snapshots that may be `backup`, without those that the last listing showed to be
-    /// other backups.
+    /// other backups. This uses up the cached listing.
     pub fn candidates_for(&self, backup: &BackupId, snapshots: &[Id]) -> Vec<Id> {
         let cached = self.backups.lock().take().unwrap_or_default();
         let may_match =
@@ -81,6 +82,7 @@ impl ReadCache {
     }
 }
 
+/// Puts `value` into the slot, and empties the slot after `ttl`, even if it has a newer value then.
 fn store_for<T: Send + 'static>(slot: &Slot<T>, value: T, ttl: Duration) {
     *slot.lock() = Some(value);
     let slot = Arc::downgrade(slot);

@@ -34,6 +34,7 @@ pub(crate) struct Repo {
     pub state_dir: Option<PathBuf>,
     pub clock: Clock,
     pub state: Arc<RepoState>,
+    /// How long an unused pack stays before a prune deletes it.
     pub keep_delete: Duration,
     pub owner: Owner,
     /// The fingerprint of the password that opened the repository.
@@ -62,6 +63,7 @@ impl Repo {
         result
     }
 
+    /// Writes the reserve file, whose deletion makes room on a full disk. A failure is only logged.
     pub fn create_reserve(&self) {
         if let Err(e) = self.objects.create_reserve() {
             tracing::info!("no space could be reserved for a full disk: {e}");

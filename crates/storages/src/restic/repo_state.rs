@@ -1,4 +1,4 @@
-//! The state that all users of one repository in this process share.
+//! The state that all users of one repository in this process share. Its locks order their work:
 //!
 //! | work | waits for |
 //! |---|---|
@@ -26,6 +26,7 @@ pub struct RepoState {
     pub(super) is_backup_waiting: AtomicBool,
     /// Held while index files are replaced.
     pub(super) index_lock: Mutex<()>,
+    /// Held while key files are added or deleted.
     pub(super) keys_lock: Mutex<()>,
     /// Held while a snapshot file is written, so that a backup cannot be published twice.
     pub(super) publishing: Mutex<()>,
@@ -77,6 +78,7 @@ impl Uploads {
         }
     }
 
+    /// Ends the registration of packs whose work has ended. Existing watches keep them.
     pub fn end<'a>(&self, packs: impl Iterator<Item = &'a Id>) {
         let UploadsState { unfinished, .. } = &mut *self.0.lock();
         for pack in packs {
@@ -84,6 +86,8 @@ impl Uploads {
         }
     }
 
+    /// Starts to collect the packs that are unfinished now or begin later, so that a prune or a
+    /// merge can leave them alone.
     pub fn watch(&self) -> UploadWatch {
         let UploadsState { unfinished, watches } = &mut *self.0.lock();
         let packs = Arc::new(Mutex::new(unfinished.clone()));

@@ -46,6 +46,7 @@ fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let now = Timestamp::now();
     let cached = repo.state.lock_files.lock().clone();
     let listed = repo.objects.list_in(LOCKS_DIR)?;
+    // Drop the cached files that are gone. One that was cached during the listing stays.
     repo.state
         .lock_files
         .lock()
@@ -119,6 +120,7 @@ struct LockShared {
 
 #[derive(Default)]
 struct State {
+    /// The current lock file, if one was written.
     id: Option<Id>,
     written_at: Timestamp,
     /// Whether the lock was too old for some time, so that other processes may have ignored it.
@@ -158,6 +160,8 @@ impl Lock {
         }
     }
 
+    /// Writes the lock file, and starts the thread that refreshes it. The lock has no file if the
+    /// storage refuses to delete lock files, or if it is exclusive and the disk is full.
     fn write(repo: &Repo, exclusive: bool) -> Result<Lock> {
         let objects = repo.objects.clone();
         let cipher = repo.cipher.clone();

@@ -30,12 +30,16 @@ pub fn scrub(
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<ScrubReport> {
+    // A check of the structure answers the report of new damage, so it clears that flag. The flag
+    // is set again if the check cannot finish.
     let had_new_damage = depth == ScrubDepth::Structure
         && std::mem::take(&mut repo.state.damage.lock().has_new_damage);
     scrub_snapshots(repo, snapshot_ids, depth, progress, &JobTracker::new(progress, abandoned))
         .inspect_err(|_| repo.state.damage.lock().has_new_damage |= had_new_damage)
 }
 
+/// Reads the packs if `depth` asks for that, checks the structure of each snapshot, and lists the
+/// damaged files.
 fn scrub_snapshots(
     repo: &Repo,
     snapshot_ids: &[String],
@@ -50,21 +54,25 @@ fn scrub_snapshots(
             blobs = Blobs::open(repo)?;
         }
         progress.start_phase("reading all data");
+        // A pack that failed may have been pruned, so read the index again until all are good or
+        // known to be damaged.
         while !verifier.read_packs(&blobs, |_| true, depth, progress, tracker)? {
             blobs = Blobs::open(repo)?;
         }
     }
     progress.start_phase("checking the structure of all backups");
     let shared = Arc::new(blobs);
-    let records = precheck_snapshots(&shared, snapshot_ids, progress, tracker)?;
+    let prechecked = precheck_snapshots(&shared, snapshot_ids, progress, tracker)?;
     let mut blobs = Arc::into_inner(shared).map_or_else(|| Blobs::open(repo), Ok)?;
     let mut damaged = HashMap::new();
-    for (snapshot, PrecheckedSnapshot { parsed, packs }) in snapshot_ids.iter().zip(records) {
+    for (snapshot, PrecheckedSnapshot { parsed, packs }) in snapshot_ids.iter().zip(prechecked) {
         tracker.require_running()?;
-        // Another snapshot may have shown one of its packs to be damaged.
-        if packs.is_some_and(|packs| {
+        // A WAL part that passed the precheck is skipped, unless another snapshot has since shown
+        // one of its packs to be damaged.
+        let is_known_good = packs.is_some_and(|packs| {
             !packs.iter().any(|pack| repo.state.damage.lock().is_damaged(pack))
-        }) {
+        });
+        if is_known_good {
             continue;
         }
         let checked = parsed.and_then(|parsed| check_structure(&mut blobs, &parsed, progress));

@@ -57,7 +57,8 @@ pub struct SnapshotFiles {
     pub damaged: Vec<(Id, Error)>,
 }
 
-/// Reads these snapshot files. Those that were deleted meanwhile are left out.
+/// Reads these snapshot files. Those that were deleted meanwhile are left out. A damaged file is
+/// part of the result; a file that is unreadable for another reason is an error.
 pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<SnapshotFiles> {
     let reader_repo = repo.clone();
     let readers = repo.readers();
@@ -126,6 +127,7 @@ pub fn parse_id(snapshot: &str) -> Result<Id> {
     }
 }
 
+/// Reads one snapshot file. Returns `NotFound` only if the listing lacks it too.
 pub fn get(repo: &Repo, snapshot: &str) -> Result<ParsedSnapshot> {
     let id = parse_id(snapshot)?;
     match read(repo.objects.as_ref(), &repo.cipher, &id) {

@@ -30,6 +30,7 @@ impl Spool {
         self.file_bytes + self.tail.len() as u64
     }
 
+    /// Appends `bytes`. If the file cannot be written, they and all later bytes stay in memory.
     pub fn push(&mut self, bytes: &[u8]) {
         self.tail.extend_from_slice(bytes);
         if self.tail.len() < MAX_MEMORY_BYTES {
@@ -61,10 +62,13 @@ impl Spool {
         Ok(())
     }
 
+    /// Fills `buffer` with the bytes from `offset`, which must all have been pushed.
     pub fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
         let in_file = self.file_bytes.saturating_sub(offset).min(buffer.len() as u64);
         let (from_file, from_tail) = buffer.split_at_mut(in_file as usize);
-        if let Some(file) = self.file.as_ref().filter(|_| !from_file.is_empty()) {
+        if let Some(file) = &self.file
+            && !from_file.is_empty()
+        {
             file.read_exact_at(from_file, offset)
                 .map_err(|e| Error::from(e).context("reading a temporary file"))?;
         }

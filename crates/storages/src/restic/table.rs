@@ -105,6 +105,7 @@ impl Table {
         }
     }
 
+    /// Adds a blob of the pack with this number. It can be found at once.
     pub fn insert(&mut self, pack: u32, blob: &IndexBlob) {
         let key = self.append_record(pack, blob);
         self.recent.insert(key);
@@ -123,7 +124,8 @@ impl Table {
         }
     }
 
-    /// Makes all keys searchable. The first call that finds keys also frees their memory.
+    /// Makes all keys searchable. The first call that has any keys moves them to `frozen`, which
+    /// frees their memory. Keys that are added after that stay in memory.
     pub fn freeze(&mut self) {
         if !self.first_keys.is_empty() {
             self.sorted.sort_unstable();
@@ -137,6 +139,7 @@ impl Table {
         keys.iter().for_each(|key| self.frozen.push(&key.to_le_bytes()));
     }
 
+    /// Stores the blob's record, and returns its search key.
     fn append_record(&mut self, pack: u32, blob: &IndexBlob) -> u64 {
         let key = key_prefix(blob.kind, &blob.id) | u64::from(self.len());
         let pack = if blob.kind == BlobType::Tree { pack | TREE_FLAG } else { pack };
@@ -169,12 +172,14 @@ impl Table {
 
     /// Returns all copies of the blob.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
+        // All keys with the blob's prefix are in `first..=last`, which leaves out `PADDING_KEY`.
         let first = key_prefix(kind, id);
         let last = first | u64::from(u32::MAX - 1);
         let sorted = self.sorted[self.sorted.partition_point(|key| *key < first)..]
             .iter()
             .take_while(|key| **key <= last);
         let mut keys: Vec<u64> = sorted.chain(self.recent.range(first..=last)).copied().collect();
+        // Matching frozen keys may begin in the last block that starts below `first`.
         let from = self.first_keys.partition_point(|key| *key < first).saturating_sub(1);
         for number in
             (from..self.first_keys.len()).take_while(|number| self.first_keys[*number] <= last)
@@ -186,6 +191,7 @@ impl Table {
                 rest.iter().map(|key| u64::from_le_bytes(*key)).take_while(|key| *key <= last),
             );
         }
+        // A key has only the start of the ID, so each record's whole ID is compared.
         let mut rows = Vec::new();
         for key in keys {
             rows.extend(Some(self.row((key - first) as u32)?).filter(|row| row.blob.id == *id));

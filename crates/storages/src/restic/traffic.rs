@@ -25,9 +25,11 @@ pub fn with_progress<T>(
     is_waiting: impl Fn() -> bool + Send,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
+    // Nothing is ever sent. Dropping `running` when `work` returns ends the watching thread.
     let (running, ended) = bounded::<()>(0);
     let start = repo.objects.transferred_bytes();
     let mut last_done = progress.sample().done;
+    // When `work` last counted bytes of its own.
     let mut since = Instant::now();
     let watch = move || {
         while ended.recv_timeout(UPDATE_INTERVAL) == Err(RecvTimeoutError::Timeout) {

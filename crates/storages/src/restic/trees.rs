@@ -56,6 +56,7 @@ impl Iterator for FileChunks<'_> {
     }
 }
 
+/// One directory of a snapshot, with a node for each entry.
 pub struct Tree {
     /// Each node, and the byte range in `ids` with its content.
     nodes: Vec<(Node, Range<u64>)>,
@@ -215,6 +216,7 @@ impl TreeWriter {
     pub fn new() -> Result<TreeWriter> {
         let mut json = BufWriter::with_capacity(
             BUFFER_BYTES,
+            // The output starts with space for the nonce, so that it can be sealed in place.
             HashingStream::new(zstd::Encoder::new(vec![0; NONCE_BYTES], ZSTD_LEVEL)?),
         );
         json.write_all(br#"{"nodes":["#)?;
@@ -233,7 +235,8 @@ impl TreeWriter {
         }
         node.content = node.is_file().then(Vec::new);
         let text = serde_json::to_string(&node).map_err(Error::internal)?;
-        // This cannot match inside a name, where the quotes would be escaped.
+        // The IDs are streamed into the node's empty `content` list. `CONTENT` cannot match inside
+        // a name, where the quotes would be escaped.
         let (head, tail) =
             text.split_at(text.find(CONTENT).map_or(0, |offset| offset + CONTENT.len()));
         self.json.write_all(head.as_bytes())?;

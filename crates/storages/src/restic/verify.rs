@@ -26,7 +26,8 @@ use std::{
 
 /// The number of reading threads. Each has a whole pack in memory.
 const READERS: usize = 2;
-/// The buffer for a group of blobs. Blobs larger than a sixteenth of this are opened one by one.
+/// The size of the buffer in which [`LANES`] blobs are opened together. Blobs that do not fit are
+/// opened one by one.
 const GROUP_BYTES: usize = 1 << 20;
 
 /// Verifies one snapshot, and returns the number of bytes that were checked.
@@ -118,7 +119,7 @@ pub fn check_structure(
 }
 
 /// Reads the damaged packs again, as they may have been restored from a copy. Returns whether one
-/// is good now.
+/// is good now. At any depth other than `Data`, it reads nothing.
 pub fn recheck_damaged_packs(
     blobs: &Blobs,
     depth: ScrubDepth,
@@ -194,6 +195,7 @@ impl PackVerifier {
         Ok(is_good)
     }
 
+    /// Records the result of reading a pack, and returns whether the pack was good.
     fn record_result(
         &mut self,
         repo: &Repo,
@@ -211,8 +213,10 @@ impl PackVerifier {
         if e.is_transient() {
             return Err(e);
         }
-        // Only a second failure counts, as the storage has listed the pack in between.
-        if !self.failed.insert(pack.id) {
+        // A pack that fails once may have been pruned. A second failure proves damage, because the
+        // caller has read the index again in between, and that still had the pack.
+        let has_failed_before = !self.failed.insert(pack.id);
+        if has_failed_before {
             if e.kind != ErrorKind::Integrity {
                 return Err(e);
             }

@@ -35,6 +35,8 @@ use std::{
 /// any other, so it is one of the newest.
 const NEWEST_SNAPSHOTS: usize = 4;
 
+/// Stores a part, unless an earlier call has published it. After a failure, the packs that no index
+/// file lists are deleted.
 pub fn put(
     repo: &Repo,
     label: &SnapshotLabel,
@@ -79,6 +81,7 @@ fn find_published(repo: &Repo, label: &SnapshotLabel) -> Result<Option<StoredSna
     put::find_published(repo, label, candidates)
 }
 
+/// Reads the newest snapshot files, and returns the backup ID and the snapshot ID of each.
 fn read_newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
     let mut listed = repo.objects.list(FileType::Snapshot)?;
     listed.sort_by_key(|object| Reverse(object.modified));
@@ -130,6 +133,7 @@ fn retain_used_blobs(
     Ok(())
 }
 
+/// Writes the part's snapshot file, and caches its `packs` for the next upload to reuse.
 fn publish(
     repo: &Repo,
     label: &SnapshotLabel,
@@ -157,6 +161,9 @@ fn publish(
     let earlier = published.into_iter().flatten().take(NEWEST_SNAPSHOTS - 1);
     cache.published = Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());
     cache.last = Some(Arc::new(LastPart { snapshot, packs }));
-    cache.is_invalid &= older_packs > 0;
+    // A part that reused no older pack is a clean start, so the next part may reuse its packs.
+    if older_packs == 0 {
+        cache.is_invalid = false;
+    }
     Ok(stored)
 }

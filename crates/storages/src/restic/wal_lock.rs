@@ -15,8 +15,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// How long one lock is kept before a pause begins.
 const MAX_HOLD: Duration = Duration::from_secs(10 * 60);
-/// `restic --retry-lock` tries at least once a minute.
+/// How long no lock is kept between uploads. `restic --retry-lock` tries at least once a minute.
 const PAUSE: Duration = Duration::from_secs(65);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -26,6 +27,7 @@ pub struct WalLock {
     state: Mutex<LockState<Lock>>,
 }
 
+/// Decides how long a lock is kept. It is generic, so that tests need no real lock.
 struct LockState<L> {
     held_lock: Option<HeldLock<L>>,
     paused_until: Option<Instant>,
@@ -63,6 +65,7 @@ impl<L> LockState<L> {
     /// using it still holds it until that upload ends.
     fn expire(&mut self, idle_timeout: Duration, now: Instant) -> Option<HeldLock<L>> {
         let held_lock = self.held_lock.as_mut()?;
+        // Another reference means that an upload is using the lock now.
         if Arc::strong_count(&held_lock.lock) > 1 {
             held_lock.used_at = now;
         }

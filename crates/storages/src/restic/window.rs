@@ -18,6 +18,7 @@ type WindowSlot = Arc<Mutex<Option<Bytes>>>;
 
 pub struct WindowCache {
     objects: Arc<dyn Objects>,
+    /// The windows by pack and window number, the most recently used one last.
     cache: Mutex<VecDeque<((Id, u64), WindowSlot)>>,
 }
 
@@ -51,15 +52,17 @@ impl WindowCache {
         if let Some(bytes) = &*slot {
             return Ok(bytes.clone());
         }
+        let (pack, number) = key;
         let bytes = self.objects.read_up_to(
             FileType::Pack,
-            &key.0,
-            key.1 * WINDOW_BYTES,
+            &pack,
+            number * WINDOW_BYTES,
             WINDOW_BYTES as usize,
         )?;
         Ok(slot.insert(bytes).clone())
     }
 
+    /// Returns the window's slot, which is empty if the window is new, and marks it as just used.
     fn slot(&self, key: (Id, u64)) -> WindowSlot {
         let mut cache = self.cache.lock();
         let cached = cache
