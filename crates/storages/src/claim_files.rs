@@ -24,6 +24,7 @@ pub(crate) const CLAIMS_DIRECTORY: &str = "mainstay-claims";
 const CLAIM_FILE_TEXT: &[u8] = b"The name of this file tells a Mainstay that was replaced not to change this storage. Do not delete it.\n";
 
 impl OpenStorages {
+    /// Returns the names of the storage's claim files, without checking their signatures.
     pub(crate) async fn list_claim_files(&self, spec: &StorageSpec) -> Result<Vec<String>> {
         self.require_on_this_host(spec)?;
         if let Some(root) = spec.place.directory() {
@@ -54,12 +55,13 @@ impl OpenStorages {
             StorageLocation::Borg(location) => {
                 self.borg(&spec.place)?.list_claims(spec, location).await
             }
+            // These are directories, which were handled above.
             StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(vec![]),
         }
     }
 
-    /// Reports to Borg that this Mainstay has replaced another one, because Borg's locks do not
-    /// expire. `is_written` is whether the storage has the claim.
+    /// Tells the Borg backend if this Mainstay has replaced another one, so that it can break that
+    /// one's locks, which never expire. `is_written` is whether the storage has the claim.
     pub(crate) fn record_own_claim(
         &self,
         spec: &StorageSpec,
@@ -101,6 +103,7 @@ impl OpenStorages {
             StorageLocation::Borg(location) => {
                 self.borg(&spec.place)?.add_claim(spec, location, &name).await
             }
+            // These are directories, which were handled above.
             StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(()),
         }
     }

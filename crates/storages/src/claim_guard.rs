@@ -28,7 +28,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// How long a listing of the claims allows the use of its storage. Any recovery takes longer.
+/// How long the storage may be used after its claims were listed. No recovery is this fast.
 const MAX_LISTING_AGE: Duration = Duration::from_secs(2);
 /// The pause after a background listing has failed, or this Mainstay's claim could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -39,10 +39,12 @@ const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(3);
 /// Wraps the storages, and refuses to use them once a higher leadership claim was seen.
 pub struct ClaimGuard {
     inner: OpenStorages,
+    /// `None` until `enforce` is called. Claims are not checked before that.
     own_claim: Mutex<Option<OwnClaim>>,
     check_times: Mutex<HashMap<StorageId, CheckTimes>>,
     /// Held while a storage's claims are listed, so that callers share one listing.
     listings: Mutex<HashMap<StorageId, Arc<ListingLock>>>,
+    /// Why this Mainstay counts as replaced. Once set, it stays.
     replaced: Mutex<Option<ReplacementCause>>,
 }
 
@@ -86,6 +88,7 @@ impl OwnClaim {
         format!("{text}_{}", hex::encode(&signature[..16]))
     }
 
+    /// Returns the highest claim among the file names that have a valid signature.
     fn highest_claim(&self, names: &[String]) -> Option<LeadershipClaim> {
         let verified_claim = |name: &String| {
             LeadershipClaim::decode(name.rsplit_once('_')?.0)
@@ -156,7 +159,8 @@ impl ClaimGuard {
         outcome
     }
 
-    /// Lists the storage's claims, and adds this Mainstay's claim if it is the highest.
+    /// Lists the storage's claims, and writes this Mainstay's claim if it is higher than all of
+    /// them. A higher claim of another Mainstay makes this call fail, and all later ones.
     async fn compare_claims(&self, spec: &StorageSpec) -> Result<()> {
         let Some(own_claim) = self.own_claim.lock().clone() else { return Ok(()) };
         let started_at = Some(SystemTime::now());

@@ -78,8 +78,10 @@ const UNUSED_PACK_GRACE: Duration = Duration::from_secs(23 * 3600);
 /// password takes half a second by design.
 pub struct OpenStorages {
     pool: Pool,
+    /// How long an unused pack stays before a prune deletes it.
     keep_delete: Duration,
     limits: Limits,
+    /// The restic repositories, by [`state_key`].
     repositories: Mutex<HashMap<String, Arc<SharedRepository>>>,
     /// One S3 client for each storage, so that its request limits cover all repositories.
     s3_clients: Mutex<HashMap<StorageId, (StorageSpec, Arc<s3::Client>)>>,
@@ -92,6 +94,7 @@ pub struct OpenStorages {
     borg: Option<borg::Repositories>,
     /// The directory of the databases' files, with which reflink snapshots share blocks.
     nodes_dir: Option<PathBuf>,
+    /// The directory for the temporary files of large indexes.
     scratch: Option<PathBuf>,
     state_dir: Option<PathBuf>,
     clock: Clock,
@@ -253,6 +256,8 @@ impl OpenStorages {
             .with_action(rekey))
     }
 
+    /// Opens a repository of any format. A restic repository's cached handle is reused if the
+    /// storage still has that repository.
     async fn open_with_mode(
         &self,
         repository: &RepositoryRef,
@@ -480,6 +485,8 @@ impl Storages for OpenStorages {
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let storage = &repository.storage;
         self.require_on_this_host(storage)?;
+        // In a storage that should hold backups, a missing repository is created only after
+        // `require_not_empty` has ruled out an unmounted disk.
         let mode = match create {
             true if storage.holds_backups => OpenMode::ForWriting,
             true => OpenMode::CreateIfMissing,
@@ -517,7 +524,9 @@ impl Storages for OpenStorages {
         self.open(repository, create).await
     }
 
+    /// Also passes new S3 credentials to transfers in progress.
     fn set_limits(&self, spec: &StorageSpec) {
+        // Looking the limiter up sets its rate.
         self.limiters.for_storage(spec);
         if let Some((_, client)) = self.s3_clients.lock().get(&spec.id) {
             client.update_credentials(spec);

@@ -230,10 +230,8 @@ fn merge_with_base(
     let has_grown = changed
         .last()
         .is_some_and(|range| range.start <= base_bytes.len() as u64 && range.end == size);
-    if base_bytes.len() as u64 != size
-        && !has_grown
-        && !(matches!(reuse, BaseReuse::Except(_)) && size < base_bytes.len() as u64)
-    {
+    let has_shrunk = matches!(reuse, BaseReuse::Except(_)) && size < base_bytes.len() as u64;
+    if base_bytes.len() as u64 != size && !has_grown && !has_shrunk {
         return Err(base_lost());
     }
     content.resize(usize::try_from(size).map_err(Error::internal)?, 0);

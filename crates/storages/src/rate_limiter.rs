@@ -67,11 +67,12 @@ impl LimiterState {
     fn reserve_as(&mut self, class: TrafficClass, bytes: u64, now: Instant) -> Instant {
         let queued_at = self.reserve(bytes, now);
         let express_at = self.next_express.unwrap_or(now).max(now);
-        let Some(rate) =
-            self.rate.filter(|_| class == TrafficClass::Express && express_at < queued_at)
-        else {
+        let skips_queue = class == TrafficClass::Express && express_at < queued_at;
+        if !skips_queue {
             return queued_at;
-        };
+        }
+        let Some(rate) = self.rate else { return queued_at };
+        // The factor of two limits the pieces that skip the queue to half of the rate.
         self.next_express =
             Some(express_at + Duration::from_secs_f64(2.0 * bytes as f64 / rate as f64));
         express_at

@@ -24,7 +24,8 @@ pub(crate) enum OpenMode {
 }
 
 /// Returns the spec without the fields that may change while a client stays in use: the limits, and
-/// which repositories the storage holds.
+/// which repositories the storage holds. They get fixed values, so that two results can be
+/// compared.
 pub(crate) fn storage_identity(spec: &StorageSpec) -> StorageSpec {
     StorageSpec { limits: Default::default(), edition: 1, holds_backups: false, ..spec.clone() }
 }

@@ -25,12 +25,14 @@ use std::{
 /// and its cancellation.
 pub struct JobTracker {
     progress: Progress,
+    /// Set when the caller has stopped waiting for the job.
     abandoned: Arc<AtomicBool>,
     first_error: Mutex<Option<Error>>,
     has_failed: AtomicBool,
     bytes: AtomicU64,
     files: AtomicU64,
     links: AtomicU64,
+    /// The files that were deleted before they could be opened, and were allowed to.
     vanished: AtomicU64,
     reused_bytes: AtomicU64,
     unread_files: Mutex<u64>,
@@ -244,6 +246,7 @@ impl CountingReader {
         self.ticket.0.progress.add(bytes);
     }
 
+    /// Adds the file to the job's totals when its end is first reached.
     fn count_end(&mut self) {
         let tracker = &self.ticket.0;
         if !std::mem::replace(&mut self.has_ended, true) {

@@ -122,6 +122,8 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         let Some(PendingJob { input, reply, is_on_spare }) = self.pending.pop_front() else {
             return Ok(None);
         };
+        // Wait while any thread runs. If the job is late on the spare processor, do it here
+        // instead.
         let result = loop {
             match reply.recv_timeout(SPARE_TIMEOUT) {
                 Ok(result) => break result,

@@ -118,6 +118,7 @@ fn clone_error(e: Errno, source_dir: &Path, target_dir: &Path) -> Error {
 /// Returns the usual name of the file system that `path` is on.
 fn file_system_name(path: &Path) -> String {
     let Ok(stats) = statfs(path) else { return "the file system".into() };
+    // The magic numbers that `statfs` reports for each type of file system.
     let names = [
         (0xEF53, "ext4"),
         (0x9123_683E, "Btrfs"),

@@ -72,6 +72,8 @@ impl Clones {
 }
 
 impl Reflinker for Clones {
+    /// Clones `file` into the snapshot, and returns the clone for the source to read. If the job
+    /// has ended or the clone fails, it returns `file` itself; a failure also stops the job.
     fn reflink(&self, path: &Path, file: File, size: u64) -> File {
         let mut awaiting_entry = self.awaiting_entry.lock();
         let Some(paths) = awaiting_entry.as_mut().filter(|_| !self.tracker.is_stopped()) else {

@@ -175,7 +175,8 @@ impl SnapshotDirectory {
         let renamed =
             self.root.join(TMP_DIR).join(format!("removed-{:016x}", rand::random::<u64>()));
         make_dir(&self.root.join(TMP_DIR))?;
-        // Every upload of WAL sweeps, and would otherwise join in removing a large snapshot.
+        // The lock keeps `sweep`, which runs at every upload of WAL, from also deleting the renamed
+        // directory and so delaying that upload.
         let lock = File::open(&path).map_err(|e| io_error("removing", &path, e))?;
         let _ = flock(&lock, FlockOperation::NonBlockingLockExclusive);
         fs::rename(&path, &renamed).map_err(|e| io_error("removing", &path, e))?;
@@ -183,7 +184,7 @@ impl SnapshotDirectory {
         fs::remove_dir_all(&renamed).map_err(|e| io_error("removing", &renamed, e))
     }
 
-    /// Deletes unfinished snapshots in `tmp`.
+    /// Deletes unfinished snapshots in `tmp`. A locked directory is still in use, and stays.
     pub fn sweep(&self) -> Result<()> {
         let tmp = self.root.join(TMP_DIR);
         let entries = match fs::read_dir(&tmp) {

@@ -69,6 +69,8 @@ impl SnapshotRead {
         mut consume: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<u64> {
         let path = &listed.entry.path;
+        // `read_and_hash` has one error for all causes. A cancellation and a failed write are told
+        // apart here, so that they are not reported as a failure to read the snapshot.
         let mut write_error = None;
         let stopped = || io::Error::other("cancelled");
         let read = read_and_hash(&mut file, |bytes| {
@@ -121,6 +123,7 @@ pub fn get(
             }
         }
     }
+    // Wait for the verification of the remaining clones.
     while checks.pop()?.is_some() {}
     Ok(())
 }

@@ -33,6 +33,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
+/// Stores a backup as a snapshot, unless an earlier call has published it.
 pub fn put(
     snapshot_dir: &SnapshotDirectory,
     label: &SnapshotLabel,
@@ -109,6 +110,8 @@ impl<'a> SnapshotWriter<'a> {
         }
     }
 
+    /// Stores all entries of the source in the staging directory. The source clones its files
+    /// through `clones` as it opens them.
     fn run(
         mut self,
         label: &SnapshotLabel,
@@ -199,11 +202,14 @@ impl<'a> SnapshotWriter<'a> {
             self.tracker.fail(e.clone());
             return Err(e);
         }
+        // The caller adds this file to `files` next, at this index.
         self.written.push(self.files.len());
         read.map(Some).map_err(first_error)
     }
 }
 
+/// Reads the staged snapshot back, writes its metadata, and publishes it. If another call was
+/// faster, that call's snapshot is returned.
 fn verify_and_publish(
     snapshot_dir: &SnapshotDirectory,
     staging: Staging,
