@@ -8,8 +8,9 @@ use mainstay_model::{
 };
 use sqlx::AnyConnection;
 
+/// The name of this list in the cursors of its pages.
 const LIST: &str = "alerts";
-/// With `ORDER BY id`, SQLite would scan the cleared alerts too.
+/// Selects the active alerts, unsorted: with `ORDER BY id`, SQLite would scan the cleared ones too.
 pub(crate) const SELECT_OPEN: &str = "SELECT doc FROM alerts WHERE cleared_at IS NULL";
 
 /// The conditions of a list. A field that is `None` matches every row.

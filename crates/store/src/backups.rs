@@ -1,5 +1,8 @@
 //! Backups and their copies. The copies are in the backup's document. A second table repeats which
 //! storages hold one, so that backups can be queried by storage.
+//!
+//! A backup is good if it is restorable and verified ([`Backup::is_good`]); the column `good`
+//! repeats that.
 
 use crate::{
     Page, Paging, doc,
@@ -14,6 +17,7 @@ use mainstay_model::{
 use sqlx::{AnyConnection, Row, any::AnyRow};
 use std::collections::BTreeSet;
 
+/// The name of this list in the cursors of its pages.
 const LIST: &str = "backups";
 const NEWEST_FIRST: &str = " ORDER BY created_at DESC, id DESC";
 /// With `DISTINCT` or `ORDER BY cluster`, SQLite would scan all backups in the order of their
@@ -61,10 +65,13 @@ pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
     insert_copies(conn, backup).await
 }
 
+/// Returns the value of `lapses_at`: the backup's next expiry, or the largest number if it has
+/// none.
 fn expiry_column(backup: &Backup) -> i64 {
     backup.next_expiry().map_or(i64::MAX, Time::micros)
 }
 
+/// Returns the value of the column `schedule`, which is empty for a backup without one.
 fn schedule(backup: &Backup) -> &str {
     backup.schedule.as_ref().map_or("", |s| s.as_str())
 }
@@ -220,6 +227,7 @@ pub async fn are_expected_in(conn: &mut AnyConnection, storage: &StorageId) -> R
     if Query::new(good).bind(storage.as_str()).fetch_optional(conn).await?.is_some() {
         return Ok(true);
     }
+    // A failed copy that has a snapshot was stored once. Only the newest failures are examined.
     let failed = "SELECT b.doc FROM backups b \
         JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed' \
         ORDER BY b.created_at DESC LIMIT 20";
@@ -238,8 +246,8 @@ pub async fn with_failed_copy(
     doc::read_all(&Query::new(sql).bind(storage.as_str()).fetch_all(conn).await?)
 }
 
-/// Returns the backups that were made with a build and have neither failed nor expired, newest
-/// first.
+/// Returns the backups that were made with this build of an engine and have neither failed nor
+/// expired, newest first. `limit` applies to a rough text search, before the exact comparison.
 pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
     let sql = "SELECT doc FROM backups \
         WHERE status NOT IN ('failed', 'expired') AND doc LIKE $1 \
@@ -354,6 +362,7 @@ pub async fn newest_doubtful_of_all(
     read_with_clusters(Query::new(sql).fetch_all(conn).await?)
 }
 
+/// Reads rows of a backup's document and its cluster's ID. Each document has its own result.
 fn read_with_clusters(rows: Vec<AnyRow>) -> Result<Vec<(ClusterId, Result<Backup>)>> {
     let read = |row: &AnyRow| {
         Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)))

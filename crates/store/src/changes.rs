@@ -16,6 +16,7 @@ use sqlx::{AnyConnection, AssertSqlSafe, Row};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeNote {
     pub seq: i64,
+    /// The kind of object, such as `cluster` or `backup`.
     pub noun: String,
     pub id: String,
     pub project: String,
@@ -30,6 +31,7 @@ struct WatchedTable {
     project: Project,
 }
 
+/// Where a trigger finds the project of a row: in a column of it, or through its cluster.
 #[derive(Clone, Copy)]
 enum Project {
     Column(&'static str),
@@ -45,6 +47,7 @@ const fn watched(
     WatchedTable { table, noun, id, project }
 }
 
+/// A table is listed twice if its rows change two objects, such as a backup and its cluster.
 const WATCHED: &[WatchedTable] = &[
     watched("clusters", "cluster", "id", Project::Column("project")),
     watched("nodes", "cluster", "cluster", Project::OfCluster),
@@ -177,7 +180,8 @@ pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec
         .collect()
 }
 
-/// Deletes old entries, which include those of deleted objects.
+/// Deletes the entries with a sequence number below `before`. Only this removes the entries of
+/// deleted objects.
 pub async fn forget(conn: &mut AnyConnection, before: i64) -> Result<()> {
     Query::new("DELETE FROM changes WHERE seq < $1").bind(before).execute(conn).await
 }

@@ -96,9 +96,10 @@ pub async fn all_alive(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
     doc::read_all(&Query::new(sql).fetch_all(conn).await?)
 }
 
-/// The backups with which the data of copies has yet to be compared.
+/// Returns the backups that retention must keep, because a cluster that was copied from one has yet
+/// to be compared with it. A copy that was found damaged keeps no backup.
 pub async fn backups_for_verification(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
-    // Retention asks for each cluster, so the pattern leaves out the rows that cannot match.
+    // Retention calls this for every cluster, so `LIKE` avoids parsing rows that cannot match.
     let sql =
         r#"SELECT doc FROM clusters WHERE deleted_at IS NULL AND doc LIKE '%"verification"%'"#;
     let copies: Vec<Cluster> = doc::read_all(&Query::new(sql).fetch_all(conn).await?)?;
