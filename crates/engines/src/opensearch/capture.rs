@@ -291,6 +291,8 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     unregister_leftovers(&api).await?;
     let before = count_documents(&api).await?;
     refresh(&api).await?;
+    // A token is valid only for minutes, so a new client is needed after each slow step.
+    let api = admin_api(node)?;
     let counts = count_documents(&api).await?;
     let repository = Repository::new(node).await?;
     progress.start_phase("writing a snapshot to the disk of the node");
@@ -298,10 +300,9 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     // The snapshot fails if an index is deleted just after it was listed, and is then repeated.
     for _ in 0..10 {
         if snapshot.as_ref().is_err_and(|e| e.message.contains("no such index")) {
-            snapshot = take_snapshot(node, &api, &repository, progress).await;
+            snapshot = take_snapshot(node, &admin_api(node)?, &repository, progress).await;
         }
     }
-    // A token is valid only for minutes, so a new client is needed.
     let api = admin_api(node)?;
     unregister(&api, &repository.name, snapshot.is_err()).await;
     let snapshot = snapshot?;
