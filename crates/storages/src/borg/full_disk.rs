@@ -45,7 +45,7 @@ impl Repo {
         }
         let Some(dir) = self.local_path() else { return result };
         if let Err(e) = fs::remove_file(dir.join(RESERVE_NAME)) {
-            tracing::info!("no space could be reserved in {}: {e}", dir.display());
+            tracing::info!("the reserved space in {} could not be freed: {e}", dir.display());
         }
         let previous_size = set_segment_size(&dir, SMALL_SEGMENT_SIZE)?;
         let result = self.run(options, operands, LONG_TIMEOUT).await;

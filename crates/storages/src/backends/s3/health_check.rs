@@ -382,18 +382,18 @@ async fn check_object_lock(s3: &S3) -> Check {
         (
             text_of("ObjectLockEnabled"),
             text_of("Mode"),
-            text_of("Days").or_else(|| text_of("Years").map(|years| format!("{years} years ="))),
+            text_of("Days").map(|days| format!("{days} days")).or_else(|| text_of("Years").map(|years| format!("{years} years"))),
         )
     };
     match read_setting(s3, "object-lock").await {
         Err(reason) => Check::skipped(name, format!("unknown: {reason}")),
         Ok(found) => match found.and_then(|body| xml::parse(&body, read).ok()) {
-            Some((Some(enabled), mode, days)) if enabled == "Enabled" => {
-                let detail = match (mode, days) {
-                    (Some(mode), Some(days)) => format!(
-                        "all new objects are locked by default ({}, {} days); the space of expired backups is freed later",
+            Some((Some(enabled), mode, period)) if enabled == "Enabled" => {
+                let detail = match (mode, period) {
+                    (Some(mode), Some(period)) => format!(
+                        "all new objects are locked by default ({}, {}); the space of expired backups is freed later",
                         sanitize(&mode),
-                        sanitize(&days)
+                        sanitize(&period)
                     ),
                     _ => "object lock is available, but not on by default".into(),
                 };
