@@ -523,16 +523,16 @@ mod tests {
         let logged_in = [("auth secret", "+OK\r\n"), (load.as_str(), "+sha\r\n")];
         let caller = session_with_cache(&cluster, &[(&call, ":1\r\n")], 7);
         session_after(&logged_in, 700);
-        assert!(caller.scripts.commands().is_err(), "the script is another cluster's");
+        assert!(caller.scripts.load_commands().is_err(), "the script is another cluster's");
         session_with_cache(
             &cluster,
             &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")],
             700,
         );
-        assert!(caller.scripts.commands().is_err(), "its client had not logged in");
+        assert!(caller.scripts.load_commands().is_err(), "its client had not logged in");
         assert_eq!(session_with_cache(&cluster, &logged_in, 700).mobility(), SessionMobility::Idle);
         assert_eq!(
-            caller.scripts.commands(),
+            caller.scripts.load_commands(),
             Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()])
         );
     }

@@ -409,12 +409,12 @@ mod tests {
         let changes = |in_source, in_cluster| {
             enum_changes("e", &values(in_source), Some(&values(in_cluster)))
         };
-        assert_eq!(change_statements("ab", "ab"), [""; 0]);
+        assert_eq!(changes("ab", "ab"), [""; 0]);
         assert_eq!(
-            change_statements("abc", "b"),
+            changes("abc", "b"),
             ["ALTER TYPE e ADD VALUE 'a' BEFORE 'b';", "ALTER TYPE e ADD VALUE 'c';"]
         );
-        assert!(change_statements("ba", "ab")[0].contains("RENAME"));
-        assert!(change_statements("ax", "ab")[0].contains("RENAME"));
+        assert!(changes("ba", "ab")[0].contains("RENAME"));
+        assert!(changes("ax", "ab")[0].contains("RENAME"));
     }
 }
