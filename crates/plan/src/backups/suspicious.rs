@@ -4,6 +4,9 @@
 //! Only numbers that both backups have are compared: a number that an engine cannot tell is
 //! unknown, not 0. Backups before and after a restore are not compared, as the data was replaced:
 //! the one that was restored takes their place.
+//!
+//! A *history* is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
+//! *lineage* lists a cluster's histories, and the *live* one is the history in use.
 
 use crate::backups::histories::{self, Descent};
 use mainstay_drivers::{
@@ -17,7 +20,9 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-/// The reason, if the backup is suspicious. `previous` comes from [`baseline`].
+/// Returns why a new backup is suspicious: it was read from unverified data, is less than half as
+/// large as `previous`, was made by another version, or has less than half as many keys, tables or
+/// rows. `previous` is the [`baseline`], or else the backup of the [`source_restore`].
 pub fn suspicion_reason(
     data_bytes: u64,
     metadata: &BackupMetadata,
@@ -32,24 +37,25 @@ pub fn suspicion_reason(
             .is_none_or(|previous_metadata| previous_metadata.contents == metadata.contents)
     })?;
     let previous_metadata = previous.metadata.as_ref();
-    // The backup that was restored comes without its version, and may be of another cluster.
+    // The caller marks a backup that was restored by clearing its version. Such a backup may be of
+    // another cluster.
     let is_restored = previous_metadata
         .is_some_and(|previous_metadata| previous_metadata.engine_version.is_empty());
-    let new_history =
-        metadata.provenance.as_ref().filter(|_| !is_restored).and_then(|provenance| {
-            let history = histories::history_number_of(&provenance.lineage, previous);
-            provenance
-                .lineage
-                .live()
-                .filter(|live| history != Some(live.number))
-                .map(|live| (live, history))
-        });
-    if let Some((live, history)) = new_history {
-        let continues_previous = live.origin.is_some_and(|origin| {
-            Some(origin.history) == history && previous.data_as_of() <= origin.at
-        });
-        if !continues_previous {
-            return None;
+    // If a new history has begun since `previous`, the two backups are compared only if it has
+    // branched off with all the data of `previous`.
+    let mut has_new_history = false;
+    if !is_restored && let Some(provenance) = &metadata.provenance {
+        let previous_history = histories::history_number_of(&provenance.lineage, previous);
+        if let Some(live) = provenance.lineage.live()
+            && previous_history != Some(live.number)
+        {
+            let continues_previous = live.origin.is_some_and(|origin| {
+                Some(origin.history) == previous_history && previous.data_as_of() <= origin.at
+            });
+            if !continues_previous {
+                return None;
+            }
+            has_new_history = true;
         }
     }
     let size_reason = previous
@@ -61,7 +67,7 @@ pub fn suspicion_reason(
         .and_then(|before| size_drop_reason(data_bytes, before));
     let version_reason = || {
         // An upgrade or its undo explains another version.
-        let is_explained = is_restored || new_history.is_some();
+        let is_explained = is_restored || has_new_history;
         let previous_metadata = previous_metadata.filter(|previous_metadata| {
             !is_explained && previous_metadata.engine_version != metadata.engine_version
         })?;
@@ -87,7 +93,7 @@ pub fn baseline(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backu
         .filter(|b| b.kind != BackupKind::PreRestore && !restores.iter().any(|r| replaced(b, r)))
 }
 
-/// The restore that the data of a cluster comes from.
+/// The restore that the data of a cluster comes from. `None` if the latest one was undone.
 pub fn source_restore(restores: &[Restore]) -> Option<&Restore> {
     let finished = restores
         .iter()
@@ -97,10 +103,11 @@ pub fn source_restore(restores: &[Restore]) -> Option<&Restore> {
 
 pub use mainstay_model::backup::SIZE_CHECK;
 
-/// The count of a key-value store whose backups also have old revisions and free pages.
+/// The name of the key count of a store whose backups also have old revisions and free pages.
 const REVISIONED_KEYS: &str = "keys.all";
 
-/// A compaction shrinks such a store without any loss, so only its keys are compared.
+/// Sizes are not comparable if both backups have [`REVISIONED_KEYS`]: a compaction shrinks such a
+/// store without any loss, so only its keys are compared.
 fn are_sizes_comparable(metadata: &BackupMetadata, previous_metadata: &BackupMetadata) -> bool {
     counts_with_prefix(metadata, REVISIONED_KEYS).is_empty()
         || counts_with_prefix(previous_metadata, REVISIONED_KEYS).is_empty()
@@ -127,6 +134,7 @@ const COMPARED_COUNTS: [CountKind; 3] = [
     CountKind { prefix: "live_rows.", noun: "rows", missing_is_zero: false },
 ];
 
+/// Describes the first of [`COMPARED_COUNTS`] whose total has fallen to less than half.
 fn count_drop_reason(
     metadata: &BackupMetadata,
     previous_metadata: &BackupMetadata,
@@ -138,9 +146,9 @@ fn count_drop_reason(
         let mut previous_total = 0u64;
         for (name, count) in &previous_counts {
             let current = current_counts.get(name).copied().or(missing_is_zero.then_some(0));
-let Some(current) = current else { continue };
+            let Some(current) = current else { continue };
             total = total.saturating_add(current);
-previous_total = previous_total.saturating_add(*count);
+            previous_total = previous_total.saturating_add(*count);
         }
         // The keys may have moved to a database that had none.
         let moved_counts = current_counts
@@ -155,7 +163,7 @@ previous_total = previous_total.saturating_add(*count);
     })
 }
 
-/// The exact numbers if there are any, else the estimates.
+/// The counts whose names have this prefix. An exact count replaces the estimate of the same name.
 fn counts_with_prefix<'a>(metadata: &'a BackupMetadata, prefix: &str) -> BTreeMap<&'a str, u64> {
     let all = metadata.estimates.iter().chain(&metadata.exact);
     all.filter(|(name, _)| name.starts_with(prefix))
@@ -217,7 +225,7 @@ pub enum DefaultBackup<'a> {
     NeedsChoice { newest: &'a DiscoveredBackup, why: String, older: &'a DiscoveredBackup },
 }
 
-/// `None` if no backup is complete.
+/// Chooses among the complete backups that the live history descends from. `None` if there is none.
 pub fn default_backup(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>> {
     let mut doubts = find_suspicious(backups);
     let mut complete: Vec<&DiscoveredBackup> =
@@ -236,14 +244,14 @@ pub fn default_backup(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>>
         has_kind(b, BackupKind::PreRestore)
             || has_kind(b, BackupKind::Final) && b.backup != newest.backup
     };
-    let sound = |b: &&&DiscoveredBackup| !doubts.contains_key(&b.backup);
-    let sound = complete
+    let is_sound = |b: &&&DiscoveredBackup| !doubts.contains_key(&b.backup);
+    let newest_sound = complete
         .iter()
         .rev()
-        .filter(sound)
+        .filter(is_sound)
         .find(|b| !is_set_aside(b))
-        .or_else(|| complete.iter().rev().find(sound));
-    let Some(older) = sound.copied().filter(|b| b.backup != newest.backup) else {
+        .or_else(|| complete.iter().rev().find(is_sound));
+    let Some(older) = newest_sound.copied().filter(|b| b.backup != newest.backup) else {
         return Some(DefaultBackup::Newest(newest));
     };
     let why = doubts

@@ -20,13 +20,15 @@ pub struct NodeCertificate {
 }
 
 impl NodeCertificate {
+    /// Whether the certificate has exactly these names, and is not yet due for renewal.
     pub fn is_current(&self, names: &[String], now: Time) -> bool {
         self.names == names && now.plus_days(RENEW_DAYS_LEFT) < self.until
     }
 }
 
-/// The addresses of these endpoints on every host, and the names for all hosts. The engine holds
-/// the key, so no other name of the machine or the dashboard is among them.
+/// Returns the sorted names for a node's certificate: the address of each endpoint, and for one
+/// that is not local, its address on every host and the names that all hosts share. The engine
+/// holds the private key, so no other name of the machine or the dashboard is among them.
 pub fn names(endpoints: &[&SocketAddress], hosts: &[Host], shared: &SharedAddress) -> Vec<String> {
     let mut names = BTreeSet::new();
     for endpoint in endpoints {
@@ -39,11 +41,13 @@ pub fn names(endpoints: &[&SocketAddress], hosts: &[Host], shared: &SharedAddres
     names.into_iter().collect()
 }
 
+/// The addresses at which clients reach the endpoint on this host. If it listens on the host's own
+/// address, these are the host's announced and listen addresses, which differ behind NAT.
 fn addresses_on(endpoint: &SocketAddress, host: &Host) -> Vec<String> {
-    let listens = listen_on(endpoint, host).host;
+    let listen_address = listen_on(endpoint, host).host;
     let is_own =
         |address: IpAddr| address.is_unspecified() || Some(address) == host.local_address();
-    if listens.parse::<IpAddr>().is_ok_and(is_own) {
+    if listen_address.parse::<IpAddr>().is_ok_and(is_own) {
         host.address.iter().chain(&host.listen_address).map(ToString::to_string).collect()
     } else {
         vec![address_on(endpoint, host).host]

@@ -10,8 +10,8 @@ use mainstay_model::{
 /// How many collations a sentence names.
 const MAX_LISTED: usize = 3;
 
-/// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right
-/// for the replicas.
+/// Describes the changed collations of one node, and what to do. `None` if no node reports any. An
+/// affected primary is preferred, because its indexes decide what is right for the replicas.
 pub fn describe_changed_collations(
     cluster: &Cluster,
     nodes: &[(&Node, &NodeObservation)],

@@ -26,11 +26,11 @@ pub fn apply_source_trust(
 /// Chooses how the source is copied. If the user's choice is not possible, a failed check is added.
 pub fn choose_method(
     chosen: Option<MigrationMethod>,
-    is_live: bool,
+    supports_live: bool,
     checks: &mut Vec<MigrationCheck>,
 ) -> MigrationMethod {
     match chosen {
-        Some(MigrationMethod::Live) if !is_live => {
+        Some(MigrationMethod::Live) if !supports_live => {
             checks.push(MigrationCheck::stop(
                 "method",
                 "a live migration is not possible",
@@ -39,7 +39,7 @@ pub fn choose_method(
             MigrationMethod::Live
         }
         Some(method) => method,
-        None if is_live => MigrationMethod::Live,
+        None if supports_live => MigrationMethod::Live,
         None => MigrationMethod::Once,
     }
 }
@@ -53,8 +53,8 @@ pub fn require_no_blockers(checks: &[MigrationCheck]) -> Result<()> {
     })
 }
 
-/// Hashes what a user confirms: the source and the results of the checks, without numbers that
-/// change all the time.
+/// Hashes what a user confirms. `basis` identifies the target, the source and the method. Of the
+/// checks, only names and results count, as their texts have numbers that change all the time.
 pub fn hash(basis: &[&str], checks: &[MigrationCheck]) -> String {
     let mut hasher = Sha256::new();
     let results = checks.iter().map(|c| format!("{}/{:?}", c.name, c.result));

@@ -25,7 +25,9 @@ pub struct SourceConnection {
     pub warnings: Vec<MigrationCheck>,
 }
 
-/// Applies the engine's profile to what the user has typed.
+/// Derives the port, the encryption and the options from what the user has typed and the engine's
+/// `profile`. An explicit `tls` wins over the scheme, but may not turn off the TLS that the scheme
+/// asks for. Without either, the source's certificate is verified.
 pub fn connection(
     profile: &MigrationProfile,
     scheme: Option<&str>,
@@ -45,6 +47,7 @@ pub fn connection(
         let found = profile.schemes.iter().find(|known| known.name.eq_ignore_ascii_case(name));
         found.ok_or_else(|| unknown(name))
     };
+    // If the engine declares no schemes, any scheme is accepted and ignored.
     let scheme = scheme.filter(|_| !profile.schemes.is_empty()).map(find).transpose()?;
     let mut warnings = vec![];
     let tls = match (scheme.and_then(|scheme| scheme.encrypted), tls) {

@@ -31,8 +31,9 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     match &facts.holder {
         Some(holder) if holder.is_stuck => {
             remedies.extend(remedies_for_state(facts));
-            // Most operations fail again until every node has data. The retry of a start is no
-            // more than the remedies of its nodes, which also lead further.
+            // The retry comes first, unless it is unlikely to help: most operations fail again
+            // until every node has data, and the remedies for the nodes include all that the retry
+            // of a start would do.
             let is_futile =
                 holder.only_starts || facts.nodes.iter().any(|node| !node.seen.is_startable());
             let retry_index = if is_futile { remedies.len() } else { 0 };
@@ -45,6 +46,7 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
         None => remedies.extend(remedies_for_state(facts)),
     }
     remedies.extend(remedies_for_unreachable_hosts(facts));
+    // `false` sorts first, and the sort is stable, so the order above decides among equals.
     remedies.sort_by_key(|remedy| {
         (remedy.loss != RemedyLoss::None, remedy.action != RemedyAction::Wait && !is_gentle(remedy))
     });
@@ -60,6 +62,8 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     unique
 }
 
+/// Whether the remedy is sorted before the steps that cancel an operation or remove something.
+/// Among the remedies that lose data, the removal of a host counts as gentle too.
 fn is_gentle(remedy: &Remedy) -> bool {
     !remedy.known_action().needs_decision()
         || remedy.loss != RemedyLoss::None && remedy.action == RemedyAction::RemoveHost
@@ -88,7 +92,8 @@ pub fn last_resort(facts: &RemedyFacts) -> Option<Remedy> {
     Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, reason, None) })
 }
 
-/// A node that refuses its clients reports the cause and what helps, so its log is not needed.
+/// Turns a node's refusal of writes or clients into manual advice. A node that refuses its clients
+/// reports the cause and what helps, so its log is not needed.
 fn remedy_for_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     if let Some(why) = &seen.blocked {
         let title = format!("Let {name} accept writes again: {why}");
@@ -100,6 +105,7 @@ fn remedy_for_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
         });
     }
     let limit = seen.health.all_limits().find(|limit| limit.refuses_clients())?;
+    // The title is the advice with a capital first letter.
     let mut letters = limit.advice.chars();
     let title: String =
         letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect();
@@ -112,6 +118,7 @@ fn remedy_for_refusal(name: &str, seen: &NodeObservation) -> Option<Remedy> {
     Some(Remedy { actions, ..remedy(RemedyAction::Manual, None, title, &reason, None) })
 }
 
+/// The remedies for the state of the nodes, whatever operation has the cluster's lock.
 fn remedies_for_state(facts: &RemedyFacts) -> Vec<Remedy> {
     if facts.cluster.desired_state != DesiredState::Running {
         return vec![];
@@ -133,6 +140,8 @@ fn remedies_for_state(facts: &RemedyFacts) -> Vec<Remedy> {
         .collect()
 }
 
+/// For each host that does not answer: bring it back, or give it up. A host with several nodes is
+/// listed several times, and [`candidates`] removes the duplicates.
 fn remedies_for_unreachable_hosts(facts: &RemedyFacts) -> Vec<Remedy> {
     let mut remedies = vec![];
     for host in facts.nodes.iter().filter_map(|node| node.silent_host.as_ref()) {

@@ -28,6 +28,9 @@ impl SizeRequest {
     /// amount that is left out stays as it is.
     pub fn choose(&self, offered: Vec<SizePlan>, current: Option<&SizePlan>) -> Result<SizePlan> {
         let has_amounts = self.cpus.or(self.memory_bytes).or(self.storage_bytes).is_some();
+        // A named plan is returned as it is. Amounts are applied to `base`: the current size, or
+        // the whole machine if the cluster has none. Both a plan and amounts, or neither, is an
+        // error.
         let base = match (&self.plan, current.or(offered.first())) {
             (Some(name), _) if !has_amounts => return sizes::choose(offered, name),
             (None, Some(_)) if has_amounts && current.is_none() && self.memory_bytes.is_none() => {

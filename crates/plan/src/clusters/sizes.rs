@@ -74,7 +74,7 @@ pub fn describe_shortage(plan: &SizePlan, host: &HostResources) -> Option<String
         .or_else(cpus)
 }
 
-/// Why no host can run a node of this plan.
+/// Describes what the first host lacks for a node of this plan. `None` if any host is large enough.
 pub fn describe_shortage_on_all_hosts(
     plan: &SizePlan,
     first: &HostResources,
@@ -85,7 +85,8 @@ pub fn describe_shortage_on_all_hosts(
     Some(if others.is_empty() { why } else { format!("{why}, and no other host is large enough") })
 }
 
-/// A machine sold with 4 GB has less: the kernel and the file system keep a part for themselves.
+/// Whether at least 7/8 of the wanted amount is available. A machine sold with 4 GB has less: the
+/// kernel and the file system keep a part for themselves.
 fn fits(wanted: u64, available: u64) -> bool {
     wanted / 8 * 7 <= available
 }
@@ -103,6 +104,7 @@ pub fn total_memory_warning(plan: &SizePlan, nodes: u32, host: &HostResources) -
     })
 }
 
+/// Finds the plan with this name, and fails if it is unknown or unavailable.
 pub fn choose(plans: Vec<SizePlan>, name: &str) -> Result<SizePlan> {
     let names = plans.iter().map(|p| p.name.as_str()).collect::<Vec<_>>().join(", ");
     let missing = Error::invalid(

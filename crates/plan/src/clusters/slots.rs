@@ -18,9 +18,10 @@ pub fn usable_names(slots: &[ReplicationSlot]) -> Vec<String> {
     slots.iter().filter(|slot| !slot.lost).map(|slot| slot.name.clone()).collect()
 }
 
-/// The slots that were lost in between, each with the sentence of its alert. A slot that disappears
-/// from the same data was dropped by its consumer. `copied` has the slots that a new primary got as
-/// a replica: any other was created anew, and starts after a gap.
+/// Returns the name and the alert sentence of each slot that was lost between `before` and `now`. A
+/// slot counts as lost only after a restore, or a change of the primary or the version; otherwise
+/// its consumer has dropped it. `copied`, if known, lists the slots that the new primary already
+/// had as a replica. Any other slot was created anew, and misses changes.
 pub fn find_lost(
     cluster: &str,
     before: &SeenSlots,

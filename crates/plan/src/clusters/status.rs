@@ -18,6 +18,8 @@ pub const LAG_BYTES: u64 = 64 * 1024 * 1024;
 const FENCED: &str =
     "another node is the primary now, and this node may have writes that no other node has";
 
+/// Returns a node's status and the reason for it. A status that an operation has set (the node's
+/// `phase`) overrides the observation.
 pub fn node_status(
     node: &Node,
     role: NodeRole,
@@ -35,6 +37,7 @@ pub fn node_status(
         return (NodeStatus::Unknown, Some("no recent status".into()));
     }
     match observation.state {
+        // The node answers, but too late for a probe.
         EngineState::Unknown if observation.slow => {
             (NodeStatus::Running, observation.detail.clone())
         }
@@ -84,7 +87,8 @@ fn status_when_ready(
 }
 
 /// Adds to a result of [`node_status`] what is known about the data of a rewound node. Operations
-/// and alerts about servers that are down do without it, so that they wait for no verification.
+/// and the alerts about nodes that are down do not call this, so that they do not wait for a
+/// verification.
 pub fn with_verification(
     node: &Node,
     role: NodeRole,
@@ -106,7 +110,8 @@ pub fn with_verification(
     (NodeStatus::Verifying, Some(reason))
 }
 
-/// `nodes` are the results of [`with_verification`], with each node's name and role.
+/// Returns a cluster's status and the reason for it. `nodes` are the results of
+/// [`with_verification`], with each node's name and role.
 pub fn cluster_status(
     cluster: &Cluster,
     nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
@@ -215,26 +220,30 @@ fn single_primary_status(nodes: &[NodeSummary]) -> (ClusterStatus, Option<String
     }
 }
 
-/// Where all nodes are primaries, one that runs is enough to serve clients.
+/// The status of a multi-primary or sharded cluster. One running node is enough to serve clients.
 fn multi_primary_status(nodes: &[NodeSummary]) -> (ClusterStatus, Option<String>) {
     let missing: Vec<_> = nodes
         .iter()
         .filter(|node| node.status != NodeStatus::Running && !node.is_being_added())
         .collect();
     let names = missing.iter().map(|node| node.with_reason()).collect::<Vec<_>>().join(", ");
-    let runs = nodes.iter().any(|node| node.status == NodeStatus::Running);
-    match missing.iter().all(|node| node.status == NodeStatus::Unknown) {
-        _ if runs && missing.is_empty() => (ClusterStatus::Running, None),
-        _ if runs => (
+    let is_any_running = nodes.iter().any(|node| node.status == NodeStatus::Running);
+    if is_any_running && missing.is_empty() {
+        (ClusterStatus::Running, None)
+    } else if is_any_running {
+        (
             ClusterStatus::Degraded,
             Some(format!("clients are served, but not all nodes are running: {names}")),
-        ),
-        true => (ClusterStatus::Unreachable, Some(format!("no node answers: {names}"))),
-        false => (ClusterStatus::Failed, Some(format!("no node accepts clients: {names}"))),
+        )
+    } else if missing.iter().all(|node| node.status == NodeStatus::Unknown) {
+        (ClusterStatus::Unreachable, Some(format!("no node answers: {names}")))
+    } else {
+        (ClusterStatus::Failed, Some(format!("no node accepts clients: {names}")))
     }
 }
 
-/// A cluster that cannot write is not healthy, whatever its nodes' status is.
+/// Adds a full disk to the status: a running cluster becomes degraded, as it cannot write. `full`
+/// describes the disk, and is `None` if no disk is full.
 pub fn with_disk(
     (status, reason): (ClusterStatus, Option<Message>),
     full: Option<Message>,

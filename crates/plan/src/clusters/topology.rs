@@ -1,4 +1,7 @@
-//! A cluster with its nodes and credentials.
+//! A cluster with its nodes and credentials, from which the arguments of agent requests are built.
+//!
+//! A *plan* is the desired state of one node, as its agent gets it. A *fenced* node is a former
+//! primary that may not start until it is rebuilt.
 
 use mainstay_drivers::{
     engine::{ClusterPeer, NodePlan, ShardPlan},
@@ -75,6 +78,7 @@ impl Topology {
         self.nodes.iter().filter(|n| !self.is_primary(n))
     }
 
+    /// Builds the node's desired state for its agent. Fails if the node has no address yet.
     pub fn plan(&self, node: &Node) -> Result<NodePlan> {
         let host_of =
             |node: &Node| self.hosts.iter().find(|host| host.id_unless_first() == node.host);
@@ -114,6 +118,8 @@ impl Topology {
                 .setup
                 .plan_for_node(&node.id)
                 .map(|size| ResourceLimits { cpus: size.cpus, memory_bytes: size.memory_bytes }),
+            // The node needs the list only until the gateway has a route for the cluster. The list
+            // may be long, so it is sent only while the cluster has a phase, such as creating.
             allow_list: if self.cluster.phase.is_some() {
                 self.cluster.allow_list.clone()
             } else {

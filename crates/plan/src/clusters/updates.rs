@@ -1,5 +1,8 @@
 //! Decides which updates are pending for a cluster, and which of them its maintenance window
 //! applies.
+//!
+//! An engine comes from a *package* of the operating system, or from a *build* that Mainstay
+//! installs. A *pinned* version names its builds, as in `18.6+3fa9c1d2e4b5`.
 
 use crate::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;
@@ -28,15 +31,16 @@ pub struct AwaitingUpdates {
     pub new_build: Option<String>,
     /// The name of a node, and a file that it runs and that was replaced.
     pub replaced_file: Option<(String, String)>,
-    /// Whether its package was upgraded to another version.
+    /// Whether the engine's package was upgraded, so that the cluster's version is not installed.
     pub is_package_gone: bool,
+    /// Whether a node has changed settings that take effect only after a restart.
     pub settings_wait: bool,
-    /// `None` if the day is not known.
+    /// When the version stops getting fixes. `None` if the day is not known.
     pub end_of_life: Option<Time>,
 }
 
-/// `engine` and `properties` are as the first host has them. `builds` are those of the engine and
-/// of what it needs, such as Java.
+/// Finds the cluster's pending updates. `engine` and `properties` are as the first host has them.
+/// `builds` are those of the engine and of what it needs, such as Java.
 pub fn pending(
     cluster: &Cluster,
     nodes: &[(&Node, &NodeObservation)],
@@ -45,12 +49,13 @@ pub fn pending(
     builds: &[EngineBuild],
 ) -> AwaitingUpdates {
     let version = &cluster.version;
-    let series = properties.patch_numbers.unwrap_or(properties.series_numbers).max(1);
+    // This many leading version numbers must stay the same in an update.
+    let series_length = properties.patch_numbers.unwrap_or(properties.series_numbers).max(1);
     let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
     let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
     AwaitingUpdates {
         new_build: build_updates::newest_patch_version(builds, &cluster.engine, version)
-            .filter(|to| same_series(version, to, series)),
+            .filter(|to| same_series(version, to, series_length)),
         replaced_file: nodes.iter().find_map(|(node, observation)| {
             Some((node.name.clone(), observation.health.replaced_files.first()?.clone()))
         }),
@@ -65,6 +70,7 @@ pub fn pending(
     }
 }
 
+/// Looks the version up in `days`, which has the end-of-life date of each series.
 fn end_of_life(days: &BTreeMap<String, String>, version: &str) -> Option<Time> {
     let (_, day) = days
         .iter()
@@ -77,7 +83,8 @@ pub fn format_day(at: Time) -> String {
     at.format_utc().chars().take(10).collect()
 }
 
-/// Whether a change from one version to the other may be made without a person.
+/// Whether a change from one version to the other may be made without a person. That is so if the
+/// first `patch_numbers` version numbers are equal; with `None`, no change is allowed.
 pub fn is_patch(from: &str, to: &str, patch_numbers: Option<usize>) -> bool {
     from == to || patch_numbers.is_some_and(|count| same_series(from, to, count))
 }
@@ -92,18 +99,20 @@ pub fn describe_update(from: &str, to: &str) -> String {
     format!("the update from {} to {}", plain_version(from), describe_target(from, to))
 }
 
-/// The new build, if a node did not start with it.
+/// Returns the record of a failed update to the pending build: a node did not start with it. A
+/// maintenance window does not try that update again.
 pub fn bad_build<'a>(cluster: &'a Cluster, pending: &AwaitingUpdates) -> Option<&'a BadBuild> {
     let bad = cluster.setup.maintenance_log.as_ref()?.bad_build.as_ref()?;
     (bad.from == cluster.version && pending.new_build.as_ref() == Some(&bad.to)).then_some(bad)
 }
 
 impl AwaitingUpdates {
+    /// Describes each pending update, with the command that applies it.
     pub fn describe(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
         let name = &cluster.name;
         let version = &cluster.version;
         let window = cluster.setup.maintenance_window.as_ref();
-        let auto_upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
+        let auto_upgrades = window.is_some_and(|window| window.auto_upgrade);
         let update = |problem: String, is_automatic: bool, action: Action| {
             let how = if is_automatic {
                 "the next maintenance window applies that, or now"

@@ -12,6 +12,7 @@ const CA_PLACEHOLDER: &str = "{ca}";
 pub struct UrlForm(String);
 
 impl UrlForm {
+    /// Builds the URL, with `rest` in place of `{}`.
     pub fn with(&self, rest: impl Display) -> String {
         self.0.replacen("{}", &rest.to_string(), 1)
     }
@@ -34,6 +35,7 @@ impl UrlForm {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UrlForms {
+    /// The default form: with TLS if the cluster requires it, and in plain text otherwise.
     pub usual: UrlForm,
     /// With TLS, and verified by the CA, if the engine has such a form.
     pub verified: Option<UrlForm>,
@@ -61,6 +63,8 @@ impl UrlForms {
     }
 }
 
+/// Builds the forms of an engine. If TLS `is_required`, the usual form is the verified one, or else
+/// the one that encrypts without verifying.
 fn choose(properties: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlForms {
     let plain = UrlForm(format!("{}://{{}}", properties.url_scheme));
     let unverified =
@@ -70,6 +74,8 @@ fn choose(properties: &EngineProperties, is_required: bool, ca: Option<&str>) ->
     UrlForms { usual: with_tls.unwrap_or(plain), verified }
 }
 
+/// Fills the CA certificate into the engine's template, as a percent-encoded JSON string. `None` if
+/// the template is empty, or needs the certificate and `ca` is missing.
 fn verified_form(form: &str, ca: Option<&str>) -> Option<UrlForm> {
     if form.contains(CA_PLACEHOLDER) {
         let json = Value::from(ca?).to_string();

@@ -7,7 +7,7 @@ use mainstay_model::{
     cluster::{Cluster, DesiredState},
 };
 
-/// `installed` are the versions of its engine on the host.
+/// Returns all notes that apply. `installed` are the versions of the cluster's engine on the host.
 pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<Message> {
     [
         replaced_package_note(cluster, installed),
@@ -36,7 +36,8 @@ pub fn unscheduled(cluster: &Cluster) -> Option<Message> {
     is_live.then(|| note(text, ActionKind::ResumeSchedule.on(&cluster.name)))
 }
 
-/// A package that was upgraded while the cluster ran.
+/// The note for a cluster whose package was upgraded while it ran. Pinned versions are builds that
+/// Mainstay has installed, not packages, so they are ignored.
 fn replaced_package_note(cluster: &Cluster, installed: &[String]) -> Option<Message> {
     let name = &cluster.name;
     let version = &cluster.version;
@@ -61,6 +62,7 @@ fn planned_upgrade_note(cluster: &Cluster, now: Time) -> Option<Message> {
     Some(note(&text, ActionKind::CancelUpgrade.on(name)))
 }
 
+/// When the planned restart or resize begins. `None` if none is planned.
 pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
     schedule::window_start(&cluster.setup.maintenance.as_ref()?.window, now).ok()?
 }
@@ -91,6 +93,7 @@ fn previous_version_note(cluster: &Cluster) -> Option<Message> {
     Some(note(&format!("{kept}; to return to it"), ActionKind::UndoUpgrade.on(&cluster.name)))
 }
 
+/// The note for an upgrade that has not reached all nodes, or that the user has yet to finalize.
 fn pending_upgrade_note(cluster: &Cluster) -> Option<Message> {
     let pending = cluster.pending_upgrade()?;
     let old = plain_version(&pending.from);

@@ -36,6 +36,7 @@ pub fn first_after(window: &RecurringWindow, after: Time) -> Result<Option<Span>
     Ok(None)
 }
 
+/// Returns the end of the occurrence that starts at `begins`, by local time.
 fn end(window: &RecurringWindow, begins: Time) -> Result<Time> {
     let zone = schedule::find_time_zone(&window.begins.time_zone)?;
     let timestamp = jiff::Timestamp::from_microsecond(begins.micros()).map_err(Error::internal)?;
@@ -53,7 +54,7 @@ fn end(window: &RecurringWindow, begins: Time) -> Result<Time> {
 /// run.
 pub fn unhandled(cluster: &Cluster) -> Result<Option<Span>> {
     let Some(config) = &cluster.setup.maintenance_window else { return Ok(None) };
-    // A restored cluster has the window of its origin.
+    // A restored cluster inherits `done_until`, so windows before its creation are skipped.
     first_after(&config.window, config.done_until.max(cluster.created_at))
 }
 

@@ -1,13 +1,15 @@
 //! Decides which builds are searched for updates, which one a cluster gets, and which old ones are
 //! removed.
+//!
+//! A *build* is a set of an engine's program files that Mainstay installs, unlike a package of the
+//! operating system. A *pinned* version names its builds, as in `18.6+3fa9c1d2e4b5`.
 
 use mainstay_model::{
     Result,
     build::{self, EngineBuild, build_ids, pin_version, plain_version},
 };
 
-/// How many replaced builds stay behind the newest one although nothing needs them, so that there
-/// is a way back.
+/// How many replaced builds are kept although nothing needs them, so that an update can be undone.
 const KEPT_REPLACED: usize = 2;
 
 /// The pinned version that a cluster of `engine` with `version` gets by a patch: each of its builds
@@ -32,8 +34,9 @@ fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuil
     builds.iter().find(|build| build.id == *next)
 }
 
-/// Returns the newest known successor of each build that is installed or in use. `spec` limits the
-/// builds; if none of its matches is used, all of them count.
+/// Returns the IDs of the builds for which updates are searched: of each build that is installed or
+/// in use, its newest known successor, or the build itself. `spec` limits the search to the builds
+/// that match it; if none of those is used, all of them are searched.
 pub fn ids_to_search(
     builds: &[EngineBuild],
     in_use: &[&str],
@@ -41,6 +44,7 @@ pub fn ids_to_search(
 ) -> Result<Vec<String>> {
     let matching = match spec {
         Some(spec) => {
+            // `choose_build` is called only for its error, if no build fits the spec.
             build::choose_build(spec, builds).map(|_| build::matching_builds(spec, builds))?
         }
         None => builds.to_vec(),
@@ -58,6 +62,7 @@ pub fn ids_to_search(
 }
 
 /// Returns the builds among `found` (oldest first) that may be removed unless something needs them.
+/// These are the replaced builds, except for the `KEPT_REPLACED` newest ones of each successor.
 pub fn removable_builds<'a>(builds: &[EngineBuild], found: &[&'a str]) -> Vec<&'a str> {
     let successor = |id: &str| replacement(builds, id).map(|next| next.id.clone());
     let mut outdated = vec![];

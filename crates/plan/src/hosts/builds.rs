@@ -1,5 +1,8 @@
 //! Chooses the version of an engine for a cluster, among the installed versions and those that
 //! Mainstay can install.
+//!
+//! An engine comes from a *package* of the operating system, or from a *build* that Mainstay
+//! installs. A *pinned* version names its builds, as in `18.6+3fa9c1d2e4b5`.
 
 use mainstay_drivers::upgrade::minor_series;
 use mainstay_model::{
@@ -12,6 +15,7 @@ use mainstay_model::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionChoice {
     Installed(String),
+    /// A build that Mainstay has to install first.
     Missing(EngineBuild),
 }
 
@@ -38,9 +42,11 @@ fn missing(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionC
         .map(VersionChoice::Missing)
 }
 
-/// Chooses the version for data that `made_by` wrote: the same builds, else a package for the data
-/// of a package, else any version that reads it. The same minor version comes first, because
-/// RabbitMQ restores messages with no other.
+/// Chooses the version for data that the version `made_by` wrote. It has the same major version, or
+/// with `needs_same_version` the same number. An installed version with the same builds comes first
+/// (for data of a package, a package), and among those the same minor version, because RabbitMQ
+/// restores messages with no other. Otherwise an installed version is preferred to a download, and
+/// then one with the same extensions.
 pub fn for_data(
     engine: &EngineEntry,
     made_by: &str,
@@ -66,8 +72,8 @@ pub fn for_data(
         .or_else(|| others.min_by_key(|choice| !is_installed(choice)))
 }
 
-/// The extensions that the builds of `made_by` have, and those of `read_by` lack. What a package
-/// has is not known.
+/// The extensions that the version `made_by` has, and the version `read_by` lacks. The result is
+/// empty if either is a package, whose extensions are not known.
 pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Vec<String> {
     let kept = extensions(engine, read_by);
     extensions(engine, made_by)
@@ -76,8 +82,9 @@ pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Ve
         .collect()
 }
 
-/// A pinned version for the upgrade of a cluster that has `current`. It keeps its extensions, and
-/// without a number its major version.
+/// Chooses the pinned version to which a cluster with the version `current` is upgraded. It has the
+/// cluster's extensions, and the same major version unless `requested` names a version. Returns
+/// `current` if the cluster is up to date, and `None` if no build matches.
 pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>) -> Option<String> {
     let mut wanted = VersionRequirement::parse(requested.unwrap_or_default());
     wanted.tags.extend(extensions(engine, current));
@@ -90,6 +97,7 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>)
             && wanted.matches(version, &engine.builds)
             && compare_versions(version, current).is_gt()
     };
+    // `engine.versions` is sorted newest first, so `newer[0]` is the newest match.
     let newer: Vec<&String> = engine.versions.iter().filter(is_newer).collect();
     // Among equal versions, take the one that changes the fewest other builds, such as Java.
     let shared_build_count = |version: &&&String| {
@@ -101,6 +109,7 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>)
         .filter(|version| compare_versions(version, newer[0]).is_eq())
         .max_by_key(shared_build_count)
         .map(|v| v.to_string());
+    // The newest installed version wins, unless no version was named and a build is still newer.
     match (installed, wanted.best_match(&engine.builds)) {
         (Some(installed), Some(best))
             if !names_version && compare_versions(&best.version, &installed).is_gt() =>
@@ -108,6 +117,7 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>)
             Some(best.pinned_version())
         }
         (Some(installed), _) => Some(installed),
+        // The cluster has the best build already, or a newer one.
         (None, Some(best))
             if build_ids(current).contains(&best.id.as_str())
                 || compare_versions(&best.version, current).is_lt() && !names_version =>

@@ -13,23 +13,26 @@ use mainstay_model::{
 /// What has happened to Mainstay's own database since its claim was made.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Start {
+    /// Nothing has happened to it.
     Usual,
     /// The first host has another address. It may be a copy of a machine that comes back.
     Moved,
+    /// It was just restored from a backup, so this control plane replaces all earlier ones.
     Recovered,
-    /// A version without claims recovered it at this time, and has run since. It may have been
-    /// replaced in turn.
+    /// A version of Mainstay that had no claims restored it at this time, and has run since. A
+    /// later recovery may have replaced this control plane in turn.
     RecoveredEarlier(Time),
 }
 
-/// A claim that is higher than `highest`. The clock also puts it above those that could not be
-/// read, as far as clocks agree.
+/// Returns a claim that is higher than `highest`. Its number is at least the time in microseconds,
+/// so it is also above the claims that could not be read, as far as clocks agree.
 pub fn claim_above(highest: &LeadershipClaim, now: Time, machine: &str) -> LeadershipClaim {
     LeadershipClaim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
 }
 
 /// Returns the claim to lead with. `highest_seen` is the highest claim of the hosts and storages
-/// that answered, with its source.
+/// that answered, with its source. The error means that another control plane has replaced this
+/// one.
 pub fn decide(
     start: Start,
     own: &LeadershipClaim,
@@ -52,7 +55,8 @@ pub fn decide(
         Some((highest_seen, source)) if highest_seen > claim => {
             Err(ReplacementCause::By { claim: highest_seen, source })
         }
-        // Without the clock, so that it stays below a recovery that is not known here.
+        // A move only adds 1 and ignores the clock, so that its claim stays below that of a
+        // recovery which is not known here.
         _ if start == Start::Moved => {
             Ok(LeadershipClaim::new(claim.number.saturating_add(1), now, machine))
         }

@@ -18,23 +18,23 @@ pub struct Duties {
 
 /// Returns why the machine must stay, or `None` if it may be destroyed.
 pub fn obstacle(duties: &Duties) -> Option<String> {
-    match &duties.storage {
-        _ if duties.is_first_host => Some("it runs the control plane".into()),
-        _ if duties.other_nodes > 0 => {
-            Some(format!("it has {}", pluralize(duties.other_nodes, "other node")))
-        }
-        _ if duties.is_standby => Some("it is a standby of the control plane".into()),
-        Some(storage) => Some(format!("the backup storage {storage} is on it")),
-        None if duties.has_needed_vote => {
-            Some("other clusters need its member of etcd to fail over".into())
-        }
-        None => {
-            let storage = duties.unresolved_storage.as_ref()?;
-            Some(format!(
-                "the backup storage {storage} may be on it (its address could not be looked up)"
-            ))
-        }
+    if duties.is_first_host {
+        return Some("it runs the control plane".into());
     }
+    if duties.other_nodes > 0 {
+        return Some(format!("it has {}", pluralize(duties.other_nodes, "other node")));
+    }
+    if duties.is_standby {
+        return Some("it is a standby of the control plane".into());
+    }
+    if let Some(storage) = &duties.storage {
+        return Some(format!("the backup storage {storage} is on it"));
+    }
+    if duties.has_needed_vote {
+        return Some("other clusters need its member of etcd to fail over".into());
+    }
+    let storage = duties.unresolved_storage.as_ref()?;
+    Some(format!("the backup storage {storage} may be on it (its address could not be looked up)"))
 }
 
 pub fn describe_kept_machine(machine: &Machine, obstacle: &str) -> String {

@@ -14,7 +14,8 @@ const UNKNOWN_POSITION: u64 = 0;
 pub struct LimitRound {
     pub at: Time,
     pub free_bytes: u64,
-    /// Changes when a node or a cluster begins to serve.
+    /// A counter of changes to the stored nodes, and the number of clusters. The pair is only
+    /// compared with that of the last round.
     pub nodes: (u64, usize),
 }
 
@@ -41,7 +42,8 @@ pub struct ClusterReaders {
 }
 
 impl ClusterReaders {
-    /// A replica has the same readers as the primary, as it can become the primary at any time.
+    /// Lists the readers of this node's log: all other nodes, the WAL archive, consumers of changes
+    /// and a running operation. A replica has them too, as it can become the primary at any time.
     pub fn of_node(&self, node: &NodeId) -> Vec<WalConsumer> {
         let reader =
             |name: &str, reached| WalConsumer { name: name.into(), reached, is_archive: false };

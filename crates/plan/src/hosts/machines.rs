@@ -20,7 +20,8 @@ use std::{
 /// The SSH user on rented machines. It is not root, whose password has expired at providers that
 /// send one by mail.
 pub const SSH_USER: &str = "admin";
-/// Without it, useradd creates a group with the user's name, and fails on Ubuntu, which has one.
+/// Without a primary group, useradd creates one with the user's name. That fails on Ubuntu, which
+/// already has a group `admin`.
 const PRIMARY_GROUP: &str = "users";
 pub const SSH_PORT: u16 = 22;
 /// The architecture of this program, as `uname -m` prints it.
@@ -85,10 +86,11 @@ pub fn require_usable_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
     Err(Error::conflict(ErrorCode::MachineUnfit, message).with_action(no_etcd))
 }
 
-/// The address that a machine announces, if it is reached at `reached`. `None`: the one from which
-/// it reaches the first host.
+/// The address that a new host announces: `reached`, at which the first host reaches it, if that
+/// and the first host's address `first` are both public. With `None`, the machine uses the address
+/// from which it reaches the first host.
 pub fn announced_address(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
-    Some(reached).filter(|_| is_public(first) && is_public(reached))
+    (is_public(first) && is_public(reached)).then_some(reached)
 }
 
 /// Builds the cloud-init configuration, which only installs keys. The host key is replaced after
@@ -113,11 +115,13 @@ pub fn firewall_rules<'a>(
 ) -> Vec<FirewallRule> {
     let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
     let as_network = |address: IpAddr| ipnet::IpNet::from(address).to_string();
+    // Only the first host, which has no `member`, and its standbys may use SSH.
     let control_plane_hosts = hosts.iter().filter(|host| host.member.is_none() || host.standby);
     ports
         .entry(SSH_PORT)
         .or_default()
         .extend(control_plane_hosts.filter_map(|host| host.address).map(as_network));
+    // All hosts and rented machines may reach the agent and the tunnel.
     let peers = hosts
         .iter()
         .filter_map(|host| host.address)
@@ -125,6 +129,7 @@ pub fn firewall_rules<'a>(
     for port in AGENT_PORT..=TUNNEL_PORT {
         ports.entry(port).or_default().extend(peers.clone().map(as_network));
     }
+    // The networks on a cluster's allow-list may reach its endpoints.
     for cluster in clusters.filter(|cluster| !cluster.setup.attached) {
         let pooled = cluster.setup.pooling.iter().map(|pooling| &pooling.route.listen);
         let extra = cluster.extra_endpoint();
@@ -143,6 +148,12 @@ pub fn firewall_rules<'a>(
                 .extend(cluster.allow_list.iter().map(|entry| entry.cidr.trunc().to_string()));
         }
     }
+    merge_into_rules(ports)
+}
+
+/// Turns the allowed sources of each port into rules. Consecutive ports with the same sources share
+/// one rule, and a port without sources gets none.
+fn merge_into_rules(ports: BTreeMap<u16, BTreeSet<String>>) -> Vec<FirewallRule> {
     let mut rules: Vec<FirewallRule> = vec![];
     for (port, sources) in ports.into_iter().filter(|(_, sources)| !sources.is_empty()) {
         match rules
@@ -159,6 +170,7 @@ pub fn firewall_rules<'a>(
 
 /// Names such as `hz-fsn1-1` that are not taken.
 pub fn unused_names(provider: &str, region: &str, taken: &[String], count: usize) -> Vec<String> {
+    // 56 characters leave room for the number in a host name of at most 63.
     let stem: String =
         format!("{provider}-{region}").to_ascii_lowercase().chars().take(56).collect();
     (1..)

@@ -3,6 +3,7 @@
 //! then for a primary those with the fewest primaries, then the emptiest.
 
 use mainstay_model::{Error, ErrorCode, HostId, Result, error::sanitize};
+use std::collections::BTreeSet;
 
 /// A host, as far as it matters for a node of one cluster.
 #[derive(Debug, Clone, Default)]
@@ -38,6 +39,7 @@ pub struct Placement {
     pub warnings: Vec<String>,
 }
 
+/// Chooses a host for each new node of a cluster without shards, and warns if nodes share one.
 pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result<Placement> {
     if request.named.len() > 1 && request.named.len() != request.count {
         return Err(Error::invalid(
@@ -45,6 +47,7 @@ pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result
             format!("name one host for all nodes, or one for each of the {} nodes", request.count),
         ));
     }
+    // `taken` has one entry for each node: first the existing nodes, then the new ones.
     let mut taken: Vec<&PlacementHost> = request
         .existing_hosts
         .iter()
@@ -83,9 +86,9 @@ pub fn place(candidates: &[PlacementHost], request: &PlacementRequest) -> Result
     Ok(Placement { hosts, names, warnings })
 }
 
-/// Hosts for `shards` new shards with `nodes` nodes each, shard by shard and the primary first.
-/// `primaries` are the hosts of those that the cluster has. `names` limits the choice to these
-/// hosts.
+/// Chooses hosts for `shards` new shards with `nodes` nodes each. The result is ordered by shard,
+/// with each primary first. `primaries` are the hosts of the cluster's existing primaries. `names`,
+/// unless empty, limits the choice to these hosts.
 pub fn place_shards(
     candidates: &[PlacementHost],
     names: &[String],
@@ -93,14 +96,16 @@ pub fn place_shards(
     shards: usize,
     nodes: usize,
 ) -> Result<Placement> {
+    // The usable hosts form a ring. Each shard begins at the host with the fewest primaries, and
+    // its replicas go to the hosts that follow.
     let mut ring: Vec<&PlacementHost> =
         names.iter().map(|name| find_by_name(candidates, name)).collect::<Result<_>>()?;
-    while names.is_empty()
-        && (ring.is_empty()
-            || ring.len()
-                < candidates.iter().filter(|candidate| candidate.obstacle.is_none()).count())
-    {
-        ring.push(least_crowded(candidates, &ring, 0)?);
+    if names.is_empty() {
+        let usable = candidates.iter().filter(|candidate| candidate.obstacle.is_none()).count();
+        // Without a usable host, the first call returns the error that says why.
+        for _ in 0..usable.max(1) {
+            ring.push(least_crowded(candidates, &ring, 0)?);
+        }
     }
     let mut primaries = primaries.to_vec();
     let mut taken = Vec::<&PlacementHost>::new();
@@ -113,14 +118,8 @@ pub fn place_shards(
     }
     let mut warnings =
         if names.is_empty() { unused_host_warnings(candidates, &taken) } else { vec![] };
-    if candidates.len() > 1
-        && ring
-            .iter()
-            .map(|candidate| &candidate.key)
-            .collect::<std::collections::BTreeSet<_>>()
-            .len()
-            < 3
-    {
+    let distinct_hosts: BTreeSet<_> = ring.iter().map(|candidate| &candidate.key).collect();
+    if candidates.len() > 1 && distinct_hosts.len() < 3 {
         warnings
             .push("on fewer than three hosts, the loss of one can stop a sharded cluster".into());
     } else if let Some(most) = ring
@@ -170,6 +169,7 @@ fn least_crowded<'a>(
     taken: &[&PlacementHost],
     existing_count: usize,
 ) -> Result<&'a PlacementHost> {
+    // The fields are in the order of the rules at the top of this file, and the lowest wins.
     let crowding = |candidate: &&PlacementHost| {
         let nodes_on_host = |chosen: &[&PlacementHost]| {
             chosen.iter().filter(|other| other.key == candidate.key).count()

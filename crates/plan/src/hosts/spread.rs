@@ -29,7 +29,9 @@ fn occurrences(placements: &[Option<String>], name: &str) -> usize {
     placements.iter().filter(|placement| placement.as_deref() == Some(name)).count()
 }
 
-/// A new group is named after its first machine. The copies of a shard are not divided between
+/// Assigns placement groups of at most `size` machines; the provider keeps the machines of one
+/// group on different servers. A group of the peers is used if it has room for all new machines. A
+/// new group is named after its first machine, and the copies of a shard are not divided between
 /// groups.
 fn in_groups(size: usize, order: &SpreadRequest<'_>) -> Vec<Option<String>> {
     let with_room = order
@@ -48,6 +50,7 @@ fn in_groups(size: usize, order: &SpreadRequest<'_>) -> Vec<Option<String>> {
         .collect()
 }
 
+/// Puts each new machine into the zone with the fewest peers and new machines so far.
 fn in_zones(zones: &[String], order: &SpreadRequest<'_>) -> Vec<Option<String>> {
     let mut placed = order.peers.to_vec();
     for _ in order.new {
@@ -57,7 +60,8 @@ fn in_zones(zones: &[String], order: &SpreadRequest<'_>) -> Vec<Option<String>> 
     placed.split_off(order.peers.len())
 }
 
-/// Whether all machines that should be apart are sure to be. `None` if there is only one.
+/// Whether all machines with the same data are sure to be on different servers: in one placement
+/// group, or in different zones. `None` if there is only one such machine.
 pub fn are_apart(
     spread: &SpreadStrategy,
     order: &SpreadRequest<'_>,

@@ -11,6 +11,8 @@ use std::{
     net::SocketAddr,
 };
 
+/// Builds the table of `host`: an inbound tunnel for each of its own nodes, and an outbound one for
+/// each node elsewhere. A node without an address or a known host is left out.
 pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> TunnelConfig {
     let mut table = TunnelConfig {
         listen: host
@@ -46,9 +48,10 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> TunnelConfig {
     table
 }
 
-/// The nodes of those clusters that have a node on this host and one elsewhere. `engines` has the
-/// clusters whose nodes use further ports. Those in `with_extra_endpoint` count on every host,
-/// because that endpoint forwards to such a port.
+/// Lists, oldest first, the nodes whose engine uses further ports that this host has to tunnel.
+/// `engines` names the engine of each cluster with such ports. A cluster counts if it has a node on
+/// this host and one elsewhere. Those in `with_extra_endpoint` count on every host, because that
+/// endpoint forwards to such a port.
 pub fn multi_port_nodes(
     host: &Host,
     nodes: &[Node],
@@ -83,7 +86,7 @@ pub fn multi_port_nodes(
         })
         .filter_map(peer)
         .collect();
-    // The older node keeps a port that two need.
+    // If two nodes need the same port, the older one keeps it.
     by_age.sort_by_key(|(created_at, _)| *created_at);
     by_age.into_iter().map(|(_, peer)| peer).collect()
 }

@@ -15,7 +15,7 @@ pub struct Event {
     pub noun: &'static str,
     pub kind: String,
     /// For an operation, this is its status. An alert is `open`, or `raised` if it is over, and its
-    /// end is `cleared`. A crash is `recovered`.
+    /// end is `cleared`. A crash is `recovered`, and a kill is `killed`.
     pub status: String,
     /// The duration of an operation that has ended.
     pub seconds: Option<f64>,

@@ -13,7 +13,7 @@ const FORGET_AFTER_DAYS: i64 = 1;
 pub struct Delays {
     /// How long a problem must last before it is an alert.
     pub raise: f64,
-    /// A shorter interruption does not restart that time.
+    /// An absence of the problem that is no longer than this does not restart the wait for `raise`.
     pub pause: f64,
     /// How long the problem must be gone before the alert ends.
     pub clear: f64,
@@ -52,25 +52,22 @@ impl PendingAlerts {
         let was_seen_within = |known: &ProblemPeriod, seconds: f64| {
             (0.0..=seconds).contains(&now.seconds_since(known.last_seen))
         };
+        let is_open = raised_at.is_some();
+        let tolerated_absence = if is_open { delays.clear } else { delays.pause };
         let period = match (is_bad, previous) {
+            // An unknown state neither raises an alert nor ends one.
             (None, previous) => {
                 return raised_at.map(|raised| previous.map_or(raised, |known| known.since));
             }
+            // The problem continues.
             (Some(true), Some(known))
-                if raised_at.is_some()
-                    || was_seen_within(&known, delays.pause.max(MAX_CHECK_GAP_SECONDS)) =>
+                if is_open || was_seen_within(&known, delays.pause.max(MAX_CHECK_GAP_SECONDS)) =>
             {
                 ProblemPeriod { last_seen: now, ..known }
             }
             (Some(true), _) => ProblemPeriod { since: now, last_seen: now },
-            (Some(false), Some(known))
-                if was_seen_within(
-                    &known,
-                    if raised_at.is_some() { delays.clear } else { delays.pause },
-                ) =>
-            {
-                known
-            }
+            // The problem has not been gone for long enough to end its period.
+            (Some(false), Some(known)) if was_seen_within(&known, tolerated_absence) => known,
             (Some(false), None) => return None,
             (Some(false), Some(_)) => {
                 self.0.entry(kind).or_default().remove(object);
@@ -79,7 +76,7 @@ impl PendingAlerts {
         };
         self.0.entry(kind).or_default().insert(object.to_string(), period);
         let is_due = is_bad == Some(true) && now.seconds_since(period.since) >= delays.raise;
-        (raised_at.is_some() || is_due).then_some(period.since)
+        (is_open || is_due).then_some(period.since)
     }
 
     /// Removes objects that are no longer checked.

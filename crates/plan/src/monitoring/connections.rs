@@ -16,8 +16,8 @@ pub const RECENT_DAYS: i64 = 7;
 /// A gateway's report, with the name of its host.
 pub type HostConnections = (String, ConnectionReport);
 
-/// Returns the real client of each session. The key is the node's address, and the address that the
-/// node sees as its client's.
+/// Returns the real client of each session, as a node sees only the gateway or tunnel that connects
+/// to it. The key is the node's address, and the address that the node sees as its client's.
 pub fn session_clients(reports: &[HostConnections]) -> HashMap<(String, String), SessionClient> {
     let tunnels: HashMap<_, _> = reports
         .iter()

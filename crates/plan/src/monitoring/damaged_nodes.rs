@@ -13,8 +13,9 @@ pub fn owns_alert(condition: &AlertCondition) -> bool {
         && condition.object_kind == "node"
 }
 
-/// A page that is no longer read may still be damaged, so an alert ends only after a user has
-/// acknowledged it.
+/// Returns the alerts that should be open for the cluster's nodes. A page that is no longer read
+/// may still be damaged, so an `open` alert about damage ends only after a user has acknowledged
+/// it, and the node reports no damage.
 pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition> {
     let node_condition = |node: &NodeHealth| {
         let report = node.seen.health.report.as_ref();
@@ -41,6 +42,7 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<AlertCondition>
     health.nodes.iter().filter_map(node_condition).chain(unverified).collect()
 }
 
+/// The alert for a rewound primary that has no verified node left to compare its data with.
 fn unverifiable_data_condition(
     health: &ClusterHealth,
     node: &NodeHealth,

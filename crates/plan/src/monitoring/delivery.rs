@@ -20,8 +20,9 @@ pub enum RetryDecision {
     GiveUp,
 }
 
-/// `tries` counts the attempts for this notification, `failures` the failures in a row for the
-/// notifier.
+/// Decides what happens to a notification whose delivery has failed. `is_transient` means that the
+/// server did not respond, as opposed to a refusal. `tries` counts the attempts for this
+/// notification, and `failures` the failures in a row for the notifier, which set the delay.
 pub fn after_failure(
     notice: &Notification,
     tries: u32,

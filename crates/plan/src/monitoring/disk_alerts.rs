@@ -64,6 +64,7 @@ pub struct DiskUsage {
     pub steady_days_to_full: Option<f64>,
     /// Whether the disk answered at the latest measurement.
     pub is_known: bool,
+    /// The projects that have data on the disk. Each gets its own alerts.
     pub tenants: Vec<ProjectOnDisk>,
 }
 
@@ -100,13 +101,14 @@ fn advice(disk: &DiskStatus) -> String {
     format!(": {reserve}delete data or backups on it, or enlarge the disk")
 }
 
-/// One alert for each project and disk: the worst one. `is_open` tells which alerts are open, as
-/// these end at a lower value than they start.
+/// Returns the alerts for each project and disk. Only the worst kind is raised, but a milder alert
+/// that is already open stays while it holds. `is_open` tells which alerts are open, as these end
+/// at a lower value than they start. A disk that does not answer keeps its alerts.
 pub fn conditions(
     disks: &[DiskUsage],
     is_open: impl Fn(AlertKind, &str) -> bool,
 ) -> Vec<AlertCondition> {
-    let mut all = vec![];
+    let mut conditions = vec![];
     for (usage, tenant) in
         disks.iter().flat_map(|usage| usage.tenants.iter().map(move |t| (usage, t)))
     {
@@ -117,14 +119,16 @@ pub fn conditions(
             let holds =
                 if usage.is_known { is_threshold_reached(kind, usage, tenant, open) } else { open };
             if holds && (open || !has_worse_alert) {
-                all.push(condition(kind, usage, tenant, object.clone()));
+                conditions.push(condition(kind, usage, tenant, object.clone()));
             }
             has_worse_alert |= holds;
         }
     }
-    all
+    conditions
 }
 
+/// Whether the alert of this kind holds. `DiskFilling` also holds if steady growth will fill the
+/// disk soon. `open` says that the alert is open, which makes its threshold lower.
 fn is_threshold_reached(
     kind: AlertKind,
     usage: &DiskUsage,

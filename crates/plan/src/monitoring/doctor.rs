@@ -25,6 +25,7 @@ pub enum State {
     Open,
     /// The check could not be made.
     Unknown,
+    /// A user has accepted the finding on this object.
     Accepted,
 }
 
@@ -38,13 +39,14 @@ pub struct DoctorFinding {
     pub objects: Vec<Object>,
 }
 
+/// A cluster, project or host, or the installation, on which a check has found a problem.
 #[derive(Debug)]
 pub struct Object {
     pub id: String,
     pub name: String,
     pub project: Option<String>,
     pub gap: Gap,
-    /// The planner leaves it empty.
+    /// Who accepted the finding. [`examine`] leaves it `None`, and its caller loads it.
     pub acceptance: Option<Acceptance>,
 }
 
@@ -60,7 +62,8 @@ pub fn acceptance_key(object: &str, code: &str) -> String {
     format!("{object}/{code}")
 }
 
-/// Open findings come first and accepted ones last. `accepted` holds values of [`acceptance_key`].
+/// Runs all checks. Open findings come first and accepted ones last. `accepted` holds values of
+/// [`acceptance_key`].
 pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for check in CHECKS {
@@ -70,10 +73,12 @@ pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFin
             .map(|state| DoctorFinding { check, state, count: 0, objects: vec![] });
         for object in objects {
             let [open, unknown, accepted_group] = &mut groups;
-            let group = match () {
-                () if accepted.contains(&acceptance_key(&object.id, check.code)) => accepted_group,
-                () if object.gap.is_unknown => unknown,
-                () => open,
+            let group = if accepted.contains(&acceptance_key(&object.id, check.code)) {
+                accepted_group
+            } else if object.gap.is_unknown {
+                unknown
+            } else {
+                open
             };
             group.count += 1;
             if group.objects.len() < OBJECTS_SHOWN {

@@ -84,6 +84,7 @@ pub fn conditions(
         let sentence = warnings.get(&warning).filter(|_| can_judge);
         let alert = open.iter().find(|alert| alert.condition.is_about(kind, object));
         let is_unknown = sentence.is_none() && !(can_judge && is_checked);
+        // Without an open alert, an unknown state counts as good, which restarts the delay.
         let is_bad = if is_unknown && alert.is_some() { None } else { Some(sentence.is_some()) };
         let raised_at = alert.map(|alert| alert.raised_at);
         if pending.alerting_since((kind, object), is_bad, DELAYS, raised_at, now).is_none() {

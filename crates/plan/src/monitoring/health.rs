@@ -122,8 +122,9 @@ pub fn nodes_slow(
         .collect()
 }
 
-/// Returns one alert for `project`, which gets the alerts about the whole installation, and one for
-/// each project with nodes on the host.
+/// The alerts for a host that does not answer: one for `project`, which gets the alerts about the
+/// whole installation, and one for each project with nodes on the host. `is_silent` says whether
+/// the last call failed, and is `None` before the first. `answered_at` is the last answer.
 pub fn host_unreachable(
     host: &Host,
     (is_silent, answered_at): (Option<bool>, Option<Time>),
@@ -131,7 +132,8 @@ pub fn host_unreachable(
     project: &ProjectId,
     (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
 ) -> Vec<AlertCondition> {
-    // A call that fails just after a pause of this machine says nothing of the other one.
+    // Even after a long silence, wait 3 s: this machine may have been paused, and a call that fails
+    // right after that says nothing about the host.
     let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) {
         3.0
     } else {
@@ -174,6 +176,8 @@ pub fn host_unreachable(
     projects.into_iter().filter_map(project_condition).collect()
 }
 
+/// The alert for an unhealthy etcd. After etcd has recovered, the alert keeps its last sentence
+/// until it ends.
 pub fn etcd_unwell(
     is_unwell: bool,
     sentence: Message,
@@ -283,6 +287,7 @@ struct NodeOutage {
     reason: String,
 }
 
+/// Judges one node. The result is unknown while it is in transition, or its probe is too old.
 fn detect_outage(health: &ClusterHealth, node: &NodeHealth, now: Time) -> NodeOutage {
     let cluster = &health.cluster;
     if cluster.desired_state != DesiredState::Running {

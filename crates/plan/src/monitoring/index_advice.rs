@@ -9,9 +9,10 @@ fn is_same(a: &IndexFinding, b: &IndexFinding) -> bool {
     (a.problem, &a.database, &a.table, &a.index) == (b.problem, &b.database, &b.table, &b.index)
 }
 
-/// `left_out` has a sentence for each node of the cluster that is not among `nodes`. An index is
-/// unused only if every node says so. All that answer have to agree on a duplicate too, as a
-/// replica that is behind may still have the index that was dropped in its place.
+/// Merges the advice of all nodes into that of the cluster. `left_out` has a warning for each node
+/// that is not among `nodes`. An index is unused only if every node of the cluster says so. A
+/// duplicate needs the agreement of all `nodes` too: a replica that is behind may still have an
+/// index that was dropped, and so report the remaining one.
 pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
     let uses_are_known = left_out.is_empty() && nodes.iter().all(|node| node.uses_are_known);
     let is_everywhere = |finding: &IndexFinding| {
@@ -19,6 +20,7 @@ pub fn combine(nodes: &[IndexAdvice], left_out: Vec<String>) -> IndexAdvice {
     };
     let mut findings: Vec<IndexFinding> = vec![];
     for finding in nodes.iter().flat_map(|node| &node.findings) {
+        // A problem that this version does not know gets the strictest rule.
         let is_certain = match finding.problem.known().unwrap_or(IndexProblem::Unused) {
             IndexProblem::Unused => uses_are_known && is_everywhere(finding),
             IndexProblem::Duplicate => is_everywhere(finding),

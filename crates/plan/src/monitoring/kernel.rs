@@ -15,18 +15,19 @@ use mainstay_model::{
 pub const KINDS: [AlertKind; 3] =
     [AlertKind::FirewallRulesMissing, AlertKind::LimitsMissing, AlertKind::OutOfMemory];
 
-/// The agent tries again every few seconds.
+/// The agent tries to set missing rules and limits every few seconds, so a short lack is no alert.
 const MISSING_DELAYS: Delays = Delays { raise: 15.0, pause: 10.0, clear: 10.0 };
 const NO_DELAYS: Delays = Delays { raise: 0.0, pause: 0.0, clear: 0.0 };
 
-/// An alert stays as it is while the node's host has not reported.
+/// Returns the alerts of [`KINDS`] that should be open for the cluster's nodes. An alert stays as
+/// it is while the node's host has not reported.
 pub fn conditions(
     health: &ClusterHealth,
     open: &[Alert],
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let mut all = vec![];
+    let mut conditions = vec![];
     for node in &health.nodes {
         for kind in KINDS {
             let key = (kind, node.node.id.as_str());
@@ -43,13 +44,16 @@ pub fn conditions(
                 let condition = sentence.map(|sentence| {
                     AlertCondition::for_node(&health.cluster, &node.node, kind, sentence)
                 });
-                all.extend(condition.or_else(|| open_alert.map(|alert| alert.condition.clone())));
+                let previous = || open_alert.map(|alert| alert.condition.clone());
+                conditions.extend(condition.or_else(previous));
             }
         }
     }
-    all
+    conditions
 }
 
+/// The sentence for the alert of this kind, if the node has that problem. `OutOfMemory`, the last
+/// arm, needs at least two kills within a day.
 fn problem(
     kind: AlertKind,
     cluster: &Cluster,
@@ -77,13 +81,13 @@ fn problem(
         }),
         _ => {
             let limit = cluster.setup.plan_for_node(&node.node.id).map(|size| size.memory_bytes);
-            // A resize ends the alert.
+            // Kills under another memory limit do not count, so a resize ends the alert.
             let is_relevant = |kill: &&MemoryKill| {
                 kill.at > now.plus_days(-1)
                     && (kill.limit_bytes.is_none() || kill.limit_bytes == limit)
             };
             let kills: Vec<&MemoryKill> = report.memory_kills.iter().filter(is_relevant).collect();
-            let [.., _, last] = kills.as_slice() else { return None };
+            let [.., _earlier, last] = kills.as_slice() else { return None };
             let advice = advice(cluster, last);
             let sentence = format!(
                 "the kernel has killed processes of node {name} more than once within 24 hours, \

@@ -110,7 +110,8 @@ impl Range {
         Ok(Range { seconds, step })
     }
 
-    /// From `since` to `until`, in the finest steps that are known of that time.
+    /// The range from `since` to `until`, in the finest steps that are still stored for `since`.
+    /// All three are Unix times in seconds. The steps match those of [`Range::parse`].
     pub fn between(since: i64, until: i64, now: i64) -> Result<Range> {
         if since >= until.min(now) {
             return Err(Error::invalid(
@@ -150,7 +151,8 @@ impl Range {
         (to, (0..self.slots() as i64).map(|i| to - self.seconds + i * self.step).collect())
     }
 
-    /// Aggregates the points into one value for each step.
+    /// Aggregates the points into one value for each step. `to` is the end of the range, from
+    /// [`Range::times`]. Points outside the range are ignored.
     pub fn curve(
         &self,
         to: i64,

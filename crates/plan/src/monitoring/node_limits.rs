@@ -66,9 +66,9 @@ pub fn conditions(
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let mut all = vec![];
+    let mut conditions = vec![];
     if health.cluster.desired_state != DesiredState::Running {
-        return all;
+        return conditions;
     }
     for node in health.nodes.iter().filter(|node| !node.node.is_fenced()) {
         for (name, percent) in NEAR_PERCENT {
@@ -101,12 +101,13 @@ pub fn conditions(
                     });
                     let current = current
                         .map(|condition| AlertCondition { object: object.clone(), ..condition });
-                    all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
+                    let previous = || alert.map(|alert| alert.condition.clone());
+                    conditions.extend(current.or_else(previous));
                 }
             }
         }
     }
-    all
+    conditions
 }
 
 /// Whether the node would have reported this limit if it had one.
@@ -122,6 +123,7 @@ fn is_measured(observation: &NodeObservation, name: LimitName) -> bool {
     }
 }
 
+/// The warning if at least `percent` of the limit is used. A cache that evicts keys gets none.
 fn near_limit_message(
     health: &ClusterHealth,
     node: &NodeHealth,
@@ -141,6 +143,7 @@ fn near_limit_message(
     })
 }
 
+/// The sentence if the node refuses clients at this limit. A refusal of writes has its own alert.
 fn reached_limit_message(
     health: &ClusterHealth,
     node: &NodeHealth,

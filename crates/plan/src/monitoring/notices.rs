@@ -189,6 +189,7 @@ pub fn verification_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<
     Some(about_backup(backup, NotificationKind::BackupFailed, false, title, text))
 }
 
+/// The notification for a restore test that failed or could not run. A passed test has none.
 pub fn restore_test_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft> {
     let Err((_, e)) = notified_outcome(end)? else { return None };
     let name = &backup.cluster_name;
@@ -212,6 +213,7 @@ pub fn restore_test_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<
     ))
 }
 
+/// The notification for a restore, or with `undo` for its undo.
 pub fn restore(restore: &Restore, undo: bool, end: OperationOutcome<'_>) -> Option<Draft> {
     let name = &restore.target_name;
     let subject = match (undo, restore.in_place) {
@@ -239,6 +241,7 @@ pub fn cluster_copy_draft(restore: &Restore, end: OperationOutcome<'_>) -> Optio
     restore_draft(restore, "creating the copy", &subject, end)
 }
 
+/// `short` names the operation in the title, and `subject` begins the text.
 fn restore_draft(
     restore: &Restore,
     short: &str,

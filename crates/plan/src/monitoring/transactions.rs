@@ -19,7 +19,7 @@ use mainstay_model::{
 pub const KINDS: [AlertKind; 3] =
     [AlertKind::PreparedTransaction, AlertKind::LongTransaction, AlertKind::LongLockWait];
 
-/// The server has measured how long the problem lasts.
+/// An alert is raised at once, because the server has measured how long the problem has lasted.
 const DELAYS: Delays = Delays { raise: 0.0, pause: 0.0, clear: 20.0 };
 
 /// One alert of each kind for each node. An open alert stays while its node cannot be checked.
@@ -30,9 +30,9 @@ pub fn conditions(
     pending: &mut PendingAlerts,
     now: Time,
 ) -> Vec<AlertCondition> {
-    let mut all = vec![];
+    let mut conditions = vec![];
     if health.cluster.desired_state != DesiredState::Running {
-        return all;
+        return conditions;
     }
     for node in health.nodes.iter().filter(|node| !node.node.is_fenced()) {
         let report = node.seen.health.report.as_deref();
@@ -55,13 +55,15 @@ pub fn conditions(
                 let current = sentence.map(|sentence| {
                     AlertCondition::for_node(&health.cluster, &node.node, kind, sentence)
                 });
-                all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
+                conditions.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
             }
         }
     }
-    all
+    conditions
 }
 
+/// The sentence for the alert of this kind, if the node's report is over the threshold. The last
+/// arm is for `PreparedTransaction`.
 fn problem(
     kind: AlertKind,
     health: &ClusterHealth,
@@ -130,7 +132,8 @@ fn problem(
     }
 }
 
-/// Ending a session that only waits frees nothing for the others in the queue.
+/// Says which session to end. If the slow session waits for a lock, that is the lock's holder:
+/// ending a session that only waits frees nothing for the others in the queue.
 fn advice(cluster: &str, slow: SlowSession, is_waiting: bool) -> Message {
     let activity = ActionKind::ShowActivity.on(cluster);
     let terminate = |session: u64| ActionKind::TerminateSession.on(cluster).target(session);

@@ -44,7 +44,8 @@ fn open_alert<'a>(open: &'a [Alert], kind: AlertKind, object: &str) -> Option<&'
     open.iter().find(|a| a.condition.is_about(kind, object))
 }
 
-/// One alert for each project, with the lowest thresholds of its clusters. `name` is the machine's.
+/// The CPU and memory alerts of the machine `name`. Each project with a cluster on it gets its own,
+/// with the lowest thresholds of its clusters.
 pub fn machine_conditions(
     clusters: &[ClusterWithThresholds<'_>],
     name: &str,
@@ -57,7 +58,7 @@ pub fn machine_conditions(
         clusters.iter().map(|(health, _)| &health.cluster.project).collect();
     projects.sort();
     projects.dedup();
-    let mut all = vec![];
+    let mut conditions = vec![];
     for project in projects {
         let project_clusters: Vec<&ClusterWithThresholds<'_>> =
             clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
@@ -97,13 +98,13 @@ pub fn machine_conditions(
                  use of each node. Move load to another host, or add resources"
             );
             let sentence = Message::new(sentence, [metrics]);
-            all.push(existing.map_or_else(
+            conditions.push(existing.map_or_else(
                 || machine_condition(project, kind, name, object, &project_clusters, sentence),
                 |a| a.condition.clone(),
             ));
         }
     }
-    all
+    conditions
 }
 
 fn machine_condition(
@@ -139,7 +140,7 @@ pub fn lag_conditions(
         let replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica);
         replicas.map(move |node| (*health, node, thresholds))
     });
-    let mut all = vec![];
+    let mut conditions = vec![];
     for (health, node, thresholds) in replicas {
         let cluster = &health.cluster;
         let error = stopped_replicas::reason(
@@ -165,7 +166,7 @@ pub fn lag_conditions(
         ) else {
             continue;
         };
-        all.push(match error {
+        conditions.push(match error {
             _ if node.seen.is_ahead => ahead_condition(cluster, node),
             Some(error) => stopped_condition(cluster, node, &error),
             None => existing.map_or_else(
@@ -174,10 +175,11 @@ pub fn lag_conditions(
             ),
         });
     }
-    all
+    conditions
 }
 
-/// `None` if unknown. A node that is down has an alert of its own.
+/// Whether the replica is disconnected, or lags by more than a threshold. `None` if that is
+/// unknown, as for a node that is down, which has an alert of its own.
 fn is_behind(cluster: &Cluster, node: &NodeHealth, thresholds: &Thresholds) -> Option<bool> {
     let seen = &node.seen;
     if cluster.desired_state != DesiredState::Running {

@@ -5,7 +5,9 @@ use mainstay_model::{
     node::{EngineState, Node, NodeObservation, NodeRole},
 };
 
-/// A connected replica only seems ahead, as the two are not probed at the same moment.
+/// Whether the replica has more data than its primary: the primary reports that, or the replica is
+/// disconnected and at a later position. A connected replica can only seem ahead, as the two are
+/// not probed at the same moment.
 pub fn is_ahead(id: &NodeId, replica: &NodeObservation, primary: &NodeObservation) -> bool {
     let lead = primary
         .position
@@ -15,8 +17,8 @@ pub fn is_ahead(id: &NodeId, replica: &NodeObservation, primary: &NodeObservatio
     primary.replicas_ahead.contains(id) || replica.link_up == Some(false) && lead > Some(0)
 }
 
-/// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has
-/// any, as the histories have parted.
+/// Whether a node that should be a replica accepts writes. Its position cannot tell whether it has
+/// writes of its own, as its history differs from the primary's.
 pub fn is_writable_replica(role: NodeRole, node: &Node, observation: &NodeObservation) -> bool {
     role == NodeRole::Replica
         && !node.is_fenced()

@@ -22,7 +22,9 @@ pub fn is_about_loss(refused: &Error) -> bool {
     )
 }
 
-/// An error with numbers if the node is unhealthy, too far behind, or has another history.
+/// Returns the candidate's lag in bytes if it can be promoted without a loss of data. Fails if it
+/// is unhealthy, more than `max_lag` behind, or has another history. The codes that are passed to
+/// `refuse_loss` must be those of [`is_about_loss`].
 pub fn require_promotable(
     name: &str,
     candidate: &NodeObservation,
@@ -211,6 +213,7 @@ pub fn require_best_replica(
     replicas: &[(&Node, &NodeObservation)],
     max_lag: u64,
 ) -> Result<()> {
+    // First, no eligible replica with all of the node's writes may have more trusted data.
     for (other, other_state) in replicas {
         let has_all_writes = other_state.apply_error.is_none()
             && bytes_behind_other(other_state, observation) == Some(0);
@@ -218,6 +221,8 @@ pub fn require_best_replica(
             require_equal_trust(node, other)?;
         }
     }
+    // Second, no replica of the same history may have more data. If the node has stopped applying
+    // changes, any working replica is better.
     let comparable: Vec<_> = replicas
         .iter()
         .copied()

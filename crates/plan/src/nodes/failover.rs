@@ -30,7 +30,9 @@ pub struct Outage {
     /// The number of crashes until it last answered.
     earlier_crashes: u32,
     failed_starts: u32,
+    /// When the primary was first seen crashed or held back. `None` while it works.
     since: Option<Time>,
+    /// The replicas that have more data than the primary. It is not started while there are any.
     replicas_ahead: Vec<NodeId>,
 }
 
@@ -46,6 +48,7 @@ impl Outage {
         if observation.is_serving() || crashes < self.earlier_crashes {
             *self = Outage::new(observation);
         } else if crashes > self.earlier_crashes {
+            // The first crash began the outage. Each further one is a failed start.
             self.failed_starts = crashes - self.earlier_crashes - 1;
             self.since.get_or_insert(now);
         }
@@ -58,7 +61,8 @@ impl Outage {
         self.replicas_ahead.clone_from(&observation.replicas_ahead);
     }
 
-    fn has_replica_ahead_of(&self, replica: &Node) -> bool {
+    /// Whether some replicas have more data than the primary, and this one is not among them.
+    fn are_only_others_ahead(&self, replica: &Node) -> bool {
         !self.replicas_ahead.is_empty() && !self.replicas_ahead.contains(&replica.id)
     }
 
@@ -71,6 +75,7 @@ impl Outage {
         }
     }
 
+    /// Whether the primary has failed to start too often, or has been down for too long.
     fn is_permanent(&self, now: Time) -> bool {
         self.since.is_some_and(|since| {
             self.failed_starts >= MAX_FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS
@@ -110,6 +115,7 @@ pub enum FailoverDecision<'a> {
     NeedsUser(String),
 }
 
+/// Chooses between waiting, promoting the best replica that is ready, and asking a user.
 pub fn decide<'a>(facts: &FailoverFacts<'a>) -> FailoverDecision<'a> {
     let is_permanent = facts.outage.is_permanent(facts.now);
     if !is_permanent && facts.outage.replicas_ahead.is_empty() {
@@ -143,13 +149,14 @@ fn require_takeover_ready(facts: &FailoverFacts, candidate: &Candidate) -> Resul
     if let Some(error) = &candidate.seen.apply_error {
         return Err(format!("{name} cannot take over, as {}", apply_error_message(error)));
     }
-    if facts.outage.has_replica_ahead_of(candidate.node) {
+    if facts.outage.are_only_others_ahead(candidate.node) {
         return Err(format!("another replica has more than {name}"));
     }
     let loss =
         forced_promotion_loss(candidate.node, &candidate.seen, facts.position.as_ref(), facts.now)
             .map_err(|e| e.message)?;
     match (loss.bytes, candidate.free_bytes) {
+        // An unknown loss is acceptable only for a replica that is ahead of the primary.
         (None, _) if facts.outage.replicas_ahead.is_empty() => {
             Err(format!("it is unknown how much data {name} is missing"))
         }

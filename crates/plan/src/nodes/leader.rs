@@ -36,12 +36,14 @@ pub fn etcd_members(eligible: &[&Host], current_members: &[HostId]) -> Vec<HostI
     chosen.into_iter().map(|host| host.id.clone()).collect()
 }
 
+/// The cluster's replication mode, by default synchronous. `can_wait` says whether the engine's
+/// primary can wait for a replica; if not, the mode is always asynchronous.
 pub fn effective_replication(cluster: &Cluster, can_wait: bool) -> ReplicationMode {
-    cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait {
-        ReplicationMode::Sync
+    if can_wait {
+        cluster.setup.replication.unwrap_or(ReplicationMode::Sync)
     } else {
         ReplicationMode::Async
-    })
+    }
 }
 
 /// Whether a write can have a second copy on another host, now or once all nodes are rebuilt.
@@ -115,11 +117,13 @@ impl Takeover {
     }
 }
 
+/// The takeover that the key shows as under way, if any.
 fn running_takeover(facts: &LeaderFacts) -> Option<Takeover> {
     let key = facts.key.filter(|key| !key.paused && key.phase != LeaderPhase::Open)?;
     let name = |id: &NodeId| {
         facts.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone())
     };
+    // In the phase `Held`, the old primary is the latest entry of `replaced`.
     let old = key
         .replaced
         .last()
@@ -140,6 +144,7 @@ fn running_takeover(facts: &LeaderFacts) -> Option<Takeover> {
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
 fn write_block_reason(facts: &LeaderFacts) -> Option<Message> {
     let key = facts.key.filter(|key| !key.paused);
+    // Find the primary. Without an active key, only one that waits for a replica can be blocked.
     let id = match key {
         Some(key) => (key.phase == LeaderPhase::Open).then_some(&key.last_primary)?,
         None => facts.cluster.primary.as_ref().filter(|_| facts.waits == Some(true))?,
@@ -152,11 +157,10 @@ fn write_block_reason(facts: &LeaderFacts) -> Option<Message> {
             && !facts.disconnected.contains(&node.id)
     };
     let name = &facts.cluster.name;
-    if facts.etcd_answers == Some(false)
-        && facts.nodes.iter().any(|(node, answers)| {
-            key.is_some_and(|key| key.candidates.contains(&node.id)) && !answers
-        })
-    {
+    let has_silent_candidate = facts.nodes.iter().any(|(node, answers)| {
+        key.is_some_and(|key| key.candidates.contains(&node.id)) && !answers
+    });
+    if facts.etcd_answers == Some(false) && has_silent_candidate {
         let hint = remedy::repair_hint(name.as_str());
         let sentence = format!(
             "the primary of {name} was stopped, because it reaches neither etcd nor the hosts \
@@ -164,9 +168,8 @@ fn write_block_reason(facts: &LeaderFacts) -> Option<Message> {
         );
         return Some(Message::new(sentence, hint.actions));
     }
-    (key.map_or(facts.replication, |key| key.replication) == ReplicationMode::Strict
-        && !facts.nodes.iter().any(can_confirm))
-    .then(|| {
+    let is_strict = key.map_or(facts.replication, |key| key.replication) == ReplicationMode::Strict;
+    (is_strict && !facts.nodes.iter().any(can_confirm)).then(|| {
         let add = ActionKind::AddNode.on(name);
         let sync = ActionKind::UseSyncReplication.on(name);
         let sentence = format!(
@@ -191,6 +194,7 @@ pub struct LeaderFacts<'a> {
     pub disconnected: &'a [NodeId],
     /// Replicas that have stopped applying changes.
     pub broken: &'a [NodeId],
+    /// The last takeover that has ended.
     pub last: Option<&'a Takeover>,
 }
 
@@ -289,19 +293,25 @@ pub fn forecast_failover(facts: &LeaderFacts) -> FailoverForecast {
     let takeover = running_takeover(facts).or_else(|| facts.last.cloned());
     let is_ready = obstacle.is_none() && blockage.is_none();
     let is_blocked = blockage.is_some();
-    let in_force = match (facts.replication, facts.waits) {
-        (ReplicationMode::Async, None) | (_, Some(false)) => Some(ReplicationMode::Async),
-        (ReplicationMode::Async, Some(true)) => Some(ReplicationMode::Sync),
-        (mode, waits) => waits.map(|_| mode),
-    };
     FailoverForecast {
-        in_force,
+        in_force: mode_in_force(facts),
         replication: facts.replication,
         is_ready,
         sentence: blockage.unwrap_or(sentence),
         nodes,
         is_blocked,
         takeover,
+    }
+}
+
+/// The mode in which the primary works, judged by whether it waits for a replica. If that is
+/// unknown, the result is `None`, unless the configured mode is asynchronous.
+fn mode_in_force(facts: &LeaderFacts) -> Option<ReplicationMode> {
+    match (facts.replication, facts.waits) {
+        (ReplicationMode::Async, None) | (_, Some(false)) => Some(ReplicationMode::Async),
+        (ReplicationMode::Async, Some(true)) => Some(ReplicationMode::Sync),
+        (mode, Some(true)) => Some(mode),
+        (_, None) => None,
     }
 }
 

@@ -24,8 +24,8 @@ pub fn node_count_warning(nodes: u32) -> Option<String> {
     }
 }
 
-/// An error if a node does not answer: it may serve clients all the same, and a cluster that serves
-/// is not started anew.
+/// Fails if a node does not answer: it may still serve clients, and a cluster that serves must not
+/// be bootstrapped again.
 pub fn require_all_answer(cluster: &str, probes: &[(&Node, NodeObservation)]) -> Result<()> {
     let is_silent = |(node, observation): &&(&Node, NodeObservation)| {
         !node.is_fenced() && !observation.missing && observation.state == EngineState::Unknown
@@ -39,9 +39,9 @@ pub fn require_all_answer(cluster: &str, probes: &[(&Node, NodeObservation)]) ->
     Err(Error::unavailable(ErrorCode::NodeSilent, sentence))
 }
 
-/// The node with the newest data, the first of several. An error unless that is known of every
-/// node: one that is left out may have writes that no other node has. Only an unfinished copy has
-/// none.
+/// Returns the node with the newest data, or the first of several. Fails unless the position of
+/// every node is known, because a node that is left out may have writes that no other node has.
+/// Only a node with an unfinished copy is ignored, as it has no writes of its own.
 pub fn node_with_newest_data<'a>(
     cluster: &str,
     positions: &[(&'a Node, Result<WalPosition>)],
@@ -85,8 +85,8 @@ pub fn node_with_newest_data<'a>(
         .map_or(first, |(node, _)| *node))
 }
 
-/// An error if the other nodes would not be a majority without this one. `nodes` have their names
-/// and whether they serve.
+/// Fails if `node` is the only node, or if it serves and no majority of the remaining nodes does.
+/// `nodes` has the name of each node and whether it serves.
 pub fn require_majority_without(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
     let others: Vec<_> = nodes.iter().filter(|(name, _)| *name != node).collect();
     let serves = nodes.iter().any(|(name, serves)| *name == node && *serves);
@@ -98,7 +98,8 @@ pub fn require_majority_without(node: &str, nodes: &[(&str, bool)]) -> Result<()
     }
     let missing: Vec<&str> =
         others.iter().filter(|(_, serves)| !serves).map(|(name, _)| *name).collect();
-    match serves && (others.len() - missing.len()) * 2 <= others.len() {
+    let others_have_majority = (others.len() - missing.len()) * 2 > others.len();
+    match serves && !others_have_majority {
         true => refuse(format!(
             "the remaining nodes would have no majority, because {} do not run; start or remove them first",
             missing.join(", ")

@@ -8,6 +8,7 @@ use mainstay_model::{
 };
 use serde::{Deserialize, Serialize};
 
+/// Whether the data of a node exists elsewhere too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Coverage {
@@ -59,8 +60,9 @@ pub struct Replica<'a> {
     pub failed_over_at: Option<Time>,
 }
 
-/// A replica that is not connected is covered if its primary has had all of its own data ever
-/// since.
+/// The coverage of a replica. One that is not connected is covered if its primary has the same
+/// history, and has neither crashed nor been replaced since the two were last connected. The first
+/// matching arm decides.
 pub fn replica_coverage(
     Replica { node, seen, primary, connected_at, failed_over_at }: &Replica,
 ) -> Coverage {
@@ -115,6 +117,8 @@ pub fn member_coverage(
     }
 }
 
+/// The coverage of a node that has no data, so that its deletion loses nothing. `None` if it has
+/// data.
 fn coverage_without_data(seen: &NodeObservation) -> Option<Coverage> {
     seen.needs_data().then_some(if seen.is_data_lost {
         Coverage::GivenUp

@@ -1,5 +1,8 @@
 //! Decisions about sharded clusters: who the primaries are, whether the nodes agree, and where
 //! primaries should be.
+//!
+//! Each shard serves the keys of some hash *slots*. A slot is *open* while it moves to another
+//! shard. `seen` is the result of a node's latest probe.
 
 use mainstay_drivers::sharding::LargeKeys;
 use mainstay_model::{
@@ -20,6 +23,7 @@ const MAX_LISTED_KEYS: usize = 10;
 /// The nodes of a cluster, each with the result of its latest probe.
 pub type NodeProbes<'a> = [(&'a Node, NodeObservation)];
 
+/// The node's report on its shard, if the node is ready and has this role.
 fn state_in_role(seen: &NodeObservation, role: NodeRole) -> Option<&ShardState> {
     seen.shard.as_deref().filter(|_| seen.state == EngineState::Ready && seen.role == Some(role))
 }
@@ -33,8 +37,9 @@ pub fn primary_state<'a>(shard: &Shard, probes: &'a NodeProbes) -> Option<&'a Sh
     state_in_role(observation_of(probes, &shard.primary)?, NodeRole::Primary)
 }
 
-/// The shards with the primaries that the engine has elected. A node without slots counts for
-/// nothing: every node begins as such a primary.
+/// Returns the shards with the primaries that the engine has elected. If several nodes claim the
+/// role, the highest epoch wins, and in a tie the recorded primary. A node without slots is
+/// ignored, as every new node begins as such a primary.
 pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> NodeObservation) -> Vec<Shard> {
     let epoch = |node: &NodeId| {
         state_in_role(&seen(node), NodeRole::Primary)
@@ -88,7 +93,8 @@ pub fn describe_unsettled(cluster: &Cluster, probes: &NodeProbes) -> Option<Stri
     describe_outage(cluster, probes).or(differing).or_else(|| describe_slot_gaps(cluster, probes))
 }
 
-/// Corrects a status that counts only the nodes that run. `is_resharding`: open slots are expected.
+/// Makes a status that counts only running nodes worse if a shard is down, or slots are missing or
+/// open. Open and missing slots are expected while `is_resharding`.
 pub fn status(
     cluster: &Cluster,
     probes: &NodeProbes,
@@ -138,6 +144,7 @@ pub fn backup_obstacle(cluster: &Cluster, probes: &NodeProbes) -> Option<Message
         .or_else(|| describe_slot_gaps(cluster, probes).map(Message::from))
 }
 
+/// Describes a move of slots that was begun and not finished, if a primary has open slots.
 pub fn unfinished_move(cluster: &Cluster, probes: &NodeProbes) -> Option<Message> {
     let name = &cluster.name;
     let shards = &cluster.setup.shards;
@@ -153,8 +160,9 @@ pub fn unfinished_move(cluster: &Cluster, probes: &NodeProbes) -> Option<Message
         })
 }
 
-/// An error unless the replica's slots are known to be no other shard's. One that has missed a move
-/// would take the slot back, and its present shard would delete the keys.
+/// Fails unless a forced promotion of this replica is safe: no replica of its shard has newer data,
+/// and its slots are known to be no other shard's. A replica that has missed a move would take the
+/// slot back, and the slot's present shard would delete the keys.
 pub fn require_forcible(cluster: &Cluster, node: &Node, probes: &NodeProbes) -> Result<()> {
     let refuse = |code, why: String| {
         Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)))
@@ -250,6 +258,7 @@ pub fn replica_to_promote_for_spread<'a>(
     let eligible = probes.iter().filter(|(node, seen)| {
         node.phase.is_none() && seen.link_up == Some(true) && follows_primary_on_host(node)
     });
+    // The replica's host must have fewer primaries after the promotion than the fullest has now.
     let load = eligible.map(|(node, _)| (primaries_on(cluster, probes, &node.host), *node));
     load.filter(|(count, _)| count + 1 < most && describe_unsettled(cluster, probes).is_none())
         .min_by_key(|(count, _)| *count)
@@ -300,7 +309,8 @@ pub fn lowered_size_settings(
     recommended
 }
 
-/// What a conversion does with one of [`lowered_size_settings`].
+/// The warning, in the plan of a conversion to shards, about one of [`lowered_size_settings`]. A
+/// value that the user has set stays, and any other is lowered.
 pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> Message {
     let RecommendedSetting { name, value, .. } = setting;
     if !cluster.is_set_by_user(name) {

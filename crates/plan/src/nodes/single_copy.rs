@@ -17,6 +17,8 @@ use mainstay_model::{
     node::{Node, NodeRole, NodeStatus},
 };
 
+/// Returns the alert if it should be open. `open` has the alerts that are open already, and
+/// `pending` times the problem, so that a short one raises no alert.
 pub fn condition(
     health: &ClusterHealth,
     (open, pending, now): (&[Alert], &mut PendingAlerts, Time),
@@ -36,17 +38,15 @@ pub fn condition(
     // A replica that is being added has not been lost.
     let is_being_built =
         |node: &Node| matches!(node.phase, Some(NodeStatus::Creating | NodeStatus::Seeding));
-    let is_worked_on = cluster.phase.is_some()
-        || is_spread
-            && !spans_hosts(
-                health.nodes.iter().map(|n| &n.node).filter(|node| !is_being_built(node)),
-            );
-    let is_alone = match requires_second_copy && cluster.desired_state == DesiredState::Running {
-        true => primary
-            .filter(|_| !is_worked_on)
-            .and_then(|n| n.seen.waits_for_replica)
-            .map(|waits| !waits),
-        false => Some(false),
+    let complete_nodes = health.nodes.iter().map(|n| &n.node).filter(|node| !is_being_built(node));
+    let is_second_copy_being_built = is_spread && !spans_hosts(complete_nodes);
+    // `None` means unknown, which neither raises the alert nor ends it.
+    let is_alone = if !requires_second_copy || cluster.desired_state != DesiredState::Running {
+        Some(false)
+    } else if cluster.phase.is_some() || is_second_copy_being_built {
+        None
+    } else {
+        primary.and_then(|n| n.seen.waits_for_replica).map(|waits| !waits)
     };
     let open_alert = open.iter().find(|a| a.condition.is_about(kind, cluster.id.as_str()));
     let since = pending.alerting_since(

@@ -33,11 +33,13 @@ pub fn shard_numbers(existing: impl Iterator<Item = u32> + Clone, count: u32) ->
 
 /// The same number of slots for each of these shards, with as few moves as possible.
 pub fn balanced(current: &SlotMap, numbers: &[u32]) -> SlotMap {
+    // The shards that have the most slots get the largest quotas.
     let mut by_size = numbers.to_vec();
     by_size.sort_by_key(|number| std::cmp::Reverse(current.get(number).map_or(0, HashSlots::len)));
     let mut quotas: Vec<usize> =
         HashSlots::split_evenly(numbers.len()).iter().map(HashSlots::len).collect();
     quotas.sort_by(|a, b| b.cmp(a));
+    // Each shard keeps its own slots up to its quota, and is then filled up with the free ones.
     let retained_slots = |(number, quota): (u32, usize)| {
         (
             number,
@@ -56,6 +58,7 @@ pub fn balanced(current: &SlotMap, numbers: &[u32]) -> SlotMap {
         .collect()
 }
 
+/// The moves that turn `current` into `wanted`, at most one from each shard to each other.
 pub fn moves(current: &SlotMap, wanted: &SlotMap) -> Vec<Move> {
     let between = |(from, source_slots): (&u32, &HashSlots),
                    (to, target_slots): (&u32, &HashSlots)| Move {

@@ -19,15 +19,14 @@ pub fn forecast_host_loss(
     partitions_data: bool,
 ) -> FailoverForecast {
     let hosts = || probes.iter().map(|(node, _)| &node.host);
-    let obstacle = match () {
-        () if cluster.desired_state != DesiredState::Running => {
-            Some("the cluster is stopped".into())
-        }
-        () if !spans_hosts(probes.iter().map(|(node, _)| *node)) => {
-            Some("all nodes are on one host".into())
-        }
-        () if cluster.is_sharded() => hosts().find_map(|host| shard_problem(cluster, probes, host)),
-        () => hosts().find_map(|host| majority_problem(probes, host, partitions_data)),
+    let obstacle: Option<String> = if cluster.desired_state != DesiredState::Running {
+        Some("the cluster is stopped".into())
+    } else if !spans_hosts(probes.iter().map(|(node, _)| *node)) {
+        Some("all nodes are on one host".into())
+    } else if cluster.is_sharded() {
+        hosts().find_map(|host| shard_problem(cluster, probes, host))
+    } else {
+        hosts().find_map(|host| majority_problem(probes, host, partitions_data))
     };
     let sentence = match &obstacle {
         Some(why) => format!("the loss of one host can stop the cluster: {why}"),
@@ -52,6 +51,7 @@ fn survives((node, seen): &(&Node, NodeObservation), lost_host: &Option<HostId>)
     node.host != *lost_host && node.phase.is_none() && seen.is_serving()
 }
 
+/// Why a cluster that needs a majority of its nodes would not survive the loss of this host.
 fn majority_problem(
     probes: &NodeProbes,
     lost_host: &Option<HostId>,
@@ -75,6 +75,8 @@ fn majority_problem(
     }
 }
 
+/// Why a sharded cluster would not survive the loss of this host. Each shard needs a surviving
+/// node, and a majority of the primaries must be left to elect new ones.
 fn shard_problem(
     cluster: &Cluster,
     probes: &NodeProbes,

@@ -17,7 +17,8 @@ pub struct Origin {
 }
 
 /// Returns the users that the data of the time `at` contains. `recorded` are the users of its
-/// backup. A user that the origin has deleted since is disabled.
+/// backup. A user that the origin has deleted since is disabled. Without an `origin`, the recorded
+/// users are returned as they are.
 pub fn users_at(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<DbUser> {
     let Some(origin) = origin else { return recorded.to_vec() };
     let was_recorded = |user: &DbUser| recorded.iter().any(|known| known.name == user.name);

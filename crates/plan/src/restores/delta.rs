@@ -44,6 +44,8 @@ pub fn describe(preparation: Preparation) -> &'static str {
     }
 }
 
+/// The warnings in the plan. `compares` says whether the engine's backups can be compared with
+/// existing files, so that only the differences are fetched.
 pub fn warnings(compares: bool) -> Vec<String> {
     let files = match compares {
         true => "the files of the cluster will be overwritten where they differ from the backup",

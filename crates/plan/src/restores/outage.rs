@@ -54,9 +54,10 @@ impl Workload {
         }
     }
 
-    /// Uses only space that the running database, the safety backup and the restored files do not
-    /// need.
+    /// Chooses what is done before the outage. Uses only space that the running database, the
+    /// safety backup and the restored files do not need.
     pub fn preparation(&self) -> Preparation {
+        // `ahead` is missing if the host is too old to work ahead.
         let Some(ahead) = self.support.ahead else { return Preparation::Nothing };
         let reserved = ahead.margin_bytes + self.safety_bytes();
         let spare = self.support.free_bytes.saturating_sub(reserved);
@@ -64,6 +65,7 @@ impl Workload {
             Some(DeltaMethod::Compare) if self.has_chunk_sums => {
                 let nodes = self.nodes.max(1);
                 let left = spare.saturating_sub(nodes * self.growth_bytes());
+                // Each node may fill half of its share of the remaining space.
                 Preparation::Compare { prefetch_bytes: left / nodes / 2 }
             }
             Some(DeltaMethod::Replace)
@@ -93,6 +95,7 @@ impl Workload {
         RESTART_SECONDS + (self.safety_bytes() + restore).div_ceil(BYTES_PER_SECOND)
     }
 
+    /// How much the safety backup, which allows an undo, has to read.
     fn safety_bytes(&self) -> u64 {
         match self.support.ahead {
             _ if !self.has_safety_backup => 0,
@@ -101,6 +104,7 @@ impl Workload {
         }
     }
 
+    /// By how much the backup and its WAL are larger than the node's current files.
     fn growth_bytes(&self) -> u64 {
         (self.backup_bytes + self.log_bytes).saturating_sub(self.support.data_bytes)
     }

@@ -26,10 +26,12 @@ pub struct RestorePlan {
     pub steps: Vec<String>,
     pub recovery_point: Time,
     pub position: Option<WalPosition>,
-    /// The point in time, the recovery window that it is in, and the WAL that is replayed.
+    /// The target of a point-in-time recovery; `None` for a plain restore.
     pub until: Option<Time>,
+    /// The recovery window that `until` is in.
     pub window: Option<Span>,
     pub gaps: Vec<Span>,
+    /// The parts of the WAL archive that are replayed.
     pub log_parts: Vec<String>,
     /// The space that the restored data needs in addition to the current data.
     pub space_needed_bytes: u64,
@@ -58,7 +60,8 @@ impl RestorePlan {
         self.warnings.extend(warnings.into_iter().map(Into::into));
     }
 
-    /// `basis` identifies the state of the target: its nodes and its primary.
+    /// The hash by which a user confirms this plan. `basis` identifies the state of the target: its
+    /// nodes and its primary.
     pub fn hash(&self, basis: &str) -> String {
         let mut hasher = Sha256::new();
         let until = self.until.map(|t| t.to_string()).unwrap_or_default();

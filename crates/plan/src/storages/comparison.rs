@@ -1,4 +1,8 @@
 //! Compares the records of a cluster's backups and WAL archive with a listing of its repository.
+//!
+//! A *part* is one snapshot of the WAL archive, and a *chain* is a sequence of parts whose WAL
+//! continues. A *claim* identifies a control plane, and a *recovery* is a restore of Mainstay's own
+//! database, which loses the newest records.
 
 use crate::backups::{histories::provenance, pitr};
 use mainstay_drivers::{
@@ -77,6 +81,7 @@ pub fn backup_kind(kind: &str) -> Option<BackupKind> {
     serde_json::from_value(kind.into()).ok()
 }
 
+/// Finds the differences between the records and the `listed` snapshots, and updates `state`.
 /// `before` was read before the repository was listed, and `after` afterwards. So what was stored,
 /// replaced or deleted in between is neither missing nor unrecorded.
 pub fn compare(
@@ -92,8 +97,10 @@ pub fn compare(
     let earlier: HashSet<Entry> = before.entries().into_iter().collect();
     let was_missing = std::mem::take(&mut state.missing);
     let mut differences = Differences::default();
+    // Find the records whose snapshot is missing, or has returned.
     for entry in after.entries() {
-        let since = was_missing.get(&entry.snapshot).copied().filter(|_| !entry.is_good);
+        // A record that is good again starts afresh.
+        let since = if entry.is_good { None } else { was_missing.get(&entry.snapshot).copied() };
         let is_listed = listed_ids.contains(entry.snapshot.as_str());
         if !is_listed && (since.is_some() || earlier.contains(&entry)) {
             state.missing.insert(entry.snapshot.clone(), since.unwrap_or(now));
@@ -105,6 +112,7 @@ pub fn compare(
             }
         }
     }
+    // Find the snapshots without a record, unless the whole repository waits for its deletion.
     let mut reserved = before.reserved_ids();
     reserved.extend(after.reserved_ids());
     let is_whole_repository =
@@ -137,6 +145,7 @@ impl Records {
         backup.copies.iter().find(|copy| copy.storage == self.storage)
     }
 
+    /// Whether WAL that ends at `until` is still kept.
     fn is_needed(&self, until: Time) -> bool {
         self.wal_needed_from.is_none_or(|from| until >= from)
     }
@@ -183,6 +192,7 @@ impl Records {
             copy.status == BackupStatus::Failed && copy.snapshot.as_ref() != Some(&snapshot.id)
         });
         let was_stored = backup.is_restorable() || backup.copies.iter().any(StoredCopy::is_damaged);
+        // A backup that ended at the time of the recovery was ended by that recovery.
         let ended = backup.finished_at.zip(self.recovered_at);
         let was_interrupted =
             ended.is_some_and(|(at, recovery)| at.seconds_since(recovery).abs() < 1.0);
@@ -275,7 +285,8 @@ pub fn is_foreign(own: &Provenance, claim: &LeadershipClaim) -> bool {
     *claim != own.claim && (claim.number >= own.claim.number || own.overrules(claim))
 }
 
-/// Whether a row that failed in the previous check passes now, or there was no previous check.
+/// Whether a storage's health check has improved: one of its rows failed in the previous check and
+/// does not now, or there was no previous check.
 pub fn has_recovered(before: Option<&LastHealthCheck>, rows: &[Check]) -> bool {
     let still_fails = |old: &Check| rows.iter().any(|row| row.failed() && row.name == old.name);
     before.is_none_or(|before| before.rows.iter().any(|old| old.failed() && !still_fails(old)))

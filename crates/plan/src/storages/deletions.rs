@@ -16,6 +16,8 @@ pub struct Incident {
     pub detail: String,
 }
 
+/// Summarizes the deletions as one incident, which names the objects of one repository. `None` if
+/// there are none.
 fn incident(deletions: &[ForeignDeletion]) -> Option<Incident> {
     let started_at = deletions.iter().map(|deletion| deletion.at).min()?;
     let clusters: BTreeSet<&str> =
@@ -35,7 +37,7 @@ fn incident(deletions: &[ForeignDeletion]) -> Option<Incident> {
         "backups were deleted or overwritten at {started_at} in the repository {first} ({}){more}",
         objects.join(", ")
     );
-    // Servers give times in milliseconds at best.
+    // Go back one millisecond, as servers give times in milliseconds at best.
     Some(Incident { as_of: Time(started_at.micros() - 1000), detail })
 }
 
@@ -56,8 +58,8 @@ pub fn format_as_of_flag(as_of: Time) -> String {
     format!("--as-of {}", as_of.format_for_flag())
 }
 
-/// The row for a storage's check. To undelete takes nothing away, so the earliest time is the best
-/// one.
+/// The row for a storage's health check. It advises the time before the earliest deletion, because
+/// an undelete only brings objects back and removes none.
 pub fn deletion_check(storage: &str, deletions: &[ForeignDeletion]) -> Check {
     match incident(deletions) {
         None => {

@@ -20,8 +20,9 @@ impl Drift {
     }
 }
 
-/// `expected` is read before the storage is listed and `known` after it, so that backups made or
-/// deleted in between are neither missing nor unknown.
+/// Compares the snapshots `found` in a storage with the recorded ones. `expected` is read before
+/// the storage is listed, and the backup IDs `known` after it, so that backups made or deleted in
+/// between are neither missing nor unknown.
 pub fn drift(
     expected: &[SnapshotOfBackup],
     found: &[SnapshotOfBackup],

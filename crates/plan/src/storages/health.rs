@@ -8,7 +8,9 @@ use mainstay_model::{
 
 /// The name of the row that reports failed uploads.
 const UPLOADS_ROW: &str = "uploads";
-/// The rows that fail if the storage takes no data. They fail before the check has uploaded much.
+/// The rows of a health check that fail if the storage takes no data. The names must match those
+/// that the storages' checks use. They fail before the check has uploaded much, so the check is
+/// cheap to repeat.
 const OUTAGE_ROWS: [&str; 9] = [
     "reach",
     "reachable",
@@ -39,7 +41,8 @@ fn is_outage(check: &LastHealthCheck) -> bool {
     check.rows.iter().any(|row| row.failed() && OUTAGE_ROWS.contains(&row.name.as_str()))
 }
 
-/// Whether a recovery may find nothing there, as in a directory that is not mounted.
+/// Whether the check could not reach the storage or find its backups, as in a directory that is not
+/// mounted. A recovery may then find nothing there.
 pub fn is_content_unknown(rows: &[Check]) -> bool {
     is_unreachable(rows) || rows.iter().any(|row| row.failed() && row.name == "backups")
 }

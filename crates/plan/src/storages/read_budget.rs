@@ -41,8 +41,8 @@ pub struct ReadHistory {
 }
 
 impl ReadHistory {
-    /// The earliest time of the reader's next read, or `None` if the budget is 0. Reads in the
-    /// future had a wrong clock.
+    /// The earliest time of the reader's next read, or `None` if the budget is 0. A `budget` of
+    /// `None` is unlimited. Reads in the future were recorded with a wrong clock, and are ignored.
     pub fn next_turn(&self, reader: Reader, budget: Option<u32>, now: Time) -> Option<Time> {
         let Some(budget) = budget else { return Some(now) };
         let interval = interval_seconds(budget)?;
@@ -55,6 +55,7 @@ impl ReadHistory {
         self.next_turn(reader, budget, now).is_some_and(|turn| turn <= now)
     }
 
+    /// Adds a read, and forgets those that are more than a month older.
     pub fn record(&mut self, read: FullRead) {
         self.reads = self.last_month(read.at).chain([read]).collect();
     }
@@ -89,7 +90,8 @@ pub fn runs_per_month(days: i64) -> f64 {
     if days > 0 { MONTH_DAYS as f64 / days as f64 } else { 0.0 }
 }
 
-/// How many of the scrubs and tests that are due in a month the budget allows, on average.
+/// How many of the scrubs and tests that are due in a month the budget allows, on average. Each
+/// kind may use half of the budget, and what the other leaves of its half.
 pub fn allowed_per_month(scrubs: f64, tests: f64, budget: Option<u32>) -> (f64, f64) {
     let Some(budget) = budget.map(f64::from) else { return (scrubs, tests) };
     let tests = tests.min((budget / 2.0).max(budget - scrubs));

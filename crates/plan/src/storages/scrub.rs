@@ -11,8 +11,8 @@ use mainstay_store::storages::StorageRow;
 /// The delay after a failed scrub, or one that found damage.
 const RETRY_SECONDS: f64 = 86_400.0;
 
-/// When the wait for the first scrub began. New data was read back, so a storage with a budget does
-/// not pay for it again at once.
+/// When the wait for the first scrub began. With a read budget, that is not before the storage was
+/// added: new data was read back when it was stored, and is not paid for again at once.
 pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
     match storage.limits.read_budget {
         Some(_) => cluster.created_at.max(storage.created_at),
@@ -20,8 +20,9 @@ pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
     }
 }
 
-/// `known_since` is when the first scrub was possible. Scrubs with a date in the future were
-/// recorded with a wrong clock.
+/// Whether a scrub is due, if one runs every `days` days; 0 turns scrubs off. Before the first one,
+/// the period counts from `known_since`. A scrub with a date in the future was recorded with a
+/// wrong clock, and is ignored.
 pub fn is_due(now: Time, known_since: Time, last: Option<&ScrubRecord>, days: i64) -> bool {
     let period_seconds = (days * 86_400) as f64;
     match last.filter(|scrub| scrub.at <= now) {

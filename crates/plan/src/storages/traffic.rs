@@ -17,7 +17,9 @@ const SLOTS_PER_DAY: i64 = 24 * 4;
 pub struct TrafficHistory {
     /// When the first reading was taken.
     began: Option<Time>,
+    /// The ID of the meter that gave the last reading.
     meter: u64,
+    /// That meter's total at the last reading.
     total: TrafficCounters,
     /// The traffic in each quarter of an hour.
     slots: BTreeMap<i64, TrafficCounters>,

@@ -11,6 +11,7 @@ use std::collections::{HashMap, HashSet};
 /// How many operations of a host may write at the same time.
 pub const MAX_HOST_WRITERS: usize = 3;
 
+/// The sort key of the queue. The order of the fields matters: a user's operations come first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueOrder {
     /// Whether Mainstay started it, not a user.
@@ -19,13 +20,17 @@ pub struct QueueOrder {
     pub id: String,
 }
 
+/// One operation in the queue, with the storages that it writes to.
 #[derive(Debug, Clone)]
 pub struct QueueTicket {
     pub storages: Vec<StorageId>,
+    /// Whether the operation is writing already.
     pub is_admitted: bool,
 }
 
 impl QueueTicket {
+    /// How many of the host's writers the operation uses: one for each storage, but at most all, so
+    /// that it can always run alone.
     fn weight(&self) -> usize {
         self.storages.len().clamp(1, MAX_HOST_WRITERS)
     }
@@ -51,6 +56,7 @@ pub fn admit_tickets(
         host_load += ticket.weight();
         ticket.storages.iter().for_each(|s| *used.entry(s).or_default() += 1);
     }
+    // A waiting ticket reserves its limited storages, so that no later ticket overtakes it there.
     let mut reserved = HashSet::new();
     let mut admitted = vec![];
     for (index, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.is_admitted) {

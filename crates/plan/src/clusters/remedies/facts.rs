@@ -20,7 +20,7 @@ pub struct RemedyFacts<'a> {
     pub holder: Option<LockingOperation>,
     /// The restore points, newest first. They are only needed if [`RemedyFacts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
-    /// The restore that has closed the cluster.
+    /// The restore that was abandoned halfway, so that the cluster's endpoints stay closed.
     pub abandoned_restore: Option<RestoreId>,
     /// For how many seconds a node may be unhealthy before Mainstay is expected to have repaired
     /// it.
@@ -59,6 +59,7 @@ pub struct LockingOperation {
     pub replaces_data: bool,
     /// Whether all that it does is to start or restart nodes.
     pub only_starts: bool,
+    /// What a user may do with the operation: retry, cancel or abandon it.
     pub choices: AllowedActions,
     /// By this time the operation has either made progress or stalled.
     pub deadline: Time,
@@ -75,6 +76,8 @@ pub struct RestorePoint {
 }
 
 impl RemedyFacts<'_> {
+    /// Whether an operation is stuck or the cluster is unhealthy. The health of an attached cluster
+    /// does not count, as Mainstay does not run its nodes.
     pub(super) fn needs_repair(&self) -> bool {
         let is_stuck = self.holder.as_ref().is_some_and(|holder| holder.is_stuck);
         let is_healthy = matches!(
@@ -163,6 +166,7 @@ impl RemedyFacts<'_> {
 }
 
 impl NodeFacts<'_> {
+    /// Whether deleting the node's data would cause no new loss.
     pub(super) fn is_covered(&self) -> bool {
         self.coverage.risk(&self.node.name).is_none()
     }

@@ -6,6 +6,8 @@ use mainstay_model::{
     remedy::{Remedy, RemedyAction},
 };
 
+/// The remedy that retries the operation, if that is allowed. It may lose data if the operation
+/// replaces the cluster's data.
 pub(super) fn retry(holder: &LockingOperation) -> Option<Remedy> {
     let command = ActionKind::RetryOperation.target(&holder.id);
     let retry = holder
@@ -15,6 +17,7 @@ pub(super) fn retry(holder: &LockingOperation) -> Option<Remedy> {
     Some(if holder.replaces_data { with_unknown_loss(retry) } else { retry })
 }
 
+/// The remedy that abandons the operation, if that is allowed.
 pub(super) fn abandon(holder: &LockingOperation) -> Option<Remedy> {
     if !holder.choices.may_abandon {
         return None;
@@ -25,12 +28,14 @@ pub(super) fn abandon(holder: &LockingOperation) -> Option<Remedy> {
         "Abandon",
         ActionKind::AbandonOperation.target(&holder.id),
     );
-    // The cluster is closed afterwards, until a user chooses which data counts.
+    // If the data may differ from Mainstay's records, the cluster's endpoints stay closed
+    // afterwards, until a user chooses which data counts.
     Some(if holder.choices.is_diverged { with_unknown_loss(abandon) } else { abandon })
 }
 
-/// An operation stops nodes on purpose, so its end is only suggested if a node has been unhealthy
-/// for long.
+/// The remedies for an operation that is still running: wait for it, or end it. An operation stops
+/// nodes on purpose, so ending it is suggested only if a host does not answer, or a node has been
+/// unhealthy for long.
 pub(super) fn running(facts: &RemedyFacts, holder: &LockingOperation) -> Vec<Remedy> {
     let id = &holder.id;
     let wait = Remedy {
@@ -58,6 +63,7 @@ pub(super) fn running(facts: &RemedyFacts, holder: &LockingOperation) -> Vec<Rem
     vec![wait, end]
 }
 
+/// Builds a remedy that acts on the operation. `verb` begins its title.
 fn decision(
     holder: &LockingOperation,
     action: RemedyAction,

@@ -52,6 +52,8 @@ pub(super) fn interrupted(facts: &RemedyFacts) -> Vec<Remedy> {
         .collect()
 }
 
+/// The remedies for one failed primary, in this order: wait, start or restart it, promote a
+/// replica, and promote the primary itself if it runs but is read-only.
 fn remedies_for_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy> {
     let seen = &primary.seen;
     let reason = format!("the primary {}", primary.condition());
@@ -61,6 +63,7 @@ fn remedies_for_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy>
     if primary.silent_host.is_none() && !seen.needs_data() && !seen.is_held_back() {
         result.extend(start_or_restart(facts, primary, &reason));
     }
+    // The primary still runs, so no promotion is suggested.
     if primary.silent_host.is_some() && feeds_a_replica(facts, primary) {
         return result;
     }
@@ -73,6 +76,7 @@ fn remedies_for_primary(facts: &RemedyFacts, primary: &NodeFacts) -> Vec<Remedy>
     match best {
         Some(best) => result.push(promote_replica(facts, primary, best, &reason)),
         None => {
+            // No replica serves: restart those that hang, or promote any that has data.
             let stranded = others.iter().filter(|node| {
                 matches!(node.seen.state, EngineState::Unknown | EngineState::Starting)
             });
@@ -109,6 +113,7 @@ fn replicas_of<'a>(
     })
 }
 
+/// Whether the primary's host does not answer, but a replica is still connected to the primary.
 fn feeds_a_replica(facts: &RemedyFacts, primary: &NodeFacts) -> bool {
     primary.silent_host.is_some()
         && replicas_of(facts, primary)
@@ -158,6 +163,7 @@ fn remedies_for_multi_primary(facts: &RemedyFacts) -> Vec<Remedy> {
     if hanging.is_empty() {
         result.push(facts.start(reason));
     }
+    // Nodes that have no data, or are not stopped, may keep the others from starting.
     if !facts.votes {
         let is_in_the_way =
             |node: &&&NodeFacts| node.seen.needs_data() || node.seen.state != EngineState::Stopped;
@@ -171,6 +177,7 @@ fn remedies_for_multi_primary(facts: &RemedyFacts) -> Vec<Remedy> {
     result
 }
 
+/// The last resorts: restore one of the restore points, or start empty if no node has data.
 fn restore_or_start_empty(facts: &RemedyFacts, reason: &str) -> Vec<Remedy> {
     let name = &facts.cluster.name;
     let mut result: Vec<_> =
@@ -202,7 +209,7 @@ fn restore(facts: &RemedyFacts, point: &RestorePoint, reason: &str) -> Remedy {
     let RestorePoint { backup, until, as_of, is_replaced } = point;
     let mut command = ActionKind::Restore.on(&facts.cluster.name).target(backup);
     if let Some(at) = until {
-        // The command of a remedy has always had the time with a `Z`.
+        // The command text gives the time in UTC, with a `Z`.
         command = Action { until: *until, ..command.with_args(format!("--until {at}")) };
     }
     let title = if *is_replaced {

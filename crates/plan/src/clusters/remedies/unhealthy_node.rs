@@ -11,9 +11,12 @@ use mainstay_model::{
     remedy::{Remedy, RemedyAction},
 };
 
+/// Returns the remedies for the first problem that the node has, or none if it is healthy. Problems
+/// of its data are checked first, as waiting or a restart does not solve them.
 pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let observation = &node.seen;
+    // The primary serves, so only a step after its start can have failed.
     if facts.cluster.is_sole_primary(&node.node.id) {
         return observation
             .post_start_problem
@@ -76,6 +79,7 @@ pub(super) fn remedies(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     result
 }
 
+/// The ways to make a fenced node a replica again: a rewind where possible, or a full copy.
 fn rejoin(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let reason = format!("{name} is fenced, as another node has taken over");
@@ -91,6 +95,7 @@ fn rejoin(facts: &RemedyFacts, node: &NodeFacts) -> Vec<Remedy> {
     can_rewind.then_some(rewind).into_iter().chain([resync(facts, node, &reason)]).collect()
 }
 
+/// The remedies that give up the node's data: rebuild the node, or remove it.
 fn replace(facts: &RemedyFacts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
     vec![resync(facts, node, reason), facts.remove(node, reason)]
 }

@@ -71,8 +71,9 @@ pub fn no_schedule(facts: &ClusterFacts) -> Option<Gap> {
     )
 }
 
-/// Judges by the data that has arrived off-site. A project without off-site storage, and a cluster
-/// without an active schedule, have findings of their own.
+/// Finds a cluster that has no off-site restore point, or an outdated one. It judges by the data
+/// that has arrived off-site. A project without off-site storage, and a cluster without an active
+/// schedule, have findings of their own.
 pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
     let assessment = facts.offsite.as_ref()?;
     let name = &facts.cluster.name;
@@ -100,6 +101,7 @@ pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
             });
         }
     };
+    // There is an off-site restore point. The check passes if newer data follows it in time.
     let has_schedule = facts.schedules.iter().any(|schedule| schedule.is_enabled);
     let (why, action) = if facts.cluster.pitr.is_some() && !assessment.archives_offsite {
         ("the WAL archive stays on this machine", use_storage)
@@ -261,7 +263,8 @@ pub fn old_password_overdue(facts: &ClusterFacts) -> Option<Gap> {
     )
 }
 
-/// The name of a database user can have any character, and people paste commands into a shell.
+/// Quotes the text for a shell, if necessary. The name of a database user can have any character,
+/// and people paste commands into a shell.
 pub(super) fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }

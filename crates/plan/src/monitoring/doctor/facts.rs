@@ -113,6 +113,7 @@ pub struct InvalidNotifier {
     pub has_secret: bool,
 }
 
+/// The state of a kit: the file with a key and the logins of storages that a recovery needs.
 #[derive(Debug, Clone, Default)]
 pub struct KitFacts {
     /// When a kit with the current key was last saved.
@@ -176,6 +177,7 @@ impl Gap {
         Gap { is_unknown: true, ..Gap::new(detail) }
     }
 
+    /// Sets the command that fixes the problem. Nothing is run.
     pub fn run(self, command: impl Into<String>) -> Gap {
         Gap { command: Some(command.into()), ..self }
     }
@@ -189,6 +191,7 @@ impl Gap {
         self
     }
 
+    /// Like [`Gap::advise`], and adds `--project` unless the project is the default one.
     pub fn advise_in(self, project: &str, action: Action) -> Gap {
         if project == project::DEFAULT_NAME {
             self.advise(action)
@@ -197,7 +200,8 @@ impl Gap {
         }
     }
 
-    /// `arguments` are those of a command of Mainstay that is no action.
+    /// Sets the command to `mainstay` with these arguments, and adds `--project` unless the project
+    /// is the default one. It is for commands that have no [`Action`].
     pub fn run_in(self, project: &str, arguments: &str) -> Gap {
         if project == project::DEFAULT_NAME {
             self.run(format!("mainstay {arguments}"))
