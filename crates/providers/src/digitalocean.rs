@@ -157,7 +157,8 @@ fn parse_api_error(status: u16, body: &[u8]) -> ApiError {
     )
 }
 
-/// `links` is optional, `meta.total` is not.
+/// Whether another page follows one with `count` items, after `so_far` items in all. The link to
+/// the next page is optional, so without it the total decides. `None` if both are missing.
 fn has_more(page: &Value, count: usize, so_far: usize) -> Option<bool> {
     if page["links"]["pages"]["next"].is_string() {
         return Some(true);
@@ -378,11 +379,13 @@ impl Provider for DigitalOcean {
         Ok(SpreadStrategy::Unsupported)
     }
 
+    /// Only checks that the token may read SSH keys, which every order needs.
     async fn check_order(&self, _: &[FirewallRule], _: usize) -> Result<Vec<String>> {
         self.ssh_key_ids().await.map_err(explain_key_scopes)?;
         Ok(vec![])
     }
 
+    /// Deletes the installation's SSH keys once it has no droplet left.
     async fn clean_up(&self) -> Result<()> {
         let _lock = self.api.http.lock_orders().await;
         if self.list_machines(None).await?.is_empty() {

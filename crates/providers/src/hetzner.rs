@@ -147,6 +147,7 @@ struct Attachable {
     server: Option<u64>,
 }
 
+/// An asynchronous job at Hetzner. Its status is `running`, `success` or `error`.
 #[derive(Deserialize)]
 struct Action {
     id: u64,
@@ -182,6 +183,7 @@ fn has_more(page: &Value, _: usize, _: usize) -> Option<bool> {
 }
 
 impl Pricing {
+    /// The price of a server with its IPv4 address, including VAT.
     fn price(&self, plan: &str, region: &str) -> Option<Price> {
         let gross = |list: &[PricedType], name: &str| {
             let price = list
@@ -195,11 +197,11 @@ impl Pricing {
                 price.price_monthly.gross.parse::<f64>().ok()?,
             ))
         };
-        let server = gross(&self.server_types, plan)?;
-        let address = gross(&self.primary_ips, "ipv4")?;
+        let (server_hourly, server_monthly) = gross(&self.server_types, plan)?;
+        let (address_hourly, address_monthly) = gross(&self.primary_ips, "ipv4")?;
         Some(Price {
-            per_hour: server.0 + address.0,
-            per_month: server.1 + address.1,
+            per_hour: server_hourly + address_hourly,
+            per_month: server_monthly + address_monthly,
             currency: self.currency.clone(),
             includes_vat: true,
         })
@@ -279,6 +281,7 @@ impl Hetzner {
         Ok(firewalls.iter().find(|firewall| firewall.name == name).map(|firewall| firewall.id))
     }
 
+    /// Waits until the actions that apply firewall rules have succeeded, with growing pauses.
     async fn wait_for_rules(&self, actions: Vec<Action>) -> Result<()> {
         let http = &self.api.http;
         let deadline = Instant::now() + ACTION_TIMEOUT;

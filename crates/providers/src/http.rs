@@ -154,8 +154,9 @@ impl Http {
         ))
     }
 
-    /// Keeps this process from changing one firewall twice at once. It is static because an account
-    /// may be opened many times.
+    /// Keeps this process from changing one firewall twice at once. `region` is `None` if one
+    /// firewall serves all regions. The locks are static because an account may be opened many
+    /// times.
     pub async fn lock_firewall(&self, region: Option<&str>) -> OwnedMutexGuard<()> {
         static LOCKS: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>> =
             Mutex::new(BTreeMap::new());
@@ -164,11 +165,15 @@ impl Http {
         lock.lock_owned().await
     }
 
-    /// Keeps this process from deleting a key or a group that an order is about to name.
+    /// Keeps this process from deleting a key or a group that an order is about to name. It uses
+    /// the table of firewall locks, with a key that is no region.
     pub async fn lock_orders(&self) -> OwnedMutexGuard<()> {
         self.lock_firewall(Some("(orders)")).await
     }
 
+    /// Sends the request, and repeats it where that is safe. Every kind waits out a short rate
+    /// limit. Reads and writes are repeated if the provider is busy, and reads also after a server
+    /// or network error. An order is repeated only after a rate limit.
     pub async fn send(&self, request: &Request) -> Result<Reply> {
         let creates = request.kind == RequestKind::CreateMachine;
         let client = self
@@ -183,8 +188,8 @@ impl Http {
                 Ok(Response { status, retry_after, body }) => {
                     let refusal = (self.parse_api_error)(status, &body);
                     if refusal.cause == ErrorCause::RateLimit {
-                        // Hetzner names the time of its full recovery, but allows a request much
-                        // sooner.
+                        // Wait 1, 1, 2, 4, … seconds, and no longer than the provider asks: Hetzner
+                        // names the time of its full recovery, but allows a request much sooner.
                         let seconds = retry_after.unwrap_or(waited).min(waited).max(1);
                         waited += seconds;
                         if waited > MAX_RATE_LIMIT_SECONDS {
@@ -429,6 +434,7 @@ impl Http {
         let words: Vec<&str> =
             text.split_whitespace().map(|word| if is_key(word) { "…" } else { word }).collect();
         let line = words.join(" ");
+        // `escape_debug` leaves printable characters as they are, except for these three.
         let mut printable =
             line.chars().filter(|c| matches!(c, '"' | '\'' | '\\') || c.escape_debug().len() == 1);
         let short: String = printable.by_ref().take(MAX_MESSAGE_CHARS).collect();
@@ -440,12 +446,14 @@ fn parse_url(text: &str) -> Result<Url> {
     text.parse().map_err(|_| Error::invalid("endpoint", "the endpoint is not a valid URL"))
 }
 
+/// The seconds to wait, from `Retry-After`, or else from the Unix time in `RateLimit-Reset`.
 fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<u64> {
     let number = |name: &str| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
     number("retry-after")
         .or_else(|| Some(number("ratelimit-reset")?.saturating_sub(now.as_second().unsigned_abs())))
 }
 
+/// Marks an error of `create` after which the machine may exist, by giving it a transient kind.
 fn mark_may_exist(e: Error) -> Error {
     Error::unavailable(ErrorCode::ProviderUnreachable, e).with_hint("the machine may exist")
 }
@@ -497,6 +505,7 @@ impl JsonApi {
             .transpose()
     }
 
+    /// Returns the items of the array `key` from all pages.
     pub async fn list<T: DeserializeOwned>(
         &self,
         path: &str,

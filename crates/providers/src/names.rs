@@ -16,6 +16,8 @@ pub const SOLD_OUT: &str = "sold out";
 /// The maximum length of one label of a host name.
 const MAX_NAME: usize = 63;
 
+/// The machine's name at the provider. It ends with the IDs of the installation and the machine, so
+/// that [`machine_id_from_name`] can identify a machine that has no labels.
 pub fn machine_name(installation: &str, new: &NewMachine) -> String {
     let suffix = format!("-{installation}-{}", new.id.as_str().replace('_', "-"));
     let host = new.name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });

@@ -28,15 +28,19 @@ pub(crate) struct OwnBackup {
 /// The backups to try, the best first.
 pub(crate) struct Candidates {
     backups: Vec<OwnBackup>,
+    /// All repositories of the storages that were read, also those without a usable backup.
     found: Vec<DiscoveredRepository>,
     pub warnings: Vec<String>,
     /// Whether the user has chosen the backup.
     is_chosen_by_user: bool,
-    /// The refusal, if histories compete. Storages that are not read yet may still settle that.
+    /// The error to report if several histories may be the live one. Storages that are not read yet
+    /// may still settle that.
     pub ambiguity: Option<Error>,
 }
 
 impl Candidates {
+    /// Collects the intact backups of all storages in the survey, the best first. `requested` is
+    /// the ID of a backup that the user has named. Fails if no storage has a usable backup.
     pub fn rank(survey: &Survey, key: &Secret, requested: Option<&str>) -> Result<Candidates> {
         let mut candidates = Candidates {
             backups: vec![],
@@ -48,7 +52,8 @@ impl Candidates {
         let mut refusal: Option<Error> = None;
         for (spec, found) in &survey.read {
             if let Err(e) = candidates.add_storage(spec, found, key, requested) {
-                // A storage that could not be read may have what the other storages lack.
+                // Keep a transient error in preference to later ones: a storage that could not be
+                // read may have what the other storages lack.
                 refusal = refusal.filter(Error::is_transient).or(Some(e));
             }
         }
@@ -63,6 +68,8 @@ impl Candidates {
         Ok(candidates)
     }
 
+    /// Adds the storage's intact backups, or only the `requested` one, and warns about newer
+    /// backups that cannot be used.
     fn add_storage(
         &mut self,
         spec: &StorageSpec,
@@ -121,9 +128,10 @@ impl Candidates {
         });
     }
 
-    /// The claims of the control planes whose histories a recovery from `used` does not follow.
+    /// Returns the claims (leadership numbers) of the control planes whose histories a recovery
+    /// from `used` does not follow.
     pub fn superseded_claims(&self, used: &DiscoveredBackup) -> Vec<i64> {
-        // An older backup may only stand in for a damaged one.
+        // The best backup decides, even if it was damaged and an older one was used in its place.
         let chosen = provenance(&self.backups.first().map_or(used, |best| &best.backup).facts);
         let provenances = own_backups(&self.found).map(|backup| provenance(&backup.facts));
         let others = provenances.filter(|other| {
@@ -197,14 +205,15 @@ fn choose<'a>(
         return wanted.ok_or_else(|| Error::not_found("backup", id));
     }
     let mut newest: Vec<(&DiscoveredRepository, &DiscoveredBackup)> = Vec::new();
-    for pair in intact {
-        newest.retain(|(r, _)| r.cluster != pair.0.cluster);
-        newest.push(pair);
+    // Each installation has its own repository ID. Keep the last listed backup of each.
+    for (repository, later) in intact {
+        newest.retain(|(r, _)| r.cluster != repository.cluster);
+        newest.push((repository, later));
     }
     match newest.as_slice() {
-        [pair] => {
-            pair.1.refuse_newer_unchecked(own_backups(repositories))?;
-            check_later_editions(repositories, pair.0).map(|()| *pair)
+        &[(repository, chosen)] => {
+            chosen.refuse_newer_unchecked(own_backups(repositories))?;
+            check_later_editions(repositories, repository).map(|()| (repository, chosen))
         }
         [] => {
             let unopened = describe_unopened(repositories);

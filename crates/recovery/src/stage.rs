@@ -1,5 +1,8 @@
 //! Restores Mainstay's own database into a staging directory, and reconciles it with the contents
 //! of the storages.
+//!
+//! A *kit* is a saved key with the addresses and logins of storages. A *survey* lists what the
+//! storages contain. `own` is the backup of Mainstay itself that is restored.
 
 use crate::{
     files,
@@ -87,7 +90,8 @@ fn storage_id(backup: &DiscoveredBackup) -> Option<StorageId> {
     backup.facts.names.get("storage").and_then(|id| StorageId::parse(id))
 }
 
-/// Fetches Mainstay's own backup, and compares its database with the storages. They are only read.
+/// Fetches Mainstay's own backup, prepares its database for the recovery, and reconciles it with
+/// the storages. The storages are only read.
 pub async fn stage(
     storages: &dyn Storages,
     request: &StageRequest<'_>,
@@ -116,7 +120,8 @@ pub async fn stage(
             own.storage.name
         ));
     }
-    // A single storage is the backup's own, which the user may have described under another name.
+    // A kit that is newer than the backup may have storages that the database lacks. A single
+    // storage is not imported: it is the backup's own, possibly under another name.
     if let Some(kit_made_at) = kit.made_at.filter(|at| *at > made_at && kit.storages.len() > 1) {
         for spec in &kit.storages {
             prepare::import_storage_from_kit(&database, &own.project, spec, kit_made_at).await?;
@@ -141,8 +146,9 @@ pub async fn stage(
     Ok((StagedSelfBackup { store: database, backup, storage, warnings, last_seen }, report))
 }
 
-/// A kit may be older than a move to another storage. So the storages that a backup knows are
-/// searched for newer ones, until no new storage turns up.
+/// Downloads the newest backup of Mainstay itself, and opens its database. A kit may be older than
+/// a move to another storage. So the storages that a backup knows are searched for newer ones,
+/// until no new storage turns up.
 async fn fetch_newest(
     storages: &dyn Storages,
     request: &StageRequest<'_>,
@@ -150,7 +156,8 @@ async fn fetch_newest(
 ) -> Result<(Candidates, OwnBackup, Store)> {
     let key = &request.kit.key;
     loop {
-        // The backup that the user names may be in a storage that only another one leads to.
+        // The backup that the user names may be in a storage that only another backup knows. So
+        // continue with any backup, and keep the error in case the search finds nothing more.
         let mut candidates = Candidates::rank(survey, key, request.backup).or_else(|e| {
             let mut fallback = Candidates::rank(survey, key, None).map_err(|_| e.clone())?;
             fallback.ambiguity = Some(e);
@@ -162,7 +169,7 @@ async fn fetch_newest(
         for spec in prepare::offsite_specs(&database, &own.project).await? {
             let is_source = Some(&spec.id) == storage_id(&own.backup).as_ref();
             let is_left_out = request.options.without_storages.contains(&spec.name);
-            // A user who reads a bucket as it was wants nothing later.
+            // A user who reads a bucket as of an earlier time wants no newer backup.
             let is_past = own.storage.place.as_of().is_some();
             if !is_source && !is_left_out && !is_past && !survey.has_tried(&spec) {
                 let listing =
@@ -204,7 +211,8 @@ async fn detect_replaced_key(
         let backups = editions.iter().flat_map(|edition| &edition.backups);
         let started_backups = backups.filter(|backup| !provenance(&backup.facts).is_attempt);
         let newest = started_backups.map(|backup| backup.created_at).max();
-        // A storage that was away has missed the change to this key.
+        // A storage whose backups are all older does not count: it was offline, and missed the
+        // change to the kit's key.
         is_key_replaced |= newest.is_none_or(|at| at >= own.backup.created_at);
         if let Some(at) =
             newest.filter(|at| *at > own.backup.created_at && request.backup.is_none())

@@ -19,10 +19,12 @@ const UNKNOWN_GROUP: &str = "InvalidGroup.NotFound";
 const GROUP_TIMEOUT: Duration = Duration::from_secs(60);
 const GROUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The form of one request. Only the values of its parameters are percent-encoded.
 #[derive(Clone)]
 pub struct Query {
     action: &'static str,
     pub form: String,
+    /// How many filters were added, as EC2 numbers them from 1.
     filters: usize,
 }
 
@@ -42,6 +44,8 @@ impl Query {
         self.with(&format!("{filter}.Name"), name).with(&format!("{filter}.Value.1"), value)
     }
 
+    /// Adds tags for the created resource of this type. `number` counts the calls on one query,
+    /// from 1.
     pub fn tags(self, number: usize, resource: &str, tags: &[(&str, &str)]) -> Self {
         let prefix = format!("TagSpecification.{number}");
         tags.iter().zip(1..).fold(
@@ -60,6 +64,7 @@ pub struct Api {
 }
 
 impl Api {
+    /// Builds a POST request with an AWS Signature Version 4.
     pub fn signed_request(
         &self,
         kind: RequestKind,
@@ -164,6 +169,7 @@ impl Api {
         }
     }
 
+    /// Parses one page of a listing into its items and the token of the next page, if there is one.
     fn page<T>(
         &self,
         body: &[u8],

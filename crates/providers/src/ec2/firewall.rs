@@ -33,11 +33,12 @@ const PEERS: [(&str, &str, &str); 4] = [
     ("prefixListIds", "prefixListId", "PrefixListIds.1.PrefixListId"),
 ];
 
-/// A rule with one peer.
+/// A rule with one peer, which is a network, a security group or a prefix list.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Permission {
     protocol: String,
     ports: Option<(String, String)>,
+    /// The request parameter that names the peer, from [`PEERS`].
     parameter: &'static str,
     peer: String,
 }
@@ -48,6 +49,7 @@ struct Group {
     outbound: BTreeSet<Permission>,
 }
 
+/// The rule that allows all outgoing IPv4 traffic. The protocol `-1` means any.
 fn all_outbound() -> BTreeSet<Permission> {
     BTreeSet::from([Permission {
         protocol: "-1".into(),
@@ -148,6 +150,8 @@ impl Ec2 {
         Ok(self.find_group(region, &vpc).await?.is_some())
     }
 
+    /// Gives the security group exactly these inbound rules, and returns its ID. A missing group is
+    /// created.
     pub(super) async fn set_group(&self, region: &str, rules: &[FirewallRule]) -> Result<String> {
         let http = &self.api.http;
         let wanted = wanted_permissions(rules);

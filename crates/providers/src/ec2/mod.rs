@@ -31,11 +31,13 @@ use std::{
 
 /// This region is enabled in every account, and has the Price List API.
 const GLOBAL_REGION: &str = "us-east-1";
+/// The AWS account that publishes Debian's official images.
 const DEBIAN_OWNER: &str = "136693071363";
 const REGION_CONCURRENCY: usize = 6;
 /// Each architecture's name in EC2, in Mainstay and in Debian.
 const ARCHITECTURES: [(&str, &str, &str); 2] =
     [("x86_64", X86_64, "amd64"), ("arm64", AARCH64, "arm64")];
+/// The XML elements of an instance type that list special hardware. Such types are not offered.
 const ACCELERATORS: [&str; 5] =
     ["gpuInfo", "fpgaInfo", "inferenceAcceleratorInfo", "mediaAcceleratorInfo", "neuronInfo"];
 
@@ -67,6 +69,7 @@ struct Image {
     root_device: Option<String>,
 }
 
+/// The size of the root volume that Mainstay orders, as an EC2 plan includes no disk.
 fn disk_gib(cpus: u64) -> u64 {
     cpus.saturating_mul(20).max(40)
 }
@@ -211,6 +214,7 @@ impl Ec2 {
             .collect())
     }
 
+    /// Describes the installation's volumes and addresses that no instance uses.
     async fn orphans_in(&self, region: &str) -> Result<Vec<String>> {
         let query = self
             .installation_query("DescribeVolumes")
@@ -235,6 +239,7 @@ impl Ec2 {
         Ok(volumes.iter().map(|id| format!("volume {id} in {region}")).chain(unused).collect())
     }
 
+    /// Returns the image that the account names, or else the newest official Debian image.
     async fn find_image(&self, region: &str, architecture: &str) -> Result<Image> {
         let missing = || self.api.http.no_image_error(region, architecture);
         let &(ec2_name, _, debian) =

@@ -60,6 +60,7 @@ impl Prices {
         Ok(Prices { instances_per_hour: by_type.collect(), address_per_hour, gib_per_month })
     }
 
+    /// The price of an instance with its public IPv4 address and its disk. `None` if it is unknown.
     pub fn price(&self, instance_type: &str, disk_gib: u64) -> Option<Price> {
         let instance = self.instances_per_hour.get(instance_type).filter(|usd| **usd > 0.0)?;
         let per_month = (instance + self.address_per_hour) * HOURS_PER_MONTH
@@ -73,6 +74,7 @@ impl Prices {
     }
 }
 
+/// Lists the service's products in the region whose attributes match all `filters`.
 async fn products(
     api: &Api,
     service: &str,

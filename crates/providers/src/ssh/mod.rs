@@ -101,6 +101,8 @@ async fn sign_in(
     Ok(Box::new(remote::Machine::new(connection, login.clone(), peer)?))
 }
 
+/// The error for a host key that is not trusted: no fingerprint was given, or another one. `shown`
+/// has the fingerprints that the server presented. The first is offered to the user as a choice.
 fn host_key_mismatch(login: &SshLogin, mut shown: Vec<String>) -> Error {
     shown.truncate(1);
     let host = &login.host;

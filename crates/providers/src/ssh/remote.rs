@@ -126,6 +126,7 @@ impl Machine {
             }
             (String::from_utf8_lossy(&output).into_owned(), status)
         };
+        // `send` ends only with an error, so a command that succeeds always ends through `receive`.
         match tokio::select! { failed = send => return Err(failed?), ended = receive => ended } {
             (output, Some(0)) => Ok(output),
             (output, Some(status)) => Err(Error::failed(
@@ -137,12 +138,16 @@ impl Machine {
     }
 }
 
+/// Builds the input for `sh -s`: all of `host.sh`, then a call of `function` with the quoted
+/// values.
 fn script(function: &str, values: &[&str]) -> String {
     let quoted: String =
         values.iter().map(|value| format!(" '{}'", value.replace('\'', r"'\''"))).collect();
     format!("{SCRIPT}\n{function}{quoted}\n")
 }
 
+/// Joins the last four lines of the output into one line that is safe to show. If they are empty,
+/// it names the exit `status`.
 fn last_lines(output: &str, status: u32) -> String {
     let lines: Vec<String> = output
         .lines()
