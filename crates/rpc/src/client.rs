@@ -171,6 +171,7 @@ impl AgentClient {
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: Progress,
     ) -> BoxFuture<'a, Result<ChunkStream>> {
+        // Reads events up to the next chunk. The reply ends the stream.
         let next = |(mut events, progress, unreachable_message): (
             tonic::Streaming<CallEvent>,
             Progress,
@@ -215,6 +216,8 @@ impl AgentClient {
         })
     }
 
+    /// Starts a call: sends `request` with the current claim, then `input`, and returns the events
+    /// of the response.
     async fn events(
         &self,
         request: CallRequest,
@@ -223,8 +226,9 @@ impl AgentClient {
         let request = CallRequest { claim: self.claim.get().encode(), ..request };
         let mut inner = self.inner.clone();
         inner.ready().await.map_err(|e| transport_error(&self.unreachable_message, &e))?;
+        // Without input, a receiver whose sender is dropped gives an empty stream.
         let input = ReceiverStream::new(input.unwrap_or_else(|| mpsc::channel(1).1))
-            .map(with_input as fn(_) -> _);
+            .map(input_message as fn(_) -> _);
         let requests = tonic::Request::new(stream::iter([request]).chain(input));
         let response = inner
             .streaming(
@@ -254,7 +258,7 @@ fn to_sample(update: ProgressEvent) -> ProgressSample {
     ProgressSample { done: update.done, total: update.total, sentence: update.sentence }
 }
 
-fn with_input(input: Vec<u8>) -> CallRequest {
+fn input_message(input: Vec<u8>) -> CallRequest {
     CallRequest { input, ..CallRequest::default() }
 }
 

@@ -65,10 +65,11 @@ fn unreadable_arguments(verb: &str, error: &serde_json::Error) -> Error {
 /// The byte streams of one call: its output, and the caller's input. A slow reader applies
 /// backpressure; writing to one that has disconnected is an error.
 #[derive(Clone)]
-pub struct CallStreams(
-    mpsc::Sender<Result<CallEvent, Status>>,
-    Arc<tokio::sync::Mutex<Option<Streaming<message::CallRequest>>>>,
-);
+pub struct CallStreams {
+    output: mpsc::Sender<Result<CallEvent, Status>>,
+    /// The caller's messages after the first. `None` for in-memory streams.
+    input: Arc<tokio::sync::Mutex<Option<Streaming<message::CallRequest>>>>,
+}
 
 /// The reading end of `CallStreams::pair`, which receives a handler's output without a transport.
 pub struct OutputReceiver(mpsc::Receiver<Result<CallEvent, Status>>);
@@ -88,29 +89,29 @@ impl CallStreams {
     /// Creates in-memory streams without input, and the receiver of their output.
     pub fn pair() -> (CallStreams, OutputReceiver) {
         let (tx, rx) = mpsc::channel(8);
-        (CallStreams(tx, Arc::default()), OutputReceiver(rx))
+        (CallStreams { output: tx, input: Arc::default() }, OutputReceiver(rx))
     }
     /// The caller's next bytes. `None` both at the end of the input and if the caller is gone, so
     /// the payload must mark its own end.
     pub async fn read_input(&self) -> Option<Vec<u8>> {
-        Some(self.1.lock().await.as_mut()?.message().await.ok()??.input)
+        Some(self.input.lock().await.as_mut()?.message().await.ok()??.input)
     }
     /// Streams these bytes to the caller. Waits for a slow caller, and fails if it has
     /// disconnected.
     pub async fn send_chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = CallEvent { kind: Some(CallEventKind::Chunk(bytes)) };
-        self.0.send(Ok(event)).await.map_err(|_| {
+        self.output.send(Ok(event)).await.map_err(|_| {
             Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
         })
     }
     /// Waits until the caller has stopped reading the output.
     pub async fn closed(&self) {
-        self.0.closed().await;
+        self.output.closed().await;
     }
     /// Streams these bytes to the caller like `send_chunk`, from a thread that may block.
     pub fn blocking_send_chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = CallEvent { kind: Some(CallEventKind::Chunk(bytes)) };
-        self.0.blocking_send(Ok(event)).map_err(|_| {
+        self.output.blocking_send(Ok(event)).map_err(|_| {
             Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
         })
     }
@@ -154,6 +155,7 @@ impl RunningCalls {
     fn begin(&self, operation: &str, progress: &Progress) -> watch::Sender<bool> {
         let (done, receiver) = watch::channel(false);
         let mut all = self.0.lock();
+        // Forget the calls that have ended, or whose sender was dropped by a panic.
         all.retain(|call| !*call.has_ended.borrow() && call.has_ended.has_changed().is_ok());
         all.push(RunningCall {
             operation: operation.into(),
@@ -206,7 +208,7 @@ impl AgentService {
             handler,
             self.running,
             call,
-            CallStreams(tx, Arc::new(Some(input).into())),
+            CallStreams { output: tx, input: Arc::new(Some(input).into()) },
         ));
         Ok(Response::new(Box::pin(ReceiverStream::new(rx))))
     }
@@ -248,7 +250,7 @@ async fn run(
     out: CallStreams,
 ) {
     let progress = Progress::default();
-    let tx = out.0.clone();
+    let tx = out.output.clone();
     let work = tokio::spawn({
         let progress = progress.clone();
         async move {
@@ -281,6 +283,7 @@ async fn run(
                         total: sample.total,
                         sentence: sample.sentence.clone(),
                     };
+                    // An update is dropped if the caller is slow, so that progress never blocks.
                     let _ = tx.try_send(Ok(CallEvent { kind: Some(CallEventKind::Progress(update)) }));
                     last_sent = Some(sample);
                 }
@@ -337,6 +340,8 @@ pub fn serve_connections(
     })
 }
 
+/// A connection with the handler for its caller. Tonic puts the `ConnectInfo` into the extensions
+/// of each request, which is how the handler reaches `AgentService::perform`.
 struct CallerConnection(Box<dyn PeerStream>, Arc<dyn VerbHandler>);
 
 impl Connected for CallerConnection {

@@ -138,7 +138,8 @@ pub const READ_ONLY: &[&str] = &[
     VerifyBuild::NAME,
 ];
 
-/// The first [`crate::PROTOCOL_VERSION`] in which hosts support this verb.
+/// The first [`crate::PROTOCOL_VERSION`] in which hosts support this verb. The first matching arm
+/// decides, so single verbs come before the arm for their whole module.
 pub fn min_protocol(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,

@@ -132,6 +132,7 @@ impl Runtime for ProcessRuntime {
         process.signal(rustix::process::Signal::HUP)
     }
 
+    /// Removes the instance with its limits and its companion, a second process that stops with it.
     async fn remove(&self, id: &InstanceId) -> Result<()> {
         if self.supervisor.loaded_slot(&id.companion()).await.is_ok() {
             self.supervisor.remove(&id.companion()).await?;
@@ -202,6 +203,7 @@ impl Runtime for ProcessRuntime {
         blocking(move || logs::tail(&record.spec.log_file, lines)).await
     }
 
+    /// Sums the usage of the instance and its companion. Fails unless the instance itself runs.
     async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage> {
         let main = self.supervisor.loaded_slot(id).await?.record();
         let companion =

@@ -22,12 +22,15 @@ use std::{
     time::Instant,
 };
 
+/// The source of a backup, which walks a directory depth first.
 struct Directory {
     root: PathBuf,
+    /// The relative paths that are still to be visited, the next one last.
     left: Vec<PathBuf>,
 }
 
 impl Directory {
+    /// Queues the entries of `dir`, so that they are visited in the order of their names.
     fn list(&mut self, dir: &Path) -> io::Result<()> {
         let mut names: Vec<_> = fs::read_dir(self.root.join(dir))?
             .map(|e| Ok(dir.join(e?.file_name())))
@@ -72,6 +75,7 @@ impl SnapshotSource for Directory {
     }
 }
 
+/// The sink of a restore, which writes into this directory.
 struct Target(PathBuf);
 
 impl SnapshotSink for Target {
@@ -97,14 +101,16 @@ impl FileSink for Plain {
     }
 }
 
-fn fixed<T>(id: &str, parse: impl Fn(&str) -> Option<T>) -> T {
-    parse(&format!("{id}_00000000000000000000000000")).expect("a well-formed id")
+/// Returns an ID that is the same in every run, so that a restore finds the backup's repository.
+fn fixed_id<T>(prefix: &str, parse: impl Fn(&str) -> Option<T>) -> T {
+    parse(&format!("{prefix}_00000000000000000000000000")).expect("a well-formed id")
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [verb, place, rest @ ..] = args.as_slice() else { panic!("a verb and a place are needed") };
+    // The chunk size is in KiB, and 0 chooses content-defined chunks.
     let chunk = rest.get(1).and_then(|n| n.parse::<u32>().ok()).unwrap_or(64);
     let reference = RepositoryRef {
         storage: StorageSpec {
@@ -116,8 +122,8 @@ async fn main() -> Result<()> {
             edition: 1,
             holds_backups: false,
         },
-        project: fixed("pj", ProjectId::parse),
-        cluster: fixed("cl", ClusterId::parse),
+        project: fixed_id("pj", ProjectId::parse),
+        cluster: fixed_id("cl", ClusterId::parse),
         chunking: if chunk == 0 { Chunking::ContentDefined } else { Chunking::Fixed(chunk << 10) },
         keys: RepositoryKeys { own: Secret::new("example"), recovery: Vec::new() },
     };
@@ -156,6 +162,7 @@ async fn main() -> Result<()> {
         }
     }
     let status = fs::read_to_string("/proc/self/status")?;
+    // `VmHWM` is the peak of the process's resident memory.
     let peak = status.lines().find(|l| l.starts_with("VmHWM")).unwrap_or_default();
     println!("{:.2} s, {peak}", start.elapsed().as_secs_f64());
     Ok(())

@@ -1,5 +1,5 @@
-//! The memory that backups, restores, WAL uploads and prunes of a terabyte take, as rows of a
-//! table: `terabyte DIR [GB]`.
+//! Measures the peak memory of backups, restores, WAL uploads and prunes of a simulated terabyte
+//! database, and prints it in MB as rows of a Markdown table. Usage: `terabyte DIR [GB]`.
 //!
 //! Chunks have 64 bytes instead of 64 KiB, so the index and the trees are those of a database that
 //! is 1024 times as large as the data.
@@ -19,7 +19,7 @@ use std::{
 };
 
 const CHUNK: u64 = 64;
-/// As in a file of PostgreSQL.
+/// A data file of PostgreSQL has 1 GiB, which is this many chunks of 64 KiB.
 const CHUNKS_IN_FILE: u64 = 16_384;
 /// Each day, one chunk in so many changes.
 const CHANGE_EVERY: u64 = 50;
@@ -29,7 +29,8 @@ fn is_changed(chunk: u64) -> bool {
     chunk % CHANGE_EVERY == 1
 }
 
-/// The chunks of a file on a day, or only those that change.
+/// Generates a file as it is on `day`: all chunks if `is_whole`, or else only those that change. A
+/// chunk is eight numbers of eight bytes.
 fn content(file: u64, day: u64, is_whole: bool) -> Vec<u8> {
     let chunks = (0..CHUNKS_IN_FILE).filter(|chunk| is_whole || is_changed(*chunk));
     chunks
@@ -38,10 +39,13 @@ fn content(file: u64, day: u64, is_whole: bool) -> Vec<u8> {
         .collect()
 }
 
+/// The simulated database, as the source of one backup.
 struct Database {
+    /// The numbers of the files that are still to be read.
     files: std::ops::Range<u64>,
     day: u64,
     is_whole: bool,
+    /// The snapshot whose unchanged chunks an incremental backup reuses.
     base: Option<String>,
 }
 
@@ -116,7 +120,9 @@ impl FileSink for Compare {
     }
 }
 
+/// Runs `work`, and prints a table row with the peak of resident memory during it.
 async fn measure<T>(name: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    // Writing 5 resets the peak, which the kernel reports as `VmHWM`.
     fs::write("/proc/self/clear_refs", "5")?;
     let done = work.await?;
     let status = fs::read_to_string("/proc/self/status")?;
@@ -169,7 +175,8 @@ async fn main() -> Result<()> {
     };
     let put = async |files, day, is_whole, base| put_as("manual", files, day, is_whole, base).await;
     let first = measure("first backup", put(files.clone(), 0, true, None)).await?;
-    // What the days in between add to the index, without the time that their backups would take.
+    // One backup of further files stands for the days in between. It adds as many chunks to the
+    // index as their backups would, in much less time.
     let between = put(files.end..files.end * DAYS, 1, false, None).await?;
     let last = measure("backup on the last day", async {
         storage.bases().expect("restic has bases").load_base(&first, &[]).await?;

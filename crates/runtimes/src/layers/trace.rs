@@ -21,6 +21,7 @@ impl TracedRuntime {
         TracedRuntime { inner, logged_pids: Mutex::default(), listener }
     }
 
+    /// Logs the instance's process, unless the same pid was logged last.
     fn log_running(&self, instance: &InstanceStatus) {
         let Some(pid) = instance.pid else { return };
         if self.logged_pids.lock().insert(instance.id.clone(), pid) != Some(pid) {
@@ -28,6 +29,7 @@ impl TracedRuntime {
         }
     }
 
+    /// Logs the end of an instance, if it was logged as running.
     fn log_ended(&self, id: &InstanceId, state: &str) {
         if self.logged_pids.lock().remove(id).is_some() {
             tracing::info!(instance = %id, "{id} is {state}");

@@ -82,6 +82,7 @@ pub(super) fn apply_limits(
     let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     for pid in pids().into_iter().filter(|pid| !members.lines().any(|line| line == pid.to_string()))
     {
+        // A failure does not count if the process has exited in the meantime.
         match write_value(&group, "cgroup.procs", pid) {
             Err(e) if super::procs::stat(pid).is_some() => return Err(e),
             _ => {}

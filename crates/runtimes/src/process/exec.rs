@@ -34,6 +34,8 @@ const MAX_STDOUT_BYTES: usize = 64 << 20;
 const STDERR_TAIL_BYTES: usize = 64 << 10;
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Runs the tool and returns its output, whatever its exit code. `exec.timeout` limits the time
+/// without progress, not the total time. `files` replace the pipes for input and output.
 pub(crate) async fn run(
     state_dir: PathBuf,
     mut exec: ToolCommand,
@@ -67,6 +69,7 @@ pub(crate) async fn run(
     }
 }
 
+/// Returns the exit code, or the negated number of the signal that ended the tool.
 fn exit_code(exit: Exit, name: &str) -> Result<i32> {
     match exit {
         Exit::Code(code) => Ok(code),

@@ -69,6 +69,8 @@ impl Family {
             && stat.starttime >= since
     }
 
+    /// Returns the pids in the main process's session and group, with all their descendants. The
+    /// set is empty if the main process is gone.
     fn direct_pids(&self, all: &[Stat]) -> BTreeSet<i32> {
         let Some(main) = self
             .main

@@ -222,11 +222,15 @@ fn require_enterable(dir: &OwnedFd, path: &Path, owner: Option<&Owner>) -> Resul
 }
 
 fn may_enter(stat: &Stat, owner: &Owner) -> bool {
-    let execute_bit = match () {
-        () if owner.uid == 0 => return true,
-        () if stat.st_uid == owner.uid => 0o100,
-        () if stat.st_gid == owner.gid => 0o010,
-        () => 0o001,
+    if owner.uid == 0 {
+        return true;
+    }
+    let execute_bit = if stat.st_uid == owner.uid {
+        0o100
+    } else if stat.st_gid == owner.gid {
+        0o010
+    } else {
+        0o001
     };
     stat.st_mode & execute_bit != 0
 }

@@ -39,6 +39,7 @@ pub(crate) struct Supervisor {
     pub records: Records,
     pub options: Options,
     pub events: broadcast::Sender<InstanceEvent>,
+    /// The guard that is asked before each automatic restart, and may forbid it.
     pub guard: tokio::sync::watch::Sender<
         Option<std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>>,
     >,
@@ -252,6 +253,8 @@ impl Supervisor {
         }
     }
 
+    /// Starts a new process, after killing what is left of the previous one. `restarted` counts the
+    /// restarts in a row. The caller must hold the slot's change lock.
     pub async fn start(
         self: &Arc<Self>,
         slot: &Arc<Slot>,
@@ -341,6 +344,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Kills all processes of the record. Those of an earlier boot are gone, so nothing is done.
     pub async fn kill_family(&self, record: &Record) -> Result<()> {
         if record.boot_id != self.boot_id {
             return Ok(());

@@ -31,7 +31,8 @@ struct SavedLimits {
 }
 
 impl SavedLimits {
-    /// Returns whether there is a new kill.
+    /// Adds a kill if the kernel's counter has grown since the last one, and returns whether it
+    /// has. The kill gets a `limit_bytes` only if the group has also reached its own limit.
     fn record_new_kill(&mut self, events: MemoryEvents, at: Time) -> bool {
         let of_same_group = self.counted.as_ref().filter(|counted| counted.group == events.group);
         let kills_before = of_same_group.map_or(0, |counted| counted.kills);
@@ -50,6 +51,7 @@ impl SavedLimits {
     }
 }
 
+/// Saves and applies the limits of one instance. A *check* is a call of [`Limiter::reapply`].
 #[derive(Clone)]
 pub(crate) struct Limiter {
     id: InstanceId,
@@ -145,6 +147,7 @@ impl Limiter {
         .await
     }
 
+    /// Adds a new kill from the cgroup's counters to `saved`, and returns whether there was one.
     fn count_kills(&self, saved: &mut SavedLimits) -> bool {
         cgroup::memory_events(&self.id)
             .is_some_and(|events| saved.record_new_kill(events, procs::now()))

@@ -42,12 +42,15 @@ pub fn orphans(data_dir: &Path, state_dir: &Path) -> Vec<Orphan> {
         let (id, mark) = ProcessMark::carried_by(stat.pid)?;
         Some((stat, id, mark))
     });
-    let marked: Vec<_> =
-        marked.filter(|m| has_lost_directory(m.0.pid, data_dir) && !is_recorded(m)).collect();
+    let orphaned: Vec<_> = marked
+        .filter(|(stat, _, _)| has_lost_directory(stat.pid, data_dir))
+        .filter(|process| !is_recorded(process))
+        .collect();
     let is_child = |stat: &Stat, mark: &ProcessMark| {
-        marked.iter().any(|(parent, _, same)| parent.pid == stat.ppid && same == mark)
+        orphaned.iter().any(|(parent, _, same)| parent.pid == stat.ppid && same == mark)
     };
-    let roots = marked.iter().filter(|(stat, _, mark)| !is_child(stat, mark));
+    // Only main processes are reported. Their children end with them.
+    let roots = orphaned.iter().filter(|(stat, _, mark)| !is_child(stat, mark));
     let orphan = |(stat, id, mark): &(Stat, InstanceId, ProcessMark)| Orphan {
         id: id.clone(),
         pid: stat.pid,

@@ -58,6 +58,7 @@ pub(crate) struct Record {
     pub boot_id: String,
     /// The main process of this start. It may have exited.
     pub main: Option<ProcessId>,
+    /// How often in a row the instance was restarted after a crash.
     pub restarted: u32,
     /// How often the instance has exited unexpectedly.
     #[serde(default)]
@@ -70,6 +71,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// The record that is saved before a start: it has a fresh mark, and no process yet.
     pub fn intent(id: &InstanceId, spec: InstanceSpec, boot_id: &str, restarted: u32) -> Self {
         let id = id.clone();
         let boot_id = boot_id.into();

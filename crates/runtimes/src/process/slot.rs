@@ -29,6 +29,7 @@ struct SlotState {
     record: Option<Record>,
     /// The main process, until its exit has been recorded.
     process: Option<Arc<TrackedProcess>>,
+    /// The task that waits for the exit of the main process, and restarts it.
     watcher: Option<AbortHandle>,
 }
 
@@ -90,6 +91,7 @@ impl Slot {
         self.state.lock().process = None;
     }
 
+    /// Ends the supervision. The process keeps running.
     pub fn unwatch(&self) {
         if let Some(watcher) = self.state.lock().watcher.take() {
             watcher.abort();

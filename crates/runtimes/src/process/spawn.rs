@@ -68,15 +68,8 @@ fn spawn_isolated(
     sandbox: Option<&Sandbox>,
 ) -> io::Result<Box<dyn ChildWrapper>> {
     let start = || {
-        match offline.then(|| nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)) {
-            None => {}
-            Some(Ok(())) => drop(
-                raise_loopback()
-                    .inspect_err(|e| tracing::warn!("an isolated network has no loopback: {e}")),
-            ),
-            Some(Err(e)) => {
-                tracing::debug!("could not create an isolated network for a process: {e}")
-            }
+        if offline {
+            isolate_network();
         }
         sandbox.map(super::sandbox::enter).transpose()?;
         command.spawn()
@@ -88,6 +81,15 @@ fn spawn_isolated(
     })
 }
 
+/// Moves the calling thread into a new network namespace. A failure is only logged.
+fn isolate_network() {
+    if let Err(e) = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET) {
+        tracing::debug!("could not create an isolated network for a process: {e}");
+    } else if let Err(e) = raise_loopback() {
+        tracing::warn!("an isolated network has no loopback: {e}");
+    }
+}
+
 /// Brings loopback up, for servers that cannot listen on a Unix socket. The kernel has done so when
 /// the request returns.
 fn raise_loopback() -> io::Result<()> {
@@ -96,11 +98,13 @@ fn raise_loopback() -> io::Result<()> {
     const NLM_F_REQUEST: u16 = 1;
     const LOOPBACK: u32 = 1;
     const IFF_UP: u32 = 1;
-    // `nlmsghdr`: length, type, flags, number, sender. `ifinfomsg`: family and type, index, flags,
-    // and which of them change.
+    const MESSAGE_BYTES: u32 = 32;
+    // The netlink message is an `nlmsghdr` (length, type, flags, sequence number, sender) and an
+    // `ifinfomsg` (family and type, index, flags, mask of the flags that change). `rest` has the
+    // fields from the sequence number on.
     let rest = [0, 0, 0, LOOPBACK, IFF_UP, IFF_UP].map(u32::to_ne_bytes).concat();
     let request = [
-        &32_u32.to_ne_bytes()[..],
+        &MESSAGE_BYTES.to_ne_bytes()[..],
         &RTM_NEWLINK.to_ne_bytes(),
         &NLM_F_REQUEST.to_ne_bytes(),
         &rest,

@@ -39,7 +39,7 @@ pub(crate) async fn stop_gracefully(
 }
 
 /// Resumes the family whenever it is frozen, as a primary without a lease is. A frozen process
-/// would never act on the stop signal.
+/// would never act on the stop signal. This returns only with an error.
 async fn keep_thawed(family: &Family, main: i32) -> Result<()> {
     loop {
         if super::procs::stat(main).is_some_and(|stat| stat.state == 'T') {
@@ -92,7 +92,9 @@ pub(crate) struct Activity {
 }
 
 struct StallTimer {
+    /// The counter of the previous sample.
     counter: Option<u64>,
+    /// When there was last progress.
     since: Instant,
     /// Since when the family has been waiting for the same write.
     waiting_since: Option<Instant>,

@@ -21,6 +21,7 @@ pub(crate) struct TrackedProcess {
     pub main: ProcessId,
     fd: AsyncFd<OwnedFd>,
     exit: OnceLock<Exit>,
+    /// The host's number of OOM kills when the tracking began.
     oom_kills: u64,
 }
 

@@ -14,6 +14,8 @@ use std::{
 /// With less free space than this, the check fails.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
+/// Checks the directory, and creates it if it is missing. If the path is not acceptable, nothing is
+/// written and the other checks are left out.
 pub fn check(path: &Path) -> StorageReport {
     let mut checks = vec![check_path(path), check_placement(path)];
     if checks.iter().any(|check| !check.ok) {
