@@ -147,6 +147,7 @@ pub const COLLATIONS_CHECK: &str = "collations";
 /// Returns an error for the first failed check, comparisons of counts last. If only counts differ,
 /// it suggests `--accept-differences`.
 pub fn ensure_checks_passed(checks: &[Check]) -> crate::Result<()> {
+    // `false` sorts first, so a comparison of counts is chosen only if nothing else failed.
     let Some(failed_check) =
         checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts())
     else {
@@ -379,7 +380,8 @@ pub struct IncrementalState {
 }
 
 impl IncrementalState {
-    /// One in so many backups reads all data, to find faulty disks and clocks.
+    /// The most backups in a chain: one full read and the incremental backups after it. The next
+    /// backup reads all data again, to find faulty disks and clocks.
     pub const LONGEST_CHAIN: u32 = 7;
 }
 
@@ -600,7 +602,8 @@ impl StoredCopy {
     pub fn is_discarded(&self) -> bool {
         matches!(self.status, BackupStatus::Deleting | BackupStatus::Expired)
     }
-    /// When retention should next evaluate this copy.
+    /// When retention should next evaluate this copy: at the end of its pending deletion, or else
+    /// at its own expiry, which applies only to a good copy.
     fn next_expiry(&self) -> Option<Time> {
         self.deleting_until.or(self.expires_at.filter(|_| self.is_good()))
     }

@@ -261,7 +261,7 @@ impl VersionRequirement {
             .filter(|build| ids.contains(&build.id.as_str()))
             .flat_map(|b| &b.extensions)
             .collect();
-        // An extension's project may have a prefix that its name in SQL lacks.
+        // The extension `pgvector` also matches `vector`, which is its name in SQL.
         let is_extension = |tag: &String| {
             extensions.iter().any(|name| *name == tag || name.strip_prefix("pg") == Some(tag))
         };
@@ -286,10 +286,10 @@ impl VersionRequirement {
 
 /// The builds that `postgres`, `postgres@18+postgis` or an ID may mean, in the order of `builds`.
 pub fn matching_builds(spec: &str, builds: &[EngineBuild]) -> Vec<EngineBuild> {
-    let (name, wanted) = parse_spec(spec);
+    let (name, required) = parse_spec(spec);
     builds
         .iter()
-        .filter(|build| is_named(build, name) && wanted.matches(&build.pinned_version(), builds))
+        .filter(|build| is_named(build, name) && required.matches(&build.pinned_version(), builds))
         .cloned()
         .collect()
 }
@@ -299,33 +299,41 @@ pub fn choose_build(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
     if let Some(best) = VersionRequirement::default().best_match(&matching_builds(spec, builds)) {
         return Ok(best.clone());
     }
-    let (name, wanted) = parse_spec(spec);
+    let hint = no_match_hint(spec, builds);
+    Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", sanitize(spec))))
+}
+
+/// Tells a user whose `spec` matches no build what is available. The first guess that fits wins:
+/// the name is that of an extension, of a file, or of no engine, or the version does not exist.
+fn no_match_hint(spec: &str, builds: &[EngineBuild]) -> String {
+    let (name, required) = parse_spec(spec);
     let same_name: Vec<EngineBuild> =
         builds.iter().filter(|build| is_named(build, name)).cloned().collect();
     let names: BTreeSet<&str> = builds.iter().map(|build| build.name.as_str()).collect();
-    let hint = match builds
-        .iter()
-        .find(|build| build.extensions.iter().any(|extension| extension.eq_ignore_ascii_case(name)))
-    {
+    let build_with_extension = builds.iter().find(|build| {
+        build.extensions.iter().any(|extension| extension.eq_ignore_ascii_case(name))
+    });
+    // `.t` begins the endings of archives, such as `.tar.gz` and `.tgz`.
+    let looks_like_file = name.contains('/') || name.contains(".t");
+    match build_with_extension {
         Some(build) => format!(
             "it comes with an engine: `mainstay engine install {} --with {name}`",
             build.name
         ),
-        None if name.contains('/') || name.contains(".t") => "for a file, use --from".into(),
+        None if looks_like_file => "for a file, use --from".into(),
         None if names.is_empty() => "it has no builds for this kind of processor".into(),
         None if same_name.is_empty() => format!(
             "it has builds of {}, and uses packages for the rest",
             Vec::from_iter(names).join(", ")
         ),
-        None if wanted.tags.is_empty() => {
+        None if required.tags.is_empty() => {
             format!("it has {}; {OTHER_VERSIONS_HINT}", describe_builds(&same_name))
         }
         None => format!(
             "it has {}; extensions that are a part of the engine need no --with",
             describe_builds(&same_name)
         ),
-    };
-    Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", sanitize(spec))))
+    }
 }
 
 /// Lists the versions and extensions of the builds: `17.10, 18.6 (extensions: pgvector, postgis)`.
@@ -354,7 +362,8 @@ pub fn parse_spec(spec: &str) -> (&str, VersionRequirement) {
 }
 
 /// Separates the engine `postgres@18` into its name and its version. A `version` that is given too
-/// may add extensions.
+/// may add extensions: with `18+postgis` or `+postgis`, the result has the version `18+postgis`.
+/// An error if the two version numbers differ.
 pub fn split_engine(engine: &str, version: Option<&str>) -> Result<(String, Option<String>)> {
     let Some((name, attached)) = engine.split_once(['@', ':']) else {
         return Ok((engine.into(), version.map(String::from)));
@@ -372,6 +381,7 @@ pub fn split_engine(engine: &str, version: Option<&str>) -> Result<(String, Opti
     Ok((name.into(), Some(format!("{attached}{}", &version[number.len()..]))))
 }
 
+/// Whether `name` is the build's engine name, display name or ID, ignoring case.
 fn is_named(build: &EngineBuild, name: &str) -> bool {
     [&build.name, &build.title, &build.id].iter().any(|known| known.eq_ignore_ascii_case(name))
 }

@@ -174,8 +174,9 @@ impl Cluster {
     /// size. A value that a user chose is never overridden.
     pub fn settings_of(&self, node: &NodeId) -> BTreeMap<String, String> {
         let mut settings = self.settings.clone();
-        let own = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
-        for (name, value) in own.filter(|(name, _)| !self.is_set_by_user(name)) {
+        let overrides = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
+        for (name, value) in overrides.filter(|(name, _)| !self.is_set_by_user(name)) {
+            // An override of `None` only removes the setting, so that its default applies.
             settings.remove(name);
             settings.extend(value.clone().map(|value| (name.clone(), value)));
         }
@@ -492,7 +493,8 @@ pub struct CopyConfig {
 }
 
 impl CopyConfig {
-    /// It is raised when a release removes original values that earlier ones left in masked copies.
+    /// The version of Mainstay's masking procedure. Increase it when a release removes original
+    /// values that earlier releases left in masked copies.
     pub const MASKING_REVISION: u32 = 1;
 
     /// Whether the copy can be deleted without a final backup: by its expiry, or by the copy-only

@@ -28,7 +28,8 @@ pub fn parse_lifetime(text: &str) -> Result<Option<i64>> {
     }
 }
 
-/// The check of a copy that started from reflinks of its running source, whose data nobody read.
+/// The verification of a copy that was made from reflinks (copy-on-write clones) of the files of
+/// its running source. Making such a copy reads no data, so the data is checked afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyVerification {
     /// The node of the source whose disk blocks the copy shares.

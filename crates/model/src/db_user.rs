@@ -192,6 +192,7 @@ pub fn check_name(field: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
+/// Works like [`check_name`], but accepts a leading slash.
 fn check_name_with_any_start(field: &str, name: &str) -> Result<()> {
     let why = match name {
         "" => return Err(Error::invalid(field, "the name is empty")),
@@ -208,7 +209,8 @@ fn invalid_name(field: &str, name: &str, why: &str) -> Error {
     Error::invalid(field, format!("\"{}\" is not a valid name: {why}", sanitize(name)))
 }
 
-/// An empty prefix, as from an unset variable of a script, would match everything.
+/// Validates a key pattern or prefix. An empty one is refused: it may come from an unset variable
+/// of a script, and would match everything.
 fn check_key_pattern(pattern: &str) -> Result<()> {
     if (1..=MAX_NAME_BYTES).contains(&pattern.len()) && !pattern.contains(char::is_control) {
         return Ok(());
@@ -255,7 +257,9 @@ impl DbAccount {
         until: Time,
         second_login: Option<String>,
     ) -> DbAccount {
-        let login = second_login.clone().filter(|_| self.user.login.is_none());
+        // The two logins alternate. A `login` of `None` stands for the user's own name.
+        let uses_own_name = self.user.login.is_none();
+        let login = if uses_own_name { second_login.clone() } else { None };
         let user = DbUser { login, old_password_until: Some(until), ..self.user };
         DbAccount { user, password, old_password: Some(self.password), second_login }
     }
@@ -278,7 +282,8 @@ impl DbAccount {
         if login == self.user.login_name() {
             return Some(&self.password);
         }
-        self.old_password.as_ref().filter(|_| self.logins().contains(&login))
+        let is_previous_login = self.logins().contains(&login);
+        if is_previous_login { self.old_password.as_ref() } else { None }
     }
 
     /// Whether the account has limits, an old password or an alternate login, all of which hosts

@@ -330,8 +330,9 @@ impl ParameterUnit {
     /// Parses a size or duration into a number of this unit. `None` if the text is invalid or not a
     /// whole number of this unit.
     pub fn parse_amount(self, text: &str) -> Option<i64> {
-        let whole_count = |all: u64, one: u64| {
-            all.is_multiple_of(one).then(|| i64::try_from(all / one).ok()).flatten()
+        // `parse_duration` returns milliseconds, and `parse_size` bytes.
+        let whole_count = |total: u64, per_unit: u64| {
+            total.is_multiple_of(per_unit).then(|| i64::try_from(total / per_unit).ok()).flatten()
         };
         match self {
             ParameterUnit::Microseconds => {

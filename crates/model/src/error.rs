@@ -278,9 +278,9 @@ pub fn sanitize(text: &str) -> String {
 
 /// The name closest to `typed`, if at most two typos separate them (fewer for short input).
 pub fn closest_name<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let slips = |name: &'a str| (strsim::damerau_levenshtein(typed, name), name);
-    let most = (typed.chars().count() / 3).min(2);
-    names.map(slips).min().filter(|(count, _)| *count <= most).map(|(_, name)| name)
+    let with_typos = |name: &'a str| (strsim::damerau_levenshtein(typed, name), name);
+    let max_typos = (typed.chars().count() / 3).min(2);
+    names.map(with_typos).min().filter(|(typos, _)| *typos <= max_typos).map(|(_, name)| name)
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! The codes of errors. In JSON each is its name in snake_case, and scripts match on that: never
 //! rename one.
+//!
+//! A code carries no data and no message: search for it to find the errors that have it. The order
+//! of the variants has no meaning. To add a code, add a variant anywhere before `Other`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -88,7 +91,7 @@ impl ErrorCode {
     }
 
     /// Whether a migration failed because of the external database that it copies from, and not
-    /// because of the cluster.
+    /// because of the cluster. This holds for every code whose name begins with `Source`.
     pub fn is_about_source(&self) -> bool {
         self.as_str().starts_with("source_")
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 const NODE_PORT_OFFSET: u16 = 10_000;
 
 /// The port at which a node serves the second protocol, given its port for the first: 15672 for
-/// 5672.
+/// 5672. If that would exceed 65535, the offset is subtracted instead.
 pub fn node_port(client_port: u16) -> u16 {
     client_port.checked_add(NODE_PORT_OFFSET).unwrap_or_else(|| client_port - NODE_PORT_OFFSET)
 }

@@ -25,6 +25,8 @@ pub const TUNNEL_PORT: u16 = 8424;
 pub const HEALTH_PORT: u16 = 8425;
 
 const MAX_LABELS: usize = 32;
+/// The length of an SSH host key's fingerprint: `SHA256:` and 43 characters of Base64.
+const FINGERPRINT_BYTES: usize = 50;
 
 /// A machine with an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -95,13 +97,13 @@ impl SshLogin {
             ));
         }
         let (host, port) = crate::host_name::parse_with_port("ssh", rest)?;
-        let read = |text: &str| {
+        let parse_fingerprint = |text: &str| {
             let word = text
                 .split_whitespace()
                 .map(|word| word.trim_matches(['"', '\'', '.', '=']))
                 .find(|word| word.starts_with("SHA256:"));
             let why = "a fingerprint is SHA256: and 43 characters, as `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` prints it";
-            word.filter(|word| word.len() == 50)
+            word.filter(|word| word.len() == FINGERPRINT_BYTES)
                 .map(String::from)
                 .ok_or_else(|| Error::invalid("fingerprint", why))
         };
@@ -109,7 +111,7 @@ impl SshLogin {
             user: user.into(),
             host,
             port: port.unwrap_or(22),
-            fingerprint: fingerprint.map(read).transpose()?,
+            fingerprint: fingerprint.map(parse_fingerprint).transpose()?,
         })
     }
 }
@@ -274,7 +276,7 @@ impl SharedAddress {
     /// The endpoint with the shared name or address as its host. Unchanged if there is none, or if
     /// the endpoint is on loopback.
     pub fn apply_to(&self, endpoint: &SocketAddress) -> SocketAddress {
-        let host = self.names().into_iter().next().filter(|_| !endpoint.is_local());
+        let host = if endpoint.is_local() { None } else { self.names().into_iter().next() };
         SocketAddress { host: host.unwrap_or_else(|| endpoint.host.clone()), port: endpoint.port }
     }
 }
@@ -318,7 +320,8 @@ pub struct InboundTunnel {
 /// The addresses that a gateway cannot listen on, and why.
 pub type TunnelProblems = BTreeMap<SocketAddr, String>;
 
-/// Validates the name of a host or region, or a label's key, and returns it in lower case.
+/// Validates the name of a host or region, or a label's key, and returns it in lower case. A name
+/// that has the form of a host ID is refused.
 pub fn parse_name(field: &str, text: &str) -> Result<String> {
     let word = text.trim().to_ascii_lowercase();
     let is_inner_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';

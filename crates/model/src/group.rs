@@ -87,25 +87,26 @@ pub struct GroupBackup {
 }
 
 impl GroupBackup {
-    /// Computes the status and the error from the current state of the parts. In `parts`, `None`
-    /// stands for a deleted backup.
+    /// Computes the status and the error from the current state of the parts. `parts` has their
+    /// backups in the order of `self.parts`, with `None` for a deleted one. A group backup that is
+    /// running, or never reached a consistent point, keeps its stored status and error.
     pub fn compute_status<'a>(
         &self,
         parts: impl IntoIterator<Item = Option<&'a Backup>>,
     ) -> (GroupBackupStatus, Option<String>) {
-        let met = self.is_consistent || self.status == GroupBackupStatus::Completed;
-        if self.status == GroupBackupStatus::Running || !met {
+        let is_consistent = self.is_consistent || self.status == GroupBackupStatus::Completed;
+        if self.status == GroupBackupStatus::Running || !is_consistent {
             return (self.status, self.error.clone());
         }
         let mut status = GroupBackupStatus::Completed;
-        let mut lacking = vec![];
+        let mut problems = vec![];
         for (part, backup) in self.parts.iter().zip(parts) {
             if let Some((worse, why)) = part_problem(backup) {
-                lacking.push(format!("{}: {why}", part.cluster_name));
+                problems.push(format!("{}: {why}", part.cluster_name));
                 status = if status == GroupBackupStatus::Failed { status } else { worse };
             }
         }
-        (status, (!lacking.is_empty()).then(|| lacking.join("; ")))
+        (status, (!problems.is_empty()).then(|| problems.join("; ")))
     }
 }
 

@@ -117,7 +117,8 @@ impl HealthReport {
             waits.iter().find(|(waiting, _)| waiting == session).map(|(_, blocking)| *blocking)
         };
         for slow in self.longest_transaction.iter_mut().chain(&mut self.longest_lock_wait) {
-            // In a deadlock, the chain has no end.
+            // Follow the blockers to the last one. In a deadlock they form a cycle, so the number
+            // of steps is limited.
             let holder = std::iter::successors(blocker_of(&slow.session), blocker_of)
                 .take(waits.len())
                 .last();

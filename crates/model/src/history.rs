@@ -7,7 +7,8 @@ use crate::{Time, claim::LeadershipClaim};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
-/// Every backup records its lineage, so only the latest histories are remembered.
+/// The most histories that a [`Lineage`] remembers. Every backup stores a copy of the lineage, so
+/// older histories are dropped to keep it small.
 pub const MAX_HISTORIES: usize = 16;
 
 /// What began a history.
@@ -38,7 +39,7 @@ pub struct HistoryPoint {
 /// A history after the first one, which has the number 0 and no record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// It is one more than that of the history that was live before.
+    /// The history's number: one more than that of the history that was live (in use) before.
     pub number: u32,
     /// Two machines can begin histories with the same number, but not with the same ID.
     pub id: String,
@@ -79,7 +80,9 @@ impl Lineage {
         }
     }
 
-    /// Whether `other` is this lineage, now or at an earlier time.
+    /// Whether `other` is this lineage, now or at an earlier time. Every lineage descends from the
+    /// first history. If the live history of `other` is not remembered here, its ID cannot be
+    /// compared, and a lower number is enough.
     pub fn descends_from(&self, other: &Lineage) -> bool {
         let Some(theirs) = other.live() else { return true };
         match self.get(theirs.number) {
@@ -117,6 +120,7 @@ impl Lineage {
 pub struct Provenance {
     /// The backup belongs to the live history of this lineage.
     pub lineage: Lineage,
+    /// The rank of the control plane that made the backup.
     pub claim: LeadershipClaim,
     /// The numbers of the claims that a user has decided against, by a take-over or by choosing
     /// another history.
@@ -126,6 +130,7 @@ pub struct Provenance {
 }
 
 impl Provenance {
+    /// Whether a user has decided against the control plane with this claim.
     pub fn overrules(&self, claim: &LeadershipClaim) -> bool {
         self.overruled.iter().any(|numbers| numbers.contains(&claim.number))
     }

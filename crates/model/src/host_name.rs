@@ -19,14 +19,17 @@ pub fn parse(field: &str, text: &str) -> Result<String> {
         );
         Error::invalid(field, why).with_code(ErrorCode::InvalidHost)
     };
-    let bare = text.strip_prefix('[').map_or(Some(text), |is_inner_byte| {
-        is_inner_byte.strip_suffix(']').filter(|is_inner_byte| is_inner_byte.contains(':'))
-    });
+    // Brackets are allowed only around an IPv6 address.
+    let bare = match text.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').filter(|inner| inner.contains(':')),
+        None => Some(text),
+    };
     let bare = bare.ok_or_else(invalid)?;
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
     let name = bare.strip_suffix('.').unwrap_or(bare);
+    // The resolver could read a name whose last label is a number as an address.
     let last = name.rsplit('.').next().unwrap_or_default();
     let is_number = last.bytes().all(|b| b.is_ascii_digit())
         || last.starts_with("0x")
@@ -46,8 +49,10 @@ fn is_label(label: &str) -> bool {
 
 /// Parses `host`, `host:port` or `[2001:db8::7]:port`.
 pub fn parse_with_port(field: &str, text: &str) -> Result<(String, Option<u16>)> {
-    let is_bare = text.matches(':').count() != 1 && !text.contains("]:");
-    let Some((host, port)) = text.rsplit_once(':').filter(|_| !is_bare) else {
+    // Several colons without brackets belong to an IPv6 address.
+    let has_port = text.matches(':').count() == 1 || text.contains("]:");
+    let host_and_port = if has_port { text.rsplit_once(':') } else { None };
+    let Some((host, port)) = host_and_port else {
         return Ok((parse(field, text)?, None));
     };
     let port = Some(port)

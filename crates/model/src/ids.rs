@@ -9,6 +9,7 @@ const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 /// of all nodes every second.
 const LENGTH: usize = 29;
 
+/// Builds the text of an ID: the two letters of `prefix`, `_`, and `n` with 5 bits per character.
 fn encode(prefix: &str, mut n: u128) -> [u8; LENGTH] {
     let mut out = [b'_'; LENGTH];
     out[..2].copy_from_slice(prefix.as_bytes());
@@ -26,11 +27,14 @@ fn made_at(body: &str) -> Time {
     Time::from_micros((number >> 80) as i64 * 1000)
 }
 
+/// A new UUIDv7 for this time. Its upper 48 bits are the milliseconds since 1970, and the lower 80
+/// are those of a fresh UUID.
 fn random_at(time: Time) -> u128 {
     let millis = u128::try_from(time.micros() / 1000).unwrap_or_default();
     (millis << 80) | (uuid::Uuid::now_v7().as_u128() & ((1 << 80) - 1))
 }
 
+/// Whether the text has the form of an ID's body: the 26 characters after the prefix and `_`.
 fn is_body(s: &str) -> bool {
     s.len() == 26 && s.bytes().all(|b| ALPHABET.contains(&b))
 }

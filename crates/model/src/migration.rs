@@ -52,7 +52,7 @@ pub struct MigrationNouns {
 }
 
 impl MigrationNouns {
-    /// Both words are in the plural.
+    /// Takes the engine's words for tables and rows, both in the plural.
     pub fn new(tables: &str, rows: &str) -> Self {
         MigrationNouns { tables: tables.into(), rows: rows.into() }
     }
@@ -163,6 +163,7 @@ impl MigrationCheck {
 /// The failed checks that block a migration, with their fixes, in one sentence. `None` if there are
 /// none.
 pub fn describe_blockers(checks: &[MigrationCheck]) -> Option<String> {
+    // An unknown result, from a later version, sorts after `Stop` and so blocks too.
     let stops = checks.iter().filter(|check| check.result >= MigrationCheckResult::Stop);
     let sentences = stops.map(|check| match &check.fix {
         Some(fix) => format!("{} ({fix})", check.detail),

@@ -144,6 +144,7 @@ impl EventFilter {
             };
             return (names.len() == 1).then_some(EventFilter::Problems).ok_or_else(alone);
         }
+        // `storage_unhealthy` is accepted as another spelling of `storage_unwell`.
         let kind = |name: &String| {
             NotificationKind::SELECTABLE.into_iter().find(|k| k.as_str() == name.replace("unhealthy", "unwell")).ok_or_else(|| {
                 let known: Vec<_> = NotificationKind::SELECTABLE.iter().map(|k| k.as_str()).collect();
@@ -167,6 +168,7 @@ impl EventFilter {
 
     /// Whether a channel with this filter receives the notification.
     pub fn includes(&self, notice: &Notification) -> bool {
+        // `Problems` leaves out good news, except the kinds that a user is waiting for.
         let is_awaited = matches!(
             notice.kind,
             NotificationKind::AlertCleared | NotificationKind::RestoreDone | NotificationKind::Test

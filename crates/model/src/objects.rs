@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 
 /// The most entries of one list. This also limits the series of a cluster in `/metrics`.
 pub const MAX_OBJECTS: usize = 1_000;
-/// A client chooses the name of its group, and Kafka accepts up to 32 KiB.
+/// Consumer groups with a longer name are left out. A client chooses the name of its group, and
+/// Kafka accepts up to 32 KiB.
 const MAX_GROUP_BYTES: usize = 500;
 
 /// What an engine keeps its data in.
@@ -175,6 +176,7 @@ impl ClusterObjects {
     /// Sorts each list by urgency, cuts it at [`MAX_OBJECTS`], and counts what is left out. Names
     /// break ties, so that the same entries stay from one reading to the next.
     pub fn limit(&mut self) {
+        // Sorts the largest figure first, and an unknown one before that.
         let largest = |figure: Option<u64>| Reverse(figure.unwrap_or(u64::MAX));
         self.topics.sort_by_cached_key(|topic| {
             let faults = (topic.offline_partitions, topic.under_replicated_partitions);
@@ -196,7 +198,7 @@ impl ClusterObjects {
     }
 }
 
-/// Returns how many entries were removed.
+/// Truncates the list to [`MAX_OBJECTS`] entries, and returns how many were removed.
 fn cut<T>(list: &mut Vec<T>) -> u64 {
     let removed = list.len().saturating_sub(MAX_OBJECTS);
     list.truncate(MAX_OBJECTS);

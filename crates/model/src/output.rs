@@ -14,7 +14,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Declares a struct for each row. The fields after the semicolon have a default.
+/// Declares a serializable struct with public fields for each entry of the form
+/// `Name { required fields; optional fields }`. The optional fields get `#[serde(default)]`, and
+/// either list may be empty.
 macro_rules! results {
     ($($(#[$doc:meta])* $name:ident {
         $($(#[$attribute:meta])* $field:ident: $type:ty),*
@@ -560,7 +562,7 @@ impl DataLoss {
 
     /// The sentence that reports the loss after the promotion.
     pub fn outcome_message(&self) -> String {
-        let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| {
+        let period = self.seconds.map_or("after Mainstay last saw it".into(), |s| {
             format!("in its last {:.0} seconds", s.max(1.0))
         });
         match (self.bytes, self.log_taken) {
@@ -568,9 +570,11 @@ impl DataLoss {
             (Some(bytes), true) => {
                 format!("{bytes} bytes of its log could not be read and are lost")
             }
-            (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
+            (Some(0), false) => {
+                format!("No data loss is known, but writes {period} may be missing")
+            }
             (Some(bytes), false) => format!(
-                "{} are lost, and more writes {last} may be missing",
+                "{} are lost, and more writes {period} may be missing",
                 self.unit.format_amount(bytes)
             ),
             (None, _) => "It is unknown how much data was lost".into(),

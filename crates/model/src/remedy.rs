@@ -98,12 +98,13 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    /// Returns the action. One of a later version counts as manual work, so it is never performed.
+    /// Returns the action. An action that only a later version knows counts as manual work, so it
+    /// is never performed.
     pub fn known_action(&self) -> RemedyAction {
         self.action.known().unwrap_or(RemedyAction::Manual)
     }
 
-    /// Returns the loss. One of a later version counts as unknown.
+    /// Returns the loss. A value that only a later version knows counts as `Unknown`.
     pub fn known_loss(&self) -> RemedyLoss {
         self.loss.known().unwrap_or(RemedyLoss::Unknown)
     }
@@ -144,13 +145,11 @@ impl Remedy {
         } else {
             format!(", which {}", self.describe_loss())
         };
-        match self
-            .command
-            .as_ref()
-            .filter(|_| self.action.known().is_none_or(RemedyAction::is_request))
-        {
-            Some(command) => format!("{title} with `{command}`{loss}"),
-            None => title,
+        // For a wait or for manual work, only the title is given.
+        let shows_command = self.action.known().is_none_or(RemedyAction::is_request);
+        match &self.command {
+            Some(command) if shows_command => format!("{title} with `{command}`{loss}"),
+            _ => title,
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::{Error, Result, error::sanitize};
 use serde::{Deserialize, Serialize};
 
 const MAX_CHARS: usize = 4_000;
+/// The characters that comparison operators consist of.
 const SIGNS: &str = "=!<>";
 
 /// The filter and sort order for browsing the rows of a table.
@@ -89,17 +90,20 @@ impl RowSelection {
     }
 }
 
+/// One token of a filter or sort order: a word, an operator, a comma, or a text without its quotes.
 struct Lexeme {
     text: String,
     is_quoted: bool,
 }
 
 impl Lexeme {
+    /// Whether the token is this keyword or operator, ignoring case. A quoted token never is.
     fn is(&self, keyword: &str) -> bool {
         !self.is_quoted && self.text.eq_ignore_ascii_case(keyword)
     }
 }
 
+/// Splits `text` at the token `separator`, and parses each item. Errors name the request's `field`.
 fn parse_list<T>(
     field: &str,
     text: &str,
@@ -121,7 +125,8 @@ fn parse_list<T>(
     tokens.split(|token| token.is(separator)).map(parse_item).collect()
 }
 
-/// Returns `None` if a quote is not closed.
+/// Splits the text into tokens. Inside quotes, a doubled quote stands for one. Returns `None` if a
+/// quote is not closed.
 fn tokenize(text: &str) -> Option<Vec<Lexeme>> {
     let mut chars = text.chars().peekable();
     let mut tokens = vec![];
@@ -137,6 +142,8 @@ fn tokenize(text: &str) -> Option<Vec<Lexeme>> {
                 text.push(next);
             }
         } else {
+            // A comma is a token by itself. Other tokens end at a comma or a space, and where
+            // operator characters meet others, so that `a>=1` is three tokens.
             let continues = |c: &char| {
                 first != ','
                     && *c != ','
@@ -151,6 +158,7 @@ fn tokenize(text: &str) -> Option<Vec<Lexeme>> {
     Some(tokens)
 }
 
+/// Parses a column followed by its test. `= null` is refused before comparisons are tried.
 fn parse_condition(tokens: &[Lexeme]) -> Result<RowCondition> {
     let unreadable = || {
         let forms = "write a column, then =, !=, <, <=, >, >= or contains, then a value (in quotes if it has spaces or signs), \

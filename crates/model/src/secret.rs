@@ -26,6 +26,7 @@ impl Secret {
     /// Generates a secret of `len` characters from `ALPHABET`, without bias. `random` supplies one
     /// random byte per call, so that this crate needs no source of randomness.
     pub fn generate(len: usize, mut random: impl FnMut() -> u8) -> Self {
+        // Bytes from `limit` on are discarded, as they would favour the first characters.
         let limit = 256 - 256 % ALPHABET.len();
         let mut pick = || loop {
             let b = random() as usize;

@@ -16,15 +16,21 @@ const ALWAYS_READ_PERCENT: f64 = 75.0;
 #[derive(Debug, Default)]
 pub struct SequenceCache {
     entries: HashMap<String, Entry>,
+    /// The number of the current check of all sequences.
     round: usize,
+    /// The counter from which each new entry gets its `turn`.
     next_turn: usize,
 }
 
 #[derive(Debug)]
 struct Entry {
+    /// The change indicator at the last reading.
     activity: Option<u64>,
+    /// The usage at the last reading. `None` if the sequence had generated no value.
     limit: Option<NodeLimit>,
+    /// The sequence's fixed place in the rotation, which decides in which rounds it is read.
     turn: usize,
+    /// The last round in which the sequence still existed.
     listed_in_round: usize,
 }
 
@@ -33,6 +39,7 @@ impl SequenceCache {
     /// it. `activity` is a number that is cheap to get and changes when the sequence is used. It is
     /// `None` for a sequence that was not used lately.
     pub fn mark_and_check_due(&mut self, key: &str, activity: Option<u64>) -> bool {
+        // The number of rounds that the rotation takes to read every sequence once.
         let turns = self.entries.len().div_ceil(READS_PER_ROUND);
         let Some(entry) = self.entries.get_mut(key) else { return true };
         entry.listed_in_round = self.round;

@@ -65,10 +65,12 @@ impl HashSlots {
     pub fn is_partition<'a>(sets: impl Iterator<Item = &'a HashSlots>) -> bool {
         let mut ranges: Vec<_> = sets.flat_map(HashSlots::ranges).collect();
         ranges.sort_by_key(|range| range.start());
+        // Each range must begin right after the previous one, and the last must end the slots.
         ranges.iter().try_fold(0, |next, range| (*range.start() == next).then(|| range.end() + 1))
             == Some(SLOT_COUNT)
     }
 
+    /// Sorts the ranges, and merges those that overlap or adjoin.
     fn from_ranges(mut ranges: Vec<RangeInclusive<u16>>) -> HashSlots {
         ranges.sort_by_key(|range| *range.start());
         let mut merged: Vec<RangeInclusive<u16>> = vec![];

@@ -100,8 +100,8 @@ impl GroupGrant {
 }
 
 impl GroupMapping {
-    /// Some providers name a group by its path. So `dba` also matches `/dba`, but not `/sales/dba`,
-    /// which other people may manage.
+    /// Whether the mapping applies to this group of a user. Some providers name a group by its
+    /// path. So `dba` also matches `/dba`, but not `/sales/dba`, which other people may manage.
     fn matches(&self, group: &str) -> bool {
         group == self.group || group.strip_prefix('/') == Some(self.group.as_str())
     }

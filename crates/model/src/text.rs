@@ -9,11 +9,12 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Decodes a UTF-8 or UTF-16 file, and converts its line ends to `\n`.
 pub fn decode(bytes: &[u8]) -> Result<String> {
-    // Some programs end a file with a NUL byte.
-    let is_ended_so = |rest: &&[u8]| {
+    // Some programs end a file with a NUL byte. It is removed only after whole lines of ASCII,
+    // because in UTF-16 it is a part of the last character.
+    let is_ascii_lines = |rest: &&[u8]| {
         rest.ends_with(b"\n") && rest.len() > 1 && rest.is_ascii() && !rest.contains(&0)
     };
-    let bytes = bytes.strip_suffix(b"\0").filter(is_ended_so).unwrap_or(bytes);
+    let bytes = bytes.strip_suffix(b"\0").filter(is_ascii_lines).unwrap_or(bytes);
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
@@ -46,7 +47,9 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
 /// Decodes UTF-16 without a byte-order mark. The zero bytes of Latin letters and line ends show the
 /// byte order, if most characters are of that kind.
 fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
-    let zeros = |odd: usize| bytes.iter().skip(odd).step_by(2).filter(|b| **b == 0).count();
+    let zeros = |start: usize| bytes.iter().skip(start).step_by(2).filter(|b| **b == 0).count();
+    // The zero bytes at even and at odd offsets. A character has two bytes, so `n * 4 > len` means
+    // that more than half of the characters have a zero byte.
     match (zeros(0), zeros(1)) {
         (0, n) if n * 4 > bytes.len() => utf16(bytes, u16::from_le_bytes),
         (n, 0) if n * 4 > bytes.len() => utf16(bytes, u16::from_be_bytes),
@@ -111,7 +114,10 @@ fn ends_word(c: char) -> bool {
 /// The word without its punctuation, if it is a time that ends with `Z`.
 fn time_in(piece: &str) -> Option<(&str, Time)> {
     let word = piece.trim_end_matches(|c: char| ends_word(c) || c == '.' || c == ':');
-    Some((word, word.ends_with('Z').then(|| Time::parse(word))??))
+    if !word.ends_with('Z') {
+        return None;
+    }
+    Some((word, Time::parse(word)?))
 }
 
 /// Splits a list at commas, semicolons, spaces and line ends.

@@ -107,6 +107,7 @@ pub fn format_zoned(at: &Zoned) -> String {
     format!("{} {zone}", at.strftime("%Y-%m-%d %H:%M:%S"))
 }
 
+/// The parts of a point in time as a user typed them. Each part may be missing.
 struct TimeInput {
     day: Day,
     time: Option<jiff::civil::Time>,
@@ -115,6 +116,7 @@ struct TimeInput {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Day {
+    /// The text names no day, which means today.
     Unnamed,
     Today,
     Yesterday,
@@ -126,6 +128,7 @@ enum Day {
 }
 
 impl Day {
+    /// The calendar date that is meant. An error, which quotes `text`, if that is ambiguous.
     fn date(self, today: Date, text: &str) -> Result<Date> {
         let back = |days: i64| {
             today.checked_sub(Span::new().days(days)).map_err(|e| invalid_time(e.to_string()))
@@ -150,6 +153,8 @@ impl Day {
         }
     }
 
+    /// Parses the words that name a day: `yesterday`, `mon`, `2026-11-30`, `30 Nov 2026`, or a date
+    /// after its weekday, which must agree with it.
     fn parse(words: &[&str]) -> Option<Day> {
         let lower: Vec<String> = words.iter().map(|word| word.to_lowercase()).collect();
         let lower: Vec<&str> = lower.iter().map(String::as_str).collect();
@@ -173,9 +178,8 @@ impl Day {
             _ => None,
         }
     }
-}
 
-impl Day {
+    /// Parses a date of three numbers with dashes, whose year comes first or last.
     fn parse_date(word: &str) -> Option<Day> {
         let parts: Vec<&str> = word.split('-').collect();
         let number =
@@ -186,7 +190,8 @@ impl Day {
         };
         match numbers[..] {
             [..] if parts[0].len() == 4 => word.parse().ok().map(Day::Date),
-            // A number above 12 can only be the day.
+            // A number above 12 can only be the day. `min(13)` keeps a month that is too large
+            // invalid, as the cast to `i8` could wrap it into a valid one.
             [day @ 13..=31, month, year] if parts[2].len() == 4 => date(year, month.min(13), day),
             [month, day @ 13..=31, year] if parts[2].len() == 4 => date(year, month.min(13), day),
             [_, _, _] => Some(Day::Swappable),
@@ -199,40 +204,42 @@ impl TimeInput {
     /// Parses a day, a time and a zone. The zone must come last.
     fn parse(text: &str) -> Option<TimeInput> {
         let text = text.replace(',', " ");
-        let mut words: Vec<&str> = match text.split_at_checked(10) {
-            // RFC 3339 joins the date and the time with a `T`.
-            Some((date, time)) if time.starts_with(['T', 't']) && date.parse::<Date>().is_ok() => {
-                [date, &time[1..]].into()
-            }
-            _ => vec![],
-        };
-        match words.pop() {
-            Some(rest) => words.extend(rest.split_whitespace()),
-            None => words.extend(text.split_whitespace()),
-        }
+        let mut words = split_words(&text);
+        // Take the time of day out of the words, with its `am` or `pm` and an attached offset.
         let mut time = None;
         let mut offset = None;
         if let Some(at) = time_position(&words) {
             let word = words.remove(at);
-            let (shown, rest) =
+            let (clock, rest) =
                 word.split_at(word.find(['+', '-', 'Z', 'z']).unwrap_or(word.len()));
-            let half = words.get(at).copied().filter(|half| is_am_or_pm(half));
-            if half.is_some() {
+            let am_or_pm = words.get(at).copied().filter(|next| is_am_or_pm(next));
+            if am_or_pm.is_some() {
                 words.remove(at);
             }
-            time = Some(parse_clock(&format!("{shown}{}", half.unwrap_or_default()))?);
+            time = Some(parse_clock(&format!("{clock}{}", am_or_pm.unwrap_or_default()))?);
             offset = Some(rest).filter(|rest| !rest.is_empty());
         }
-        let last = || {
+        // The remaining words name the day. Without an offset, the last one may be a zone.
+        let day_and_zone = || {
             words
                 .split_last()
                 .and_then(|(last, rest)| Some((Day::parse(rest)?, Some(parse_zone(last)?))))
         };
         let (day, zone) = match offset {
             Some(offset) => (Day::parse(&words)?, Some(parse_zone(offset)?)),
-            None => Day::parse(&words).map(|day| (day, None)).or_else(last)?,
+            None => Day::parse(&words).map(|day| (day, None)).or_else(day_and_zone)?,
         };
         Some(TimeInput { day, time, zone })
+    }
+}
+
+/// Splits the text at spaces, and at the `T` with which RFC 3339 joins the date and the time.
+fn split_words(text: &str) -> Vec<&str> {
+    match text.split_at_checked("YYYY-MM-DD".len()) {
+        Some((date, time)) if time.starts_with(['T', 't']) && date.parse::<Date>().is_ok() => {
+            std::iter::once(date).chain(time[1..].split_whitespace()).collect()
+        }
+        _ => text.split_whitespace().collect(),
     }
 }
 
@@ -253,9 +260,11 @@ fn parse_zone(word: &str) -> Option<TimeZone> {
         return Some(TimeZone::UTC);
     }
     if word.starts_with(['+', '-']) {
-        // The date is arbitrary: only the offset is used.
+        // The offset is parsed as a part of an arbitrary time. It is the distance of the result
+        // from the same time in UTC.
+        const START_OF_2000_SECONDS: i64 = 946_684_800;
         return format!("2000-01-01T00:00{word}").parse::<Timestamp>().ok().map(|at| {
-            let seconds = 946_684_800 - at.as_second();
+            let seconds = START_OF_2000_SECONDS - at.as_second();
             TimeZone::fixed(Offset::from_seconds(seconds as i32).unwrap_or(Offset::UTC))
         });
     }

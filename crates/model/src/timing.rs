@@ -115,7 +115,8 @@ pub(crate) fn is_am_or_pm(word: &str) -> bool {
     is_one_of(word, &["am", "pm"])
 }
 
-/// In `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot.
+/// Returns an error if only some times have `am` or `pm`, and that leaves another one ambiguous. In
+/// `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot.
 fn refuse_unclear_hours(text: &str) -> Result<()> {
     let words: Vec<&str> = text::split_list(text).flat_map(|word| word.split('-')).collect();
     let times: Vec<TimeOfDay> =
@@ -213,13 +214,13 @@ impl TimeOfDay {
 /// Parses a time in 12-hour or 24-hour format: `16:52`, `4:52pm`, `4 PM`.
 pub(crate) fn parse_clock(text: &str) -> Option<jiff::civil::Time> {
     let text = text.to_ascii_lowercase();
-    let (digits, later) = match (text.strip_suffix("am"), text.strip_suffix("pm")) {
+    let (digits, added_hours) = match (text.strip_suffix("am"), text.strip_suffix("pm")) {
         (Some(digits), _) => (digits, 0),
         (_, Some(digits)) => (digits, 12),
         _ => return parse_clock_24(&text),
     };
     let time = parse_clock_24(digits.trim_end()).filter(|time| (1..=12).contains(&time.hour()))?;
-    jiff::civil::Time::new(time.hour() % 12 + later, time.minute(), time.second(), 0).ok()
+    jiff::civil::Time::new(time.hour() % 12 + added_hours, time.minute(), time.second(), 0).ok()
 }
 
 /// Parses a time in 24-hour format: `3`, `3:05`, `14:05:30`, `14:05:30.25`.
@@ -305,12 +306,12 @@ impl Timing {
     pub fn parse(text: &str, time_zone: &str) -> Result<Timing> {
         const NIGHT: &str = "04:00";
         let text = normalize_ranges(text.trim());
-        let (on, at) = match text.as_str() {
+        let (days, times) = match text.as_str() {
             "daily" => (EVERY, NIGHT),
             "weekly" => ("sun", NIGHT),
             other => other.rsplit_once(' ').unwrap_or((EVERY, other)),
         };
-        Timing::from_times(parse_days(on)?, parse_times(at)?, time_zone)
+        Timing::from_times(parse_days(days)?, parse_times(times)?, time_zone)
     }
 
     /// All times of day, earliest first.
@@ -374,6 +375,7 @@ impl RecurringWindow {
             );
             Error::invalid("window", sentence)
         };
+        // Reduce everyday wording, such as `Sundays 3 to 5`, to the form `DAYS FROM-TO`.
         let words: Vec<&str> = typed.split_whitespace().collect();
         let text = normalize_ranges(
             &words
@@ -383,9 +385,10 @@ impl RecurringWindow {
                 .replace("days", "day")
                 .replace("every day", EVERY),
         );
+        // All plurals were removed above, but `parse_days` knows these two only in the plural.
         let text = text.replace("weekday", "weekdays").replace("workday", "workdays");
-        let (on, times) = text.rsplit_once(' ').unwrap_or((EVERY, text.as_str()));
-        let on = on.strip_prefix("every ").unwrap_or(on);
+        let (days, times) = text.rsplit_once(' ').unwrap_or((EVERY, text.as_str()));
+        let days = days.strip_prefix("every ").unwrap_or(days);
         let (from, to) = times.split_once('-').ok_or_else(invalid)?;
         let to = if matches!(to, "24" | "24:00") { "0" } else { to };
         let (from, to) = TimeOfDay::parse(from)
@@ -394,12 +397,12 @@ impl RecurringWindow {
             .filter(|(from, to)| from != to)
             .ok_or_else(invalid)?;
         refuse_unclear_hours(times).map_err(|e| e.with_field("window"))?;
-        let of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
+        let minute_of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
         // `22-4` goes over midnight.
-        let minutes = (of_day(to) - of_day(from)).rem_euclid(24 * 60);
+        let minutes = (minute_of_day(to) - minute_of_day(from)).rem_euclid(24 * 60);
         Ok(RecurringWindow {
             begins: Timing::from_times(
-                parse_days(on).map_err(|_| invalid())?,
+                parse_days(days).map_err(|_| invalid())?,
                 [from].into(),
                 time_zone,
             )?,
