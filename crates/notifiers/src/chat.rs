@@ -44,6 +44,8 @@ fn truncate(text: &str, max_bytes: usize, escape: fn(char) -> String) -> String 
     truncated
 }
 
+/// Builds a Slack message of blocks: a header, the text and the links. Its top-level `text` is the
+/// fallback that Slack shows in notifications.
 fn slack(notification: &Notification, text: &str) -> Value {
     let escape = |c| match c {
         '&' => "&amp;".into(),
@@ -61,6 +63,7 @@ fn slack(notification: &Notification, text: &str) -> Value {
     json!({ "text": truncate(&notification.title, 150, escape), "mrkdwn": false, "blocks": blocks })
 }
 
+/// Builds a Discord message with one embed. Markdown is escaped, and mentions are turned off.
 fn discord(notification: &Notification, text: &str) -> Value {
     let escape = |c: char| if "\\*_~`|<>[]#-:@".contains(c) { format!("\\{c}") } else { c.into() };
     let mut embed = json!({
@@ -85,8 +88,8 @@ fn has_dotted_host(link: &str) -> bool {
     })
 }
 
-/// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28
-/// kB.
+/// Builds a Teams message with an Adaptive Card. It uses `TextRun`, the only text of a card that is
+/// not read as Markdown. The texts are truncated because a message may have at most 28 kB.
 fn teams(notification: &Notification, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
     let title = truncate(&notification.title, 300, String::from);
@@ -104,7 +107,8 @@ fn teams(notification: &Notification, text: &str) -> Value {
     json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }] })
 }
 
-/// The text is truncated because ntfy would turn a longer message into an attachment.
+/// Builds an ntfy message. The text is truncated because ntfy would turn a longer message into an
+/// attachment.
 fn ntfy(notification: &Notification, text: &str, topic: &str) -> Value {
     let title = truncate(&notification.title, 250, String::from);
     let message = truncate(text, 3500, String::from);

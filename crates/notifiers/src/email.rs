@@ -47,6 +47,7 @@ pub(crate) struct EmailNotifier {
     from: Mailbox,
     to: Vec<Mailbox>,
     login: Option<(String, Secret)>,
+    /// A CA certificate to trust in addition to the usual ones.
     certificate: Option<Certificate>,
     egress: EgressPolicy,
 }
@@ -100,7 +101,8 @@ impl EmailNotifier {
         })
     }
 
-    /// Returns the TLS settings, or `None` for a plain connection.
+    /// Returns the TLS settings. `None` means plain text, which is used only for `smtp://` to a
+    /// loopback address, and only if no CA certificate is configured.
     fn tls(&self, address: SocketAddr) -> Result<Option<TlsParameters>> {
         if !self.server.uses_implicit_tls
             && self.certificate.is_none()
@@ -180,6 +182,8 @@ impl EmailNotifier {
         })
     }
 
+    /// Sends `MAIL FROM`, and asks for UTF-8 if an address needs it and the server supports it. An
+    /// error if the sender's address needs it and the server does not.
     async fn send_mail_from(&self, connection: &mut AsyncSmtpConnection) -> Result<()> {
         if !is_ascii(&self.from) && !supports_utf8(connection) {
             return Err(self.no_utf8_error());
@@ -306,6 +310,8 @@ impl EmailNotifier {
         tokio::time::timeout(SESSION_TIMEOUT, work).await.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
+    /// Converts an error of lettre. The kind of the result says whether a later attempt may work:
+    /// `unavailable` and `timed_out` are transient, and `failed` is not.
     fn smtp_error(&self, e: SmtpError) -> Error {
         // Some layers repeat their cause and others hide it, so report the root cause.
         let mut reason: &dyn std::error::Error = &e;
@@ -349,8 +355,8 @@ impl EmailNotifier {
     }
 }
 
-/// lettre reports a failed handshake as a connection error, with the error of rustls inside an I/O
-/// error.
+/// Whether the server's certificate was rejected. lettre reports a failed handshake as a connection
+/// error, with the error of rustls inside an I/O error.
 fn is_bad_certificate(e: &SmtpError) -> bool {
     let mut cause = std::error::Error::source(e);
     while let Some(error) = cause {

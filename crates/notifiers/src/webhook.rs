@@ -4,6 +4,8 @@
 //! The signature is over the time and the body: `Mainstay-Signature: t=<seconds>,v1=<hex of
 //! HMAC-SHA256(secret, "<t>.<body>")>`. A receiver refuses old times, and drops a
 //! `Mainstay-Delivery` it has seen before: messages come at least once.
+//!
+//! A channel for a chat service is a webhook too, but gets that service's payload, unsigned.
 
 use crate::{MAX_INPUT_BYTES, TIMEOUT, chat};
 use async_trait::async_trait;
@@ -33,7 +35,9 @@ pub(crate) struct WebhookNotifier {
     host: String,
     port: u16,
     certificates: Vec<Certificate>,
+    /// The chat service whose payload is sent. `None` for a signed webhook.
     chat: Option<ChatService>,
+    /// The signing key of a webhook, or the access token of ntfy. Other chat services have none.
     secret: Option<Secret>,
     egress: EgressPolicy,
 }
@@ -125,6 +129,7 @@ impl WebhookNotifier {
         self.egress.route("url", self.url.scheme(), &self.host, self.port).await
     }
 
+    /// Sends the notification once: as a signed webhook, or in the format of the chat service.
     async fn post(
         &self,
         client: &Client,
@@ -142,7 +147,7 @@ impl WebhookNotifier {
             Some(chat) => {
                 let mut url = self.url.clone();
                 if chat == ChatService::Ntfy {
-                    // JSON goes to the root of the server.
+                    // ntfy takes JSON at the URL without the topic, which is in the body instead.
                     url.set_path(
                         self.url
                             .path()
@@ -154,7 +159,10 @@ impl WebhookNotifier {
                 let request = client
                     .post(url)
                     .body(chat::payload(chat, notification, topic(&self.url)).to_string());
-                secret.into_iter().fold(request, RequestBuilder::bearer_auth)
+                match secret {
+                    Some(token) => request.bearer_auth(token),
+                    None => request,
+                }
             }
         };
         request
@@ -165,6 +173,7 @@ impl WebhookNotifier {
     }
 }
 
+/// Checks that the secret suits the kind of channel, and that an ntfy URL ends with a topic.
 fn validate_secret(chat: Option<ChatService>, url: &Url, secret: Option<&str>) -> Result<()> {
     let refused = |message: &str| Err(Error::invalid("secret", message));
     match (chat, secret) {
@@ -312,6 +321,8 @@ fn with_signed_body(
         .body(body))
 }
 
+/// Returns the status line of a 2xx response. Any other status is an error, which is transient for
+/// timeouts, rate limits and server errors.
 fn require_success(target: &str, code: u16, status_line: &str) -> Result<String> {
     let refused = |reason: &str| {
         Err(Error::failed(
