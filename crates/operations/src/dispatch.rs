@@ -43,13 +43,15 @@ impl RunnerCore {
         Box::pin(std::future::ready(task))
     }
 
+    /// The runner's main loop: starts runnable operations and renews the leases, until `shutdown`.
     async fn dispatch(&self, shutdown: CancellationToken) {
         let mut heartbeat =
             tokio::time::interval((self.options().lease / 3).max(Duration::from_millis(10)));
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut recovered = !self.options().exclusive;
+        // Only the database's sole runner may end the leases of others before they expire.
+        let mut must_release_leases = self.options().exclusive;
         loop {
-            if let Err(e) = self.start_runnable(&mut recovered).await {
+            if let Err(e) = self.start_runnable(&mut must_release_leases).await {
                 tracing::warn!(error = %e, inside = e.internal_detail, "the journal of operations is not readable; trying again");
             }
             tokio::select! {
@@ -63,17 +65,20 @@ impl RunnerCore {
         self.shut_down().await;
     }
 
-    async fn start_runnable(&self, recovered: &mut bool) -> Result<()> {
-        if !*recovered {
+    /// Tries to start each operation that this runner may run. If `must_release_leases` is set, it
+    /// first ends the leases of all other runners, and clears the flag.
+    async fn start_runnable(&self, must_release_leases: &mut bool) -> Result<()> {
+        if *must_release_leases {
             let released = self.inner.journal.release_leases(&self.inner.runner_id, true).await?;
             if released > 0 {
                 tracing::info!(operations = released, "adopting operations an earlier runner left");
             }
-            *recovered = true;
+            *must_release_leases = false;
         }
         for runnable in self.inner.journal.list_runnable(&self.inner.runner_id, self.now()).await? {
             self.try_start(runnable);
         }
+        // The token serves as a flag: cancelling it makes `has_recovered` true.
         self.inner.recovered.cancel();
         Ok(())
     }
@@ -117,6 +122,8 @@ impl RunnerCore {
         });
     }
 
+    /// Adopts the operation and runs it. Does nothing if it cannot be adopted, and marks it as
+    /// stuck if this version cannot read it.
     async fn run(
         &self,
         id: &OperationId,
@@ -201,6 +208,8 @@ impl RunnerCore {
         Ok(None)
     }
 
+    /// Makes this runner the owner in `new`, and saves that record. Returns `false` if the row no
+    /// longer has the generation of `old`.
     async fn write_adoption(
         &self,
         tx: &mut crate::Tx,
@@ -317,6 +326,7 @@ impl RunnerCore {
         }
     }
 
+    /// Waits up to `shutdown_grace` for the runs to end, drops the rest, and releases the leases.
     async fn shut_down(&self) {
         self.inner.stopping.cancel();
         self.inner.tasks.close();

@@ -51,11 +51,17 @@ impl OperationView {
     }
 }
 
+/// The beginning of a failure message, such as "could not back up shop". If the operation found
+/// damaged data, the wording's phrase for that is preferred.
 fn failure_phrase(kind: &str, wording: Option<&Wording>, name: &str, is_damage: bool) -> String {
     let Some(wording) = wording else {
         return format!("the operation \"{}\" failed", kind_in_words(kind));
     };
-    wording.damage.filter(|_| is_damage).unwrap_or(wording.failure).replace("{}", name)
+    let phrase = match wording.damage {
+        Some(damage) if is_damage => damage,
+        _ => wording.failure,
+    };
+    phrase.replace("{}", name)
 }
 
 #[cfg(test)]

@@ -48,7 +48,8 @@ impl RunnerCore {
         })
     }
 
-    /// Returns the operations that were not stuck before.
+    /// Makes the operation and its active descendants stuck in the journal. Returns those that were
+    /// not stuck before.
     async fn interrupt_in(
         &self,
         tx: &mut Tx,
@@ -57,6 +58,7 @@ impl RunnerCore {
     ) -> Result<Vec<OperationId>> {
         let record = load_record(tx, id).await?;
         if record.status.is_final() {
+            // This always fails here, with the error that says how the operation ended.
             require_cancellable(self.registry(), &record)?;
         }
         let mut interrupted = vec![];
@@ -71,6 +73,8 @@ impl RunnerCore {
         Ok(interrupted)
     }
 
+    /// Saves one operation as stuck, with `why` as the error of its current step. Its `finished`
+    /// hook and the listener run first, unless this version cannot read the operation.
     async fn make_stuck(
         &self,
         tx: &mut Tx,

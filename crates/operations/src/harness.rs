@@ -5,6 +5,9 @@
 //! operation. The runner reports its fault points ([`crate::faults`]), so a test finds them all
 //! without knowing the operation.
 //!
+//! To test a rollback, the last step before the point of no return is made to fail, so that every
+//! undo runs.
+//!
 //! A test that passes reports how many points it tried. A test that fails names the point.
 
 mod injection;
@@ -204,6 +207,7 @@ pub async fn fail_each_undo<S: FaultScenario>(
     let Some(last_undoable) = baseline.last_undoable() else {
         return Ok(baseline.report("undo_fails", 0));
     };
+    // The step that fails is undone only if it is an effect, as a failed `db` step changes nothing.
     for step in baseline.plan[..=last_undoable.at].iter().filter(|s| {
         s.undo == Undo::Required && (s.name != last_undoable.step || s.kind == StepKind::Effect)
     }) {
@@ -231,6 +235,7 @@ fn failure() -> Error {
     Error::failed(ErrorCode::Injected, "the fault harness let it fail")
 }
 
+/// A rule that injects a failure if `p` is this moment of this step or undo, and nothing elsewhere.
 fn fail_at(p: &FaultPoint, kind: &str, step: &str, undo: bool, when: FaultTiming) -> FaultAction {
     if p.kind == kind && p.step == step && p.undo == undo && p.when == when {
         FaultAction::Fail(failure())
@@ -259,9 +264,12 @@ fn lose_first_reply(p: &FaultPoint, times: usize) -> FaultAction {
 /// The last step before the point of no return. Failing it exercises every undo that can run.
 #[derive(Debug, Clone, Copy)]
 struct LastUndoableStep {
+    /// The kind of the operation under test.
     kind: &'static str,
+    /// The step's index in `Baseline::plan`.
     at: usize,
     step: &'static str,
+    /// The latest moment at which the step can fail.
     when: FaultTiming,
 }
 
@@ -281,7 +289,9 @@ pub struct Baseline {
     points: Vec<PointOccurrence>,
     /// The steps that were not skipped.
     plan: Vec<Step>,
+    /// The environment's snapshot before the operation, which a rollback must restore.
     before: String,
+    /// The environment's snapshot after the operation has succeeded.
     after: String,
 }
 
@@ -289,6 +299,7 @@ impl Baseline {
     fn report(&self, check: &'static str, points: usize) -> FaultTestReport {
         FaultTestReport { kind: self.kind, check, points }
     }
+    /// `None` if no step comes before the point of no return.
     fn last_undoable(&self) -> Option<LastUndoableStep> {
         let end = self.plan.iter().position(|s| s.point_of_no_return).unwrap_or(self.plan.len());
         let at = end.checked_sub(1)?;
@@ -308,7 +319,8 @@ pub async fn run_baseline<S: FaultScenario>(scenario: &S) -> Result<Baseline> {
     let env = scenario.set_up().await?;
     // The initial state, before the operation is submitted.
     let before = env.snapshot().await?;
-    let mut run = ScenarioRun::on(kind, env, FaultScript::new(|_, _| FaultAction::Proceed)).await?;
+    let no_faults = FaultScript::new(|_, _| FaultAction::Proceed);
+    let mut run = ScenarioRun::start_in(kind, env, no_faults).await?;
     let view = run.finish("undisturbed").await?;
     let after = run.env.snapshot().await?;
     run.assert_ended(&view, "undisturbed", ExecutionStatus::Succeeded, &after).await?;
@@ -334,7 +346,9 @@ type Rule = Box<dyn Fn(&FaultPoint, usize) -> FaultAction + Send + Sync>;
 /// Injects faults by a rule, which gets the point and how often it was passed before.
 struct FaultScript {
     rule: Mutex<Rule>,
+    /// Every point that the runner has passed, in order.
     seen: Mutex<Vec<FaultPoint>>,
+    /// The number of faults that were injected.
     hits: AtomicUsize,
 }
 
@@ -411,14 +425,16 @@ async fn boot<W: Send + Sync + 'static>(
 }
 
 impl<W: Send + Sync + 'static> ScenarioRun<W> {
+    /// Starts the operation in a fresh environment.
     async fn begin<S: FaultScenario<AppUnderTest = W>>(
         scenario: &S,
         script: Arc<FaultScript>,
     ) -> Result<ScenarioRun<W>> {
-        Self::on(scenario.kind(), scenario.set_up().await?, script).await
+        Self::start_in(scenario.kind(), scenario.set_up().await?, script).await
     }
 
-    async fn on(
+    /// Boots a runner in `env`, submits the operation, and starts the runner.
+    async fn start_in(
         kind: &'static str,
         env: Box<dyn ScenarioEnv<W>>,
         script: Arc<FaultScript>,
@@ -447,6 +463,7 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
         }
     }
 
+    /// Does the work of `finish`, without a timeout.
     async fn run(&mut self) -> Result<OperationView> {
         loop {
             let view = tokio::select! {
@@ -466,6 +483,8 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
         }
     }
 
+    /// Checks that the operation ended with `status`, that the environment's snapshot equals
+    /// `expected`, and that the lock is free.
     async fn assert_ended(
         &self,
         view: &OperationView,
@@ -501,6 +520,7 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
         Ok(())
     }
 
+    /// Checks that the operation is stuck with an error, and still holds its lock if it took one.
     async fn assert_stuck_with_lock(&self, view: &OperationView, label: &str) -> Result<()> {
         if view.status != ExecutionStatus::Stuck || view.error.is_none() {
             return Err(self.mismatch(
@@ -508,8 +528,10 @@ impl<W: Send + Sync + 'static> ScenarioRun<W> {
                 format!("is {:?} ({}) instead of stuck with an error", view.status, view.sentence),
             ));
         }
-        let locks = self.booted.runner.holds_lock(&self.id).await?;
-        let Some(key) = view.cluster_key.as_ref().filter(|_| locks) else { return Ok(()) };
+        if !self.booted.runner.holds_lock(&self.id).await? {
+            return Ok(());
+        }
+        let Some(key) = &view.cluster_key else { return Ok(()) };
         match self.booted.runner.lock_holder(key).await? {
             Some(holder) if holder.id == self.id => Ok(()),
             other => Err(self.mismatch(

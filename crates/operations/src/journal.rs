@@ -37,22 +37,27 @@ pub(crate) enum DbErrorClass {
     Fatal,
 }
 
+/// Classifies an error of SQLite or PostgreSQL. An error that did not come from the database, such
+/// as a lost connection, has an unknown outcome.
 pub(crate) fn classify_error(e: &sqlx::Error) -> DbErrorClass {
     let sqlx::Error::Database(db_error) = e else { return DbErrorClass::UnknownOutcome };
     let code = db_error.code().unwrap_or_default();
     // SQLSTATEs have five characters, SQLite's extended codes at most four.
     match code.parse::<u32>() {
         Ok(sqlite) if code.len() < 5 => classify_sqlite(sqlite & 0xff),
+        // A serialization failure or a deadlock.
         _ if matches!(&*code, "40001" | "40P01") => DbErrorClass::Conflict,
+        // The disk is full.
         _ if code == "53100" => DbErrorClass::NoSpace,
         _ if !matches!(db_error.kind(), sqlx::error::ErrorKind::Other) => DbErrorClass::Constraint,
         _ => DbErrorClass::UnknownOutcome,
     }
 }
 
+/// Classifies a primary result code of SQLite, which is the lowest byte of an extended code.
 fn classify_sqlite(primary: u32) -> DbErrorClass {
     match primary {
-        5 | 6 => DbErrorClass::Conflict,
+        5 | 6 => DbErrorClass::Conflict,     // busy, locked
         10 | 11 | 26 => DbErrorClass::Fatal, // I/O error, corrupt, not a database
         13 => DbErrorClass::NoSpace,
         19 => DbErrorClass::Constraint,
@@ -63,6 +68,8 @@ fn classify_sqlite(primary: u32) -> DbErrorClass {
 /// The code of [`DbErrorClass::Conflict`] as an [`Error`].
 pub(crate) const BUSY: ErrorCode = ErrorCode::StoreBusy;
 
+/// Converts a database error for callers. A conflict and an unreachable database give transient
+/// errors. A refused statement or an unreadable column gives an internal error.
 pub(crate) fn store_error(e: sqlx::Error) -> Error {
     match classify_error(&e) {
         DbErrorClass::Conflict => {
@@ -156,6 +163,7 @@ impl Journal {
     /// The operation that holds the lock on `key`: the exclusive holder, else the oldest shared
     /// one.
     pub(crate) async fn lock_holder(&self, key: &str) -> Result<Option<OperationRecord>> {
+        // `exclusive` sorts before `shared`, and IDs sort by age.
         let sql = concat!(
             "SELECT ",
             columns!(),
@@ -272,6 +280,7 @@ impl Journal {
         before: Option<&OperationId>,
         limit: usize,
     ) -> Result<Vec<OperationRecord>> {
+        // A filter that is not set is bound as an empty text, which matches every row.
         macro_rules! select {
             ($first:literal) => {
                 concat!(

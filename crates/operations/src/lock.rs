@@ -42,6 +42,8 @@ pub enum LockMode {
 }
 
 impl LockMode {
+    /// The value of the journal's column `lock_kind`. `ExclusiveWithShared` differs only while the
+    /// lock is being taken, so it is stored and read back as `Exclusive`.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             LockMode::None => "none",

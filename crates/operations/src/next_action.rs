@@ -14,11 +14,16 @@ use crate::{
 pub(crate) enum NextAction {
     /// Start the rollback: the operation was cancelled before its point of no return.
     StartRollback,
+    /// Run the step with this index.
     Do(usize),
+    /// Undo the step with this index.
     Undo(usize),
+    /// Record the outcome: nothing is left to run or to undo.
     End,
 }
 
+/// Chooses the next action. `plan` has the steps that the operation declares, in the same order as
+/// `record.steps`.
 pub(crate) fn next_action(record: &OperationRecord, plan: &[Step]) -> NextAction {
     if record.rollback_cause.is_some() {
         return next_undo(record, plan).map_or(NextAction::End, NextAction::Undo);

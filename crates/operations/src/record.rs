@@ -125,7 +125,12 @@ impl OperationRecord {
         self.owner = None;
         self.lease_until = Time::default();
     }
-    fn step(&self) -> Option<String> {
+    /// The name of the step that runs or is being undone, or else of the last one with an error.
+    /// `None` once the operation has succeeded.
+    fn current_step(&self) -> Option<String> {
+        if self.status == ExecutionStatus::Succeeded {
+            return None;
+        }
         let is_running =
             |s: &&StepView| matches!(s.status, StepStatus::Running | StepStatus::Undoing);
         let current = self
@@ -133,7 +138,7 @@ impl OperationRecord {
             .iter()
             .find(is_running)
             .or_else(|| self.steps.iter().rev().find(|s| s.error.is_some()));
-        current.filter(|_| self.status != ExecutionStatus::Succeeded).map(|s| s.name.clone())
+        current.map(|s| s.name.clone())
     }
     /// The view for callers. Errors lose their internal details, which are only for the log.
     pub fn view(&self, wording: Option<&'static Wording>) -> OperationView {
@@ -149,7 +154,7 @@ impl OperationRecord {
             cluster_key: self.cluster_key.clone(),
             parent: self.parent.clone(),
             status: self.status,
-            step: self.step(),
+            step: self.current_step(),
             percent: self.percent,
             sentence: self.sentence.clone(),
             facts: serde_json::Value::Null,

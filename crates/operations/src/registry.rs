@@ -228,6 +228,7 @@ impl<W: Send + Sync + 'static> DynOperation for Registered<W> {
         let cx = typed_context::<W>(cx)?;
         let mut loaded = self.load(state)?;
         let result = loaded.effect(step, undo, &cx).ok_or_else(|| unknown_step(step))?.await;
+        // The state is returned even after an error, with what the step has changed so far.
         *state = loaded.state().map_err(write_error)?;
         result
     }
@@ -262,8 +263,8 @@ impl<W: Send + Sync + 'static> DynOperation for Registered<W> {
     }
 }
 
-/// The step names in the journal were checked against the operation's table at adoption, so an
-/// unknown one is a bug.
+/// The error for a step that the operation does not have. The step names in the journal were
+/// checked against the operation's table at adoption, so an unknown one is a bug.
 fn unknown_step(step: &str) -> Error {
     Error::internal(format!("the operation has no code for its step {step}"))
 }
@@ -322,6 +323,7 @@ trait LoadedOperation<W>: Send + Sync {
     ) -> StepFuture<'a>;
 }
 
+/// An operation of type `O` with its typed state, for the length of one call.
 struct Loaded<'o, O: Operation> {
     operation: &'o O,
     state: O::State,

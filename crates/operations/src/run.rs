@@ -73,6 +73,7 @@ pub(crate) struct StepRef {
     pub undo: bool,
 }
 
+/// Stands for the step in journal writes that belong to no step, such as the final one.
 pub(crate) const FINISH: StepRef = StepRef { step: FaultPoint::FINISH, undo: false };
 
 impl OperationRun {
@@ -137,6 +138,8 @@ impl OperationRun {
         }
     }
 
+    /// Runs one step. If it fails, the rollback starts, or the operation gets stuck if a rollback
+    /// is no longer possible.
     async fn run_step(&mut self, index: usize) -> Result<(), RunStop> {
         let step = self.steps()[index];
         self.progress.begin(step.name, self.record.steps_done(), self.steps().len(), step.title);
@@ -193,7 +196,8 @@ impl OperationRun {
         Ok(None)
     }
 
-    /// Records that an effect is about to start, as it may have happened if we crash.
+    /// Records that an effect is about to start, as it may have happened if we crash. `Done` means
+    /// that the step may run. Nothing is written for a `db` step, or if the start is recorded.
     async fn start(&mut self, index: usize, step: Step) -> Result<AttemptResult, RunStop> {
         if step.kind == StepKind::Db || self.record.steps[index].status == StepStatus::Running {
             return Ok(AttemptResult::Done);
@@ -209,6 +213,7 @@ impl OperationRun {
         self.write(StepRef { step: step.name, undo: false }, TxWork::Nothing, true, edit).await
     }
 
+    /// Undoes one step. If that fails, the operation gets stuck.
     async fn undo_step(&mut self, index: usize) -> Result<(), RunStop> {
         let step = self.steps()[index];
         let sentence = format!("undoes: {}", step.title);
@@ -254,7 +259,8 @@ impl OperationRun {
         self.write_or_stop(step_ref, TxWork::Nothing, edit).await
     }
 
-    /// Marks the operation as stuck until a user decides. It keeps its lock.
+    /// Marks the operation as stuck until a user decides. It keeps its lock. `index` is the step
+    /// that failed, if any. If the `finished` hook fails, the status is saved without the hook.
     pub async fn mark_stuck(&mut self, index: Option<usize>, e: Error) -> Result<(), RunStop> {
         let step_ref = index.map_or(FINISH, |index| StepRef {
             step: self.steps()[index].name,
@@ -285,6 +291,8 @@ impl OperationRun {
         Ok(())
     }
 
+    /// Ends the operation after its last step or undo. A failure of `finish` is retried, and then
+    /// treated like that of a step: the operation rolls back, or else gets stuck.
     async fn end(&mut self) -> Result<(), RunStop> {
         if let Some(e) = self.cancel_children().await? {
             return self.mark_stuck(None, e).await;
@@ -320,6 +328,7 @@ impl OperationRun {
         self.write_or_stop(FINISH, TxWork::Nothing, edit).await
     }
 
+    /// Makes one attempt to record the final status, together with the `finished` hook.
     async fn finish(&mut self) -> Result<AttemptResult, RunStop> {
         let error =
             self.record.error.clone().unwrap_or_else(|| Error::internal("failed without an error"));

@@ -191,7 +191,8 @@ pub(crate) struct RunnerInner {
     pub fatal: Mutex<Option<Error>>,
     /// Cancelled when the runner begins to shut down.
     pub stopping: CancellationToken,
-    /// Cancelled once the operations of an earlier runner were adopted.
+    /// Serves as a flag, which is set by cancelling it once the operations of an earlier runner
+    /// were adopted.
     pub recovered: CancellationToken,
     /// Tracks the dispatch loop and the runs, so that `stopped` can wait for them.
     pub tasks: TaskTracker,
@@ -327,7 +328,7 @@ impl RunnerCore {
             let mut records = self.inner.journal.list(&filter, before.as_ref(), limit + 1).await?;
             let has_more = records.len() > limit;
             records.truncate(limit);
-            let next = records.last().filter(|_| has_more).map(|r| r.id.to_string());
+            let next = if has_more { records.last().map(|r| r.id.to_string()) } else { None };
             Ok(OperationPage { items: records.iter().map(|r| self.view(r)).collect(), next })
         })
     }
@@ -468,10 +469,10 @@ impl RunnerCore {
         point: FaultPoint,
     ) -> std::result::Result<(), CommitError> {
         let stop = |e| Err(CommitError::Stop(RunStop::Journal(e)));
-        let before = self
+        let fault_before = self
             .inject_fault(FaultPoint { when: FaultTiming::BeforeCommit, ..point.clone() })
             .await;
-        if let FaultAction::Fail(e) = before {
+        if let FaultAction::Fail(e) = fault_before {
             return stop(e);
         }
         tx.commit().await.map_err(|e| match classify_error(&e) {
@@ -485,10 +486,10 @@ impl RunnerCore {
                 "Mainstay's database did not confirm the change",
             )
         };
-        match (
-            before,
-            self.inject_fault(FaultPoint { when: FaultTiming::AfterCommit, ..point }).await,
-        ) {
+        // The commit has succeeded. An injected fault only makes it look as if it had not.
+        let fault_after =
+            self.inject_fault(FaultPoint { when: FaultTiming::AfterCommit, ..point }).await;
+        match (fault_before, fault_after) {
             (FaultAction::LoseReply, _) | (_, FaultAction::LoseReply) => stop(lost()),
             (_, FaultAction::Fail(e)) => stop(e),
             _ => Ok(()),

@@ -86,7 +86,8 @@ pub(crate) async fn migrate(db: &dyn JournalDatabase) -> Result<()> {
     tx.commit().await.map_err(store_error)
 }
 
-/// Lets a normal start avoid any write. An error only means that the migration has to run.
+/// Whether the tables have [`VERSION`] already, so that a normal start need not write. It is false
+/// after any error, such as a missing table.
 async fn is_current(db: &dyn JournalDatabase) -> bool {
     let row = sqlx::query("SELECT version FROM operation_schema").fetch_one(db.pool()).await;
     row.is_ok_and(|r| r.try_get("version").is_ok_and(|v: i64| v == VERSION))

@@ -75,6 +75,8 @@ impl OperationRun {
         }
     }
 
+    /// Runs a step or its undo once, and records its completion. A `db` step runs inside the
+    /// journal write, and an effect before it.
     async fn attempt(&mut self, index: usize, step_ref: StepRef) -> Result<AttemptResult, RunStop> {
         if let FaultAction::Fail(e) = self.inject_fault(step_ref, FaultTiming::BeforeStep).await {
             return Ok(AttemptResult::Failed(e));
@@ -87,6 +89,7 @@ impl OperationRun {
         }
         let (result, state) = self.run_effect(index, step_ref).await?;
         if let Err(e) = result {
+            // The next attempt, or the undo, sees what the failed effect has put into the state.
             self.record.state = state;
             return Ok(AttemptResult::Failed(e));
         }
@@ -208,6 +211,7 @@ impl OperationRun {
         }
     }
 
+    /// Builds the context for the operation's code. Without `may_cancel`, it never sees a cancel.
     fn step_context(&self, may_cancel: bool, may_have_children: bool) -> StepContext<AnyApp> {
         let cancel = if may_cancel { self.cancel.clone() } else { CancellationToken::new() };
         StepContext {
@@ -331,6 +335,7 @@ impl OperationRun {
         Err(RunStop::Shutdown)
     }
 
+    /// Runs `work` in the transaction of a journal write. It may change `next`, the record to save.
     async fn run_tx_work(
         &self,
         work: TxWork<'_>,
@@ -366,7 +371,7 @@ impl OperationRun {
                     )
                     .await?;
                     // A step that a user has skipped may have been the one that lets clients in
-                    // again.
+                    // again. Unlike a step that was never needed, it has a `finished_at`.
                     let has_skipped = next.steps.iter().any(|step| {
                         step.status == crate::view::StepStatus::Skipped
                             && step.finished_at.is_some()

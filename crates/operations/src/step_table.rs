@@ -45,6 +45,8 @@ pub trait StepTable: StepEnum {
 #[macro_export]
 macro_rules! steps {
     ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident())*,)+) => {
+        // The other arms are internal: `@define` declares one enum, `@sort` distributes the steps
+        // over the four subsets, and `@undo` builds a step's `Undo`.
         $crate::steps!(@define Steps $($variant $name)+);
         $crate::steps!(@sort [] [] [] [] $($kind $undo $variant $name)+);
 
@@ -60,7 +62,8 @@ macro_rules! steps {
     };
     (@undo undo) => { $crate::Undo::Required };
     (@undo no_undo $why:expr) => { $crate::Undo::NotNeeded($why) };
-    // The four lists collect the variants of `Effect`, `UndoEffect`, `Db` and `UndoDb`.
+    // The four lists collect the variants of `Effect`, `UndoEffect`, `Db` and `UndoDb`. Each of the
+    // next four arms moves one step into its lists and recurses. The fifth ends the recursion.
     (@sort [$($all:tt)*] [$($undone:tt)*] $db:tt $undo_db:tt effect undo $variant:ident $name:tt $($rest:tt)*) => {
         $crate::steps!(@sort [$($all)* $variant $name] [$($undone)* $variant $name] $db $undo_db $($rest)*);
     };
@@ -140,8 +143,10 @@ impl<A: StepTable, B: StepTable> StepTable for ChainedSteps<A, B> {
     type UndoDb = ChainedSteps<A::UndoDb, B::UndoDb>;
 }
 
+/// The most steps that two chained tables may have together. More make the build fail.
 const MAX_CHAINED: usize = 32;
 
+/// The steps of `own`, then those of `then`, padded with copies of the first step.
 const fn concat(own: &[Step], then: &[Step]) -> [Step; MAX_CHAINED] {
     let mut all = [own[0]; MAX_CHAINED];
     let (head, tail) = all.split_at_mut(own.len());

@@ -62,7 +62,8 @@ impl RunnerCore {
                 submission.lock,
                 submission.requested_by,
             )?;
-            let key = record.cluster_key.clone().filter(|_| record.lock != LockMode::None);
+            let takes_lock = record.lock != LockMode::None;
+            let key = if takes_lock { record.cluster_key.clone() } else { None };
             if let Some(key) = &key
                 && let Some(holder) =
                     journal::blocker(tx, key, record.lock, None).await.map_err(store_error)?
@@ -130,7 +131,8 @@ impl RunnerCore {
         })
     }
 
-    /// Abandons a stuck operation that holds the lock, if it allows that.
+    /// Frees the lock for `next` by abandoning its `holder`, if that is stuck and preemptible.
+    /// Otherwise returns the error that the cluster is locked.
     async fn preempt(
         &self,
         tx: &mut Tx,
@@ -161,6 +163,7 @@ impl RunnerCore {
         }
     }
 
+    /// Builds the record of a queued operation. Steps that it does not need are marked as skipped.
     fn new_record(
         &self,
         kind: &str,

@@ -63,6 +63,7 @@ impl RunnerCore {
     ) -> Result<AllowedActions> {
         let mut family = with_descendants(tx, record.clone()).await?;
         family.iter_mut().for_each(|member| self.skip_added_steps(member));
+        // The first member is `record` itself, with the added steps.
         let record = family.first().unwrap_or(record);
         let entry = |record: &OperationRecord| require_compatible(self.registry(), record).ok();
         let is_diverged = family.iter().any(|member| {
@@ -126,6 +127,7 @@ impl RunnerCore {
         })
     }
 
+    /// Makes the operation and its stuck descendants runnable again. `by` is the requester.
     fn retry_in<'a>(
         &'a self,
         tx: &'a mut crate::Tx,
@@ -161,6 +163,8 @@ impl RunnerCore {
         })
     }
 
+    /// Abandons the stuck children, marks the next step or undo as skipped, and makes the operation
+    /// runnable again.
     async fn skip_in(
         &self,
         tx: &mut crate::Tx,
@@ -279,6 +283,7 @@ impl RunnerCore {
         .boxed()
     }
 
+    /// Abandons all active children. An error if one of them is not stuck.
     async fn abandon_children(&self, tx: &mut crate::Tx, id: &OperationId, by: &str) -> Result<()> {
         for child in journal::children(tx, id).await.map_err(journal::store_error)? {
             if child.status != ExecutionStatus::Stuck {
@@ -295,6 +300,8 @@ impl RunnerCore {
         Ok(())
     }
 
+    /// Abandons a stuck operation and its children in this transaction: runs its `finished` hook,
+    /// tells the listener if clients were disrupted, and saves it as failed under a new generation.
     pub(crate) fn abandon_in<'a>(
         &'a self,
         tx: &'a mut crate::Tx,
@@ -445,9 +452,11 @@ async fn require_lock(
     while let Some(ancestor) = &top.parent {
         top = load_record(tx, ancestor).await?;
     }
-    let Some(key) = top.cluster_key.as_deref().filter(|_| top.lock == LockMode::Exclusive) else {
+    // Children hold no lock, so that of the top-level operation counts.
+    if top.lock != LockMode::Exclusive {
         return Ok(());
-    };
+    }
+    let Some(key) = top.cluster_key.as_deref() else { return Ok(()) };
     let other = journal::blocker(tx, key, LockMode::Exclusive, Some(&top.id))
         .await
         .map_err(journal::store_error)?;
@@ -490,6 +499,7 @@ fn inherit_rollback(registry: &DynRegistry, parent: &mut OperationRecord, child:
     }
 }
 
+/// Makes a stuck operation runnable again, in the direction that it had: forward or rolling back.
 fn resume(record: &mut OperationRecord, sentence: String) {
     record.status = if record.rollback_cause.is_some() {
         ExecutionStatus::RollingBack

@@ -68,6 +68,8 @@ impl RunnerCore {
 }
 
 impl Watch {
+    /// Waits for a view that differs from the last one. `None` after the operation's final view, or
+    /// if it does not exist.
     async fn next(&mut self) -> Option<OperationView> {
         if self.last.as_ref().is_some_and(|last| last.status.is_final()) {
             return None;
@@ -98,6 +100,7 @@ impl Watch {
         self.runner.get(&self.id).await
     }
 
+    /// Waits until this operation may have changed, but at most for the poll interval.
     async fn wait_for_change(&mut self) {
         let poll = tokio::time::sleep(self.runner.options().poll_interval);
         tokio::pin!(poll);

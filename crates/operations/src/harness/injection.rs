@@ -38,6 +38,7 @@ pub fn occurrences(seen: Vec<FaultPoint>) -> Vec<PointOccurrence> {
     passed_points
 }
 
+/// Appends `p` to `passed_points`, numbered by how often it is there already, and returns it.
 fn record_occurrence(passed_points: &mut Vec<PointOccurrence>, p: &FaultPoint) -> PointOccurrence {
     let is_same = |o: &&PointOccurrence| {
         o.kind == p.kind && o.step == p.step && o.undo == p.undo && o.when == p.when
@@ -63,19 +64,18 @@ pub async fn inject_at_each<S: FaultScenario>(
     is_selected: impl Fn(&PointOccurrence, &str) -> bool,
 ) -> Result<usize> {
     let forward = Trial { scenario, baseline, name, fault, last_undoable: None };
-    let mut tried = forward
-        .all(baseline.points.iter().filter(|p| is_selected(p, baseline.kind)).cloned().collect())
-        .await?;
+    let selected = baseline.points.iter().filter(|p| is_selected(p, baseline.kind));
+    let mut tried = forward.try_points(selected.cloned().collect()).await?;
     if let Some(last_undoable) = baseline.last_undoable() {
         let back = Trial { last_undoable: Some(last_undoable), ..forward };
         let passed_points = back.rollback_points().await?;
-        tried += back
-            .all(passed_points.into_iter().filter(|p| is_selected(p, baseline.kind)).collect())
-            .await?;
+        let selected = passed_points.into_iter().filter(|p| is_selected(p, baseline.kind));
+        tried += back.try_points(selected.collect()).await?;
     }
     Ok(tried)
 }
 
+/// The test of one kind of fault in one direction: forward, or during a rollback.
 struct Trial<'a, S> {
     scenario: &'a S,
     baseline: &'a Baseline,
@@ -100,19 +100,24 @@ impl<S: FaultScenario> Trial<'_, S> {
         run.assert_ended(&view, "back", ExecutionStatus::Failed, &self.baseline.before).await?;
         let seen = run.script.seen();
         run.shut_down().await;
-        let turn = seen.iter().position(|p| last_undoable.is_at(p)).map_or(seen.len(), |at| at + 1);
-        Ok(occurrences(seen).split_off(turn))
+        let failure_index = seen.iter().position(|p| last_undoable.is_at(p));
+        let rollback_start = failure_index.map_or(seen.len(), |at| at + 1);
+        Ok(occurrences(seen).split_off(rollback_start))
     }
 
-    async fn all(&self, points: Vec<PointOccurrence>) -> Result<usize> {
+    /// Injects the fault at each of the points, several in each run. Returns how many were reached.
+    async fn try_points(&self, points: Vec<PointOccurrence>) -> Result<usize> {
         let run_count = points.len().div_ceil(FAULTS_PER_RUN);
         let mut tried = 0;
         for first in 0..run_count {
+            // Take every `run_count`-th point, so that the faults of one run are far apart.
             let batch: Vec<PointOccurrence> =
                 points[first..].iter().step_by(run_count).cloned().collect();
             let missed = match self.run(&batch).await {
                 Ok(missed) => missed,
                 Err(e) => {
+                    // Prefer the error of a single point. If each passes alone, their combination
+                    // is at fault.
                     for point in batch {
                         self.run(&[point]).await?;
                     }
@@ -122,7 +127,8 @@ impl<S: FaultScenario> Trial<'_, S> {
             tried += batch.len() - missed.len();
             // An earlier fault can make the run bypass a later point.
             for point in missed {
-                tried += 1 - self.run(&[point]).await?.len();
+                let is_reached = self.run(&[point]).await?.is_empty();
+                tried += usize::from(is_reached);
             }
         }
         Ok(tried)
