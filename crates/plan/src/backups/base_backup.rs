@@ -13,11 +13,13 @@ const MAX_CANDIDATES: usize = 20;
 #[derive(Debug, PartialEq, Eq)]
 pub struct BaseChoice {
     pub backup: BackupId,
-    /// The backup's snapshot in each of the storages, in the same order.
+    /// The backup's snapshot in each of the storages, in the same order. `None` for a storage
+    /// without a good copy.
     pub snapshots: Vec<Option<String>>,
 }
 
-/// `backups` are the cluster's, newest first; `node` is the name of the node to read from.
+/// Chooses the base of a new backup to `storages`. `None` if no backup fits, so that all data must
+/// be read. `backups` are the cluster's, newest first; `node` is the name of the node to read from.
 pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<BaseChoice> {
     let is_from_node = |b: &&Backup| {
         b.metadata
@@ -41,6 +43,7 @@ pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<
 /// The backups that reuse data of `from`, directly or not. A newer backup whose own base is no
 /// longer known counts too, as it may be one of them.
 pub fn dependents_of(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
+    // `from` is in the list only during the search, and is removed at the end. IDs sort by age.
     let mut dependents = vec![from.clone()];
     let mut oldest_first: Vec<&Backup> = backups.iter().filter(|b| b.id != *from).collect();
     oldest_first.sort_by(|a, b| a.id.cmp(&b.id));
@@ -48,8 +51,8 @@ pub fn dependents_of(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
         let Some(base) = backup
             .metadata
             .as_ref()
-            .and_then(|f| f.incremental.as_ref())
-            .and_then(|c| c.base.as_ref())
+            .and_then(|metadata| metadata.incremental.as_ref())
+            .and_then(|incremental| incremental.base.as_ref())
         else {
             continue;
         };

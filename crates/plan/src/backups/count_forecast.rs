@@ -12,17 +12,20 @@ use std::collections::{BTreeMap, HashSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CountForecast {
+    /// The future time that the forecast is for.
     pub at: Time,
     /// The number of backups, if every run succeeds.
     pub backups: u64,
+    /// When the oldest of these backups was made. `None` if there are none.
     pub oldest: Option<Time>,
 }
 
 /// Predicts which backups exist a year from now. Their size is unknown, so a size limit is ignored.
 pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<CountForecast> {
     let at = now.plus_days(365);
+    // Invent a good backup for each run of the year, and apply the real retention planner to them.
     let schedule = ScheduleId::new();
-    let facts =
+    let info =
         ScheduleInfo { name: String::new(), time_zone: timing.time_zone.clone(), enabled: true };
     let item = |created_at: Time| RetentionItem {
         id: BackupId::new(),
@@ -40,9 +43,10 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Co
     let items: Vec<RetentionItem> =
         slots(timing, now)?.take_while(|run| *run <= at).map(item).collect();
     let policy =
-        Policy { schedules: BTreeMap::from([(schedule.clone(), facts)]), ..Policy::default() };
-    let kept =
-        plan(&policy, &items, &DeletionBlockers::default(), Clock { now: at, last: Some(at) }).keep;
+        Policy { schedules: BTreeMap::from([(schedule.clone(), info)]), ..Policy::default() };
+    // Without the time of a previous run, retention would distrust the clock and keep everything.
+    let clock = Clock { now: at, last: Some(at) };
+    let kept = plan(&policy, &items, &DeletionBlockers::default(), clock).keep;
     let kept: HashSet<BackupId> = kept.into_iter().map(|(id, _)| id).collect();
     let oldest =
         items.iter().filter(|item| kept.contains(&item.id)).map(|item| item.created_at).min();

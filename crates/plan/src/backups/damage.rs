@@ -54,12 +54,13 @@ pub fn describe_emptied_tables(tables: &[UnloggedTable]) -> Option<String> {
     (!tables.is_empty()).then(sentence)
 }
 
-/// Lists the tables whose rows a backup lacks.
+/// A warning before a restore about the tables that will be empty: the unlogged ones (PostgreSQL),
+/// or else the `MEMORY` ones (MySQL and MariaDB). `None` if there are none.
 pub fn describe_restore_losses(metadata: &BackupMetadata) -> Option<String> {
     describe_emptied_tables(&metadata.unlogged).or_else(|| describe_restart_losses(metadata))
 }
 
-/// Lists the tables whose rows a clean stop of the server loses.
+/// A warning about the `MEMORY` tables, whose rows even a clean stop of the server loses.
 pub fn describe_restart_losses(metadata: &BackupMetadata) -> Option<String> {
     let names = format_list(&metadata.memory_tables, String::clone);
     let sentence = || {
@@ -70,7 +71,7 @@ pub fn describe_restart_losses(metadata: &BackupMetadata) -> Option<String> {
     (!names.is_empty()).then(sentence)
 }
 
-/// Names the tables that a backup has without their rows.
+/// A short phrase that names the tables that a backup has without their rows.
 pub fn describe_missing_rows(metadata: &BackupMetadata) -> Option<String> {
     match (&metadata.unlogged[..], &metadata.memory_tables[..]) {
         ([], []) => None,
@@ -91,11 +92,13 @@ fn format_list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
     descriptions.join("; ")
 }
 
+/// Formats a size in units of 1024, from KB to TB, with one decimal below 10: `1.5 MB`, `12 GB`.
 fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KB", "MB", "GB", "TB"];
     let power = (bytes.max(1).ilog2() / 10).clamp(1, 4);
     let value = bytes as f64 / f64::from(1u32 << 10).powi(power as i32);
-    format!("{value:.*} {}", usize::from(value < 10.0), UNITS[power as usize - 1])
+    let decimals = usize::from(value < 10.0);
+    format!("{value:.decimals$} {}", UNITS[power as usize - 1])
 }
 
 #[cfg(test)]

@@ -22,7 +22,8 @@ use std::{cmp::Reverse, sync::LazyLock};
 /// lasted this long, the recovery counts as intended.
 pub const PROBATION_SECONDS: f64 = 86_400.0;
 
-/// A backup of an earlier release counts as one of the first history, by the first control plane.
+/// The history and the control plane that a backup comes from. A backup of an earlier release has
+/// recorded neither, and counts as one of the first history, by the first control plane.
 pub fn provenance(metadata: &BackupMetadata) -> &Provenance {
     static FIRST: LazyLock<Provenance> = LazyLock::new(Provenance::default);
     metadata.provenance.as_deref().unwrap_or(&FIRST)
@@ -76,11 +77,13 @@ impl Descent {
         self.0.iter().find(|point| point.history == history).map(|point| point.at)
     }
 
+    /// Whether the data that this history had at the time `at` is a part of the descent.
     pub fn contains(&self, history: u32, at: Time) -> bool {
         self.limit(history).is_some_and(|limit| at <= limit)
     }
 
-    /// Whether the history is one that the newest history only descends from.
+    /// Whether the history is an ancestor of the newest one, and not that one itself. The history
+    /// must be in the descent, which is not checked.
     pub fn is_ancestor(&self, history: u32) -> bool {
         self.0.first().is_some_and(|newest| newest.history != history)
     }
@@ -113,15 +116,19 @@ pub fn data_as_of(backup: &DiscoveredBackup) -> Time {
 
 /// Leaves out the backups of control planes that a later one has overruled.
 fn without_overruled<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
+    // Visit the latest control plane first, and collect the claims that are overruled.
     let mut sorted = backups.to_vec();
     sorted.sort_by_key(|backup| Reverse(provenance(&backup.facts).claim.number));
     let mut overruling = Provenance::default();
     sorted.retain(|backup| {
         let recorded = provenance(&backup.facts);
         let is_valid = !overruling.overrules(&recorded.claim);
-        for numbers in recorded.overruled.iter().filter(|_| is_valid && !recorded.is_attempt) {
-            if !overruling.overruled.contains(numbers) {
-                overruling.overruled.push(numbers.clone());
+        // An overruled control plane overrules nobody, nor does a recovery whose result never ran.
+        if is_valid && !recorded.is_attempt {
+            for numbers in &recorded.overruled {
+                if !overruling.overruled.contains(numbers) {
+                    overruling.overruled.push(numbers.clone());
+                }
             }
         }
         is_valid
@@ -147,6 +154,8 @@ pub fn branch_tips<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBa
 pub fn live_history_candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a DiscoveredBackup> {
     let not_overruled = without_overruled(backups);
     let mut choices = branch_tips(backups);
+    // A recent recovery may have been a trial. If the history just before it has newer data than
+    // the recovery began with, the newest backup of that data is a candidate too.
     for tip in choices.clone() {
         for recovery in recoveries_on_probation(lineage_of(tip), tip.created_at) {
             let is_left_out = |backup: &&DiscoveredBackup| {
@@ -168,8 +177,8 @@ pub fn live_history_candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a 
     choices
 }
 
-/// The recoveries that may have been trials, if the lineage's newest data is of that time. The
-/// latest comes first.
+/// The recoveries that may have been trials, the latest first: those that began less than
+/// [`PROBATION_SECONDS`] before `newest`, the time of the lineage's newest data.
 pub fn recoveries_on_probation(lineage: &Lineage, newest: Time) -> impl Iterator<Item = &History> {
     lineage.histories().iter().rev().filter(move |history| {
         history.cause == HistoryCause::Recovery
@@ -177,7 +186,7 @@ pub fn recoveries_on_probation(lineage: &Lineage, newest: Time) -> impl Iterator
     })
 }
 
-/// Whether the history began with data that is older than `data`.
+/// Whether the history began with data that is older than `data`. True if its origin is unknown.
 pub fn branched_before(history: &History, data: HistoryPoint) -> bool {
     history.origin.is_none_or(|origin| (origin.history, origin.at) < (data.history, data.at))
 }

@@ -1,5 +1,9 @@
 //! Computes a cluster's off-site restore point, and whether it is as recent as the cluster's
 //! settings promise.
+//!
+//! The *off-site restore point* is the latest time whose data survives the loss of this machine.
+//! A recovery to it also needs the *kit*, a file with the keys and logins of the storages that the
+//! user has saved, and *Mainstay's own backup*, which says what clusters exist.
 
 use crate::backups::restore_points::Inventory;
 use mainstay_model::{
@@ -28,19 +32,23 @@ pub enum Obstacle {
     StorageUnreachable,
 }
 
+/// The latest time that a cluster can be restored to without this machine, and how.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OffsitePoint {
     pub at: Time,
     /// The name of the storage with the backup.
     pub storage: String,
+    /// Whether `at` is reached by replaying WAL onto the backup.
     pub replays_wal: bool,
     /// The name of the group whose members are recovered to this time together.
     pub group: Option<String>,
 }
 
+/// A cluster's off-site restore point, or why it has none.
 pub type Offsite = Result<OffsitePoint, Obstacle>;
 
 impl Obstacle {
+    /// The obstacle's name in the API.
     pub fn code(self) -> &'static str {
         match self {
             Obstacle::NoStorage => "no_storage",
@@ -86,9 +94,10 @@ pub fn describe_restore_point(offsite: &Offsite) -> String {
     }
 }
 
-/// Where the writes of a stopped cluster end.
+/// The stop of a cluster, after which it has had no writes.
 #[derive(Debug, Clone, Copy)]
 pub struct Stop {
+    /// When the cluster was stopped.
     pub at: Time,
     /// The time of the WAL that has all writes, if that was received. It is by the clock of the
     /// primary's host, like the times in the WAL archive.
@@ -102,20 +111,23 @@ pub struct UnsavedStop {
     pub remedy: StopRemedy,
 }
 
+/// What a user can do to get the last writes of a stopped cluster off-site.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StopRemedy {
-    /// The WAL waits for its storage.
+    /// Check the storage, to which the last WAL is not uploaded yet.
     CheckStorage,
-    /// This backup has the last writes.
+    /// Copy this backup, which has the last writes, to an off-site storage.
     Copy(BackupId),
-    /// This backup has the last writes, but is suspicious.
+    /// Run a restore test of this backup, which has the last writes but is suspicious.
     Test(BackupId),
+    /// Make a backup, as none has the last writes.
     BackUp,
 }
 
 impl Stop {
-    /// Returns `None` if the storages `offsite` have the last writes. `archives` are the off-site
-    /// storages that the WAL is archived to.
+    /// Checks whether the storages `offsite` have the last writes, in a backup or as WAL. Returns
+    /// `None` if they do, and otherwise the remedy. `archives` are the off-site storages that the
+    /// WAL is archived to.
     pub fn unsaved(
         self,
         inventory: &Inventory,
@@ -182,13 +194,16 @@ pub struct Assessment {
     /// The longest time between two scheduled off-site backups. `None` if no active schedule writes
     /// off-site.
     pub interval_seconds: Option<f64>,
+    /// Whether the cluster's WAL is archived to an off-site storage.
     pub archives_offsite: bool,
+    /// Set if the cluster is stopped, and its last writes are not off-site.
     pub unsaved_stop: Option<UnsavedStop>,
 }
 
 impl Assessment {
-    /// How old the restore point may be. A group that comes back from its backup gains nothing from
-    /// the WAL of a member.
+    /// How old the restore point may be: minutes with an off-site WAL archive, and otherwise two
+    /// intervals of the schedules. `None` if neither writes off-site. A group that is restored from
+    /// a group backup gains nothing from the WAL of a member.
     fn max_age_seconds(&self) -> Option<f64> {
         let is_group_backup =
             self.offsite.as_ref().is_ok_and(|point| point.group.is_some() && !point.replays_wal);
@@ -201,13 +216,16 @@ impl Assessment {
     /// The restore point, if it is older than the settings promise. For a stopped cluster,
     /// `unsaved_stop` counts instead.
     pub fn outdated(&self, cluster: &Cluster, now: Time) -> Option<&OffsitePoint> {
-        let limit =
-            self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
+        if cluster.desired_state != DesiredState::Running {
+            return None;
+        }
+        let limit = self.max_age_seconds()?;
         self.offsite.as_ref().ok().filter(|point| now.seconds_since(point.at) > limit)
     }
 
-    /// The sentence of the alert. A cluster that is not meant to have off-site backups gets only a
-    /// finding of `doctor`.
+    /// The text of the alert about data that the loss of this machine would lose. `None` if no
+    /// alert is due. A cluster that is not meant to have off-site backups gets only a finding of
+    /// `doctor`.
     pub fn alert(&self, cluster: &Cluster, now: Time) -> Option<Message> {
         if let Some(stop) = &self.unsaved_stop {
             let (why, action) = stop.advice(cluster, &self.storage);
@@ -220,8 +238,11 @@ impl Assessment {
                 .then(|| Message::new(sentence, [action]));
         }
         let doctor = ActionKind::ShowFindings.action();
-        let limit =
-            self.max_age_seconds().filter(|_| cluster.desired_state == DesiredState::Running)?;
+        if cluster.desired_state != DesiredState::Running {
+            return None;
+        }
+        let limit = self.max_age_seconds()?;
+        // The time that the cluster has had to get its data off-site.
         let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));
         let loss = match &self.offsite {
             Ok(_) => format!(

@@ -46,6 +46,7 @@ const RESTORE_TEST_OVERDUE_DAYS: i64 = 8;
 /// Intervals are computed over this many days, so that every weekday follows every other one.
 const WINDOW_DAYS: i64 = 15;
 
+/// A cluster with all that its backup alerts are derived from.
 pub struct WatchedCluster {
     pub cluster: Cluster,
     /// Each schedule, with its latest run if that was missed.
@@ -75,6 +76,7 @@ pub struct GroupSummary {
 
 #[derive(Debug, Clone, Default)]
 pub struct BackupSummary {
+    /// When the last good backup was begun.
     pub last_good: Option<Time>,
     /// The ID of the last good backup, and when it was finished.
     pub last_finished: Option<(BackupId, Time)>,
@@ -126,7 +128,8 @@ pub fn conditions(
     all
 }
 
-/// Caches the intervals, as many clusters have the same schedules.
+/// Caches the results of [`longest_interval_seconds`], as many clusters have the same schedules.
+/// The key is the text of the timings without `now`, so a cache serves only one evaluation.
 #[derive(Default)]
 pub struct Intervals(HashMap<String, Result<Option<f64>>>);
 
@@ -139,6 +142,7 @@ impl Intervals {
     }
 }
 
+/// The conditions of one cluster, followed by those of its schedules.
 fn cluster_conditions(
     watched: &WatchedCluster,
     intervals: &mut Intervals,
@@ -169,14 +173,14 @@ fn cluster_conditions(
         object_name: format!("{} {}", cluster.name, schedule.name),
         ..condition(kind, sentence)
     };
-    let is_cluster_overdue = all.iter().any(|cluster| cluster.kind == AlertKind::BackupOverdue);
-    for (schedule, _) in &watched.schedules {
-        let sentence_if_late = summary
-            .filter(|_| !is_cluster_overdue)
-            .and_then(|f| schedule_overdue_message(schedule, f, intervals, now));
-        all.extend(
-            sentence_if_late.map(|s| schedule_condition(schedule, AlertKind::BackupOverdue, s)),
-        );
+    // The alert about the whole cluster replaces those about its single schedules.
+    let is_cluster_overdue = all.iter().any(|found| found.kind == AlertKind::BackupOverdue);
+    if !is_cluster_overdue && let Some(summary) = summary {
+        for (schedule, _) in &watched.schedules {
+            if let Some(sentence) = schedule_overdue_message(schedule, summary, intervals, now) {
+                all.push(schedule_condition(schedule, AlertKind::BackupOverdue, sentence));
+            }
+        }
     }
     all.extend(missed_run_conditions(&watched.schedules, condition));
     all
@@ -276,6 +280,7 @@ fn overdue_message(
         (_, Err(e)) => return unknown(&e),
         (Ok(last_good), Ok(interval)) => (last_good, interval?),
     };
+    // The time before the oldest enabled schedule was created does not count.
     let reference = last_good.map_or(since, |t| t.max(since));
     if now.seconds_since(reference) <= OVERDUE_AFTER_INTERVALS * interval {
         return None;
@@ -290,8 +295,8 @@ fn overdue_message(
     ))
 }
 
-/// Checks one schedule, as another one may use other storages. Not called if the whole cluster has
-/// no good backup, which is an alert of its own.
+/// A sentence if this schedule's storages lack a recent backup, which the backups of another
+/// schedule, in other storages, would hide. Not called if the whole cluster is overdue.
 fn schedule_overdue_message(
     schedule: &Schedule,
     summary: &BackupSummary,
@@ -299,15 +304,14 @@ fn schedule_overdue_message(
     now: Time,
 ) -> Option<String> {
     // An invalid schedule is already part of the cluster's alert.
-    let interval =
-        intervals.longest_seconds(&[&schedule.timing], now).ok()?.filter(|_| schedule.enabled)?;
-    if !keeps_latest_for(&schedule.retention, OVERDUE_AFTER_INTERVALS * interval) {
+    let interval = intervals.longest_seconds(&[&schedule.timing], now).ok().flatten()?;
+    let max_age = OVERDUE_AFTER_INTERVALS * interval;
+    if !schedule.enabled || !keeps_latest_for(&schedule.retention, max_age) {
         return None;
     }
     let last = summary.last_complete.get(&schedule.id).copied();
-    if now.seconds_since(last.map_or(schedule.created_at, |t| t.max(schedule.created_at)))
-        <= OVERDUE_AFTER_INTERVALS * interval
-    {
+    let reference = last.map_or(schedule.created_at, |t| t.max(schedule.created_at));
+    if now.seconds_since(reference) <= max_age {
         return None;
     }
     let last = last.map_or("there is none".into(), |t| format!("the last one is from {t}"));
@@ -347,7 +351,8 @@ fn failed_backup_message(cluster: &Cluster, summary: &BackupSummary) -> Option<M
         .then(|| Message::quoting(sentence, &backup.error_actions))
 }
 
-/// No backup is made if the clock is earlier than the end of the last one.
+/// Returns a message if the clock is earlier than the end of the last good backup, as no backup is
+/// made then.
 fn clock_behind_message(cluster: &Cluster, summary: &BackupSummary, now: Time) -> Option<Message> {
     let (backup, finished) = summary
         .last_finished
@@ -393,13 +398,18 @@ fn failed_restore_test_message(cluster: &Cluster, summary: &BackupSummary) -> Op
     Some(Message::new(sentence, [list]))
 }
 
+/// Returns a message if the cluster has a good backup, but no restore test has passed for
+/// `RESTORE_TEST_OVERDUE_DAYS`.
 fn overdue_restore_test_message(
     cluster: &Cluster,
     summary: &BackupSummary,
     now: Time,
 ) -> Option<Message> {
     // Mainstay cannot start the backup of an attached cluster.
-    let last_good = summary.last_good.filter(|_| !cluster.setup.attached)?;
+    if cluster.setup.attached {
+        return None;
+    }
+    let last_good = summary.last_good?;
     let limit = now.plus_days(-RESTORE_TEST_OVERDUE_DAYS);
     let problem = match summary.last_passed_drill {
         Some(at) if at < limit => {
@@ -479,7 +489,8 @@ fn unhealthy_storage_condition(storage: &WatchedStorage) -> Option<AlertConditio
 }
 
 /// Merges the two conditions of a storage that fails its check and is missing copies, so that there
-/// is one alert. It keeps the kind that is already open.
+/// is one alert. The result has the kind `StorageUnwell` if only that alert is open already
+/// (`is_open`), and otherwise `BackupPartial`.
 pub fn merge_storage_conditions(
     active: Vec<AlertCondition>,
     is_open: impl Fn(&AlertCondition) -> bool,
@@ -502,6 +513,8 @@ pub fn merge_storage_conditions(
     rest
 }
 
+/// The condition for a failed copy. Its sentence is only the reason, which
+/// `missing_copy_conditions` completes with the names of the clusters.
 fn missing_copy_condition(
     watched: &WatchedCluster,
     copy: &mainstay_model::backup::StoredCopy,

@@ -42,6 +42,7 @@ pub struct Span {
     pub to: Time,
 }
 
+/// Joins the undamaged parts into stretches, ordered by storage, chain and WAL position.
 pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
     let mut sorted: Vec<&WalPart> = parts.iter().filter(|p| p.damage.is_none()).collect();
     // A chain's ID sorts by its start. Of the same chain, a longer part comes after the shorter one
@@ -52,12 +53,13 @@ pub fn stretches(parts: &[WalPart]) -> Vec<Stretch<'_>> {
     let mut result: Vec<Stretch<'_>> = Vec::new();
     for part in sorted {
         match result.last_mut() {
-            // The last piece of a part is incomplete, and must not replace the same piece of a part
-            // that goes further.
+            // A part that ends within the stretch is left out. Its last WAL file is incomplete,
+            // and must not replace the same file of a part that goes further.
             Some(last)
                 if last.storage == &part.storage
                     && last.chain == part.chain_id
                     && part.to < last.to => {}
+            // A part that adjoins or overlaps the stretch extends it.
             Some(last)
                 if last.storage == &part.storage
                     && last.chain == part.chain_id
@@ -105,16 +107,18 @@ pub fn consistent_at(base: &Backup) -> Option<Time> {
     base.metadata.as_ref().and_then(|f| f.stopped_at).or(base.finished_at)
 }
 
+/// Returns a later `until` for a part whose WAL goes past the end of a backup: the time of that
+/// end. `None` if the part's own time is late enough.
+///
 /// A part's time is taken before its position is read. So it can have writes from after the end of
-/// a backup, and yet an earlier time, which would keep them from being replayed. Returns the time
-/// that the part reaches then.
+/// a backup, and yet an earlier time, which would keep them from being replayed.
 pub fn end_past_backups(part: &WalPart, backups: &[Backup]) -> Option<Time> {
     let end_of = |base: &Backup| {
         let metadata = base.metadata.as_ref()?;
         let stop = metadata.stop.as_ref()?;
         let is_passed = stop.history == part.history && (part.from..part.to).contains(&stop.bytes);
         let is_earlier = is_made_during(base, part) && base.created_at <= part.stored_at;
-        metadata.stopped_at.filter(|_| is_passed && is_earlier)
+        if is_passed && is_earlier { metadata.stopped_at } else { None }
     };
     backups.iter().filter_map(end_of).max().filter(|end| *end > part.until)
 }
@@ -207,7 +211,7 @@ pub fn gaps(spans: &[Span]) -> Vec<Span> {
     spans.windows(2).map(|pair| Span { from: pair[0].to, to: pair[1].from }).collect()
 }
 
-/// Whether the latest WAL in this storage has no base backup, nor a running one. `None` if there is
+/// Whether the latest WAL in this storage has no restorable base backup. `None` if the storage has
 /// no WAL yet.
 pub fn lacks_base(bases: &[Backup], parts: &[WalPart], storage: &StorageId) -> Option<bool> {
     let stretches = stretches(parts);
@@ -231,7 +235,10 @@ pub fn base_to_copy<'a>(
             .iter()
             .any(|c| c.storage == *storage && (c.is_good() || c.status == BackupStatus::Running))
     };
-    fitting().max_by_key(|b| b.created_at).filter(|_| !fitting().any(has_copy_in_storage))
+    if fitting().any(has_copy_in_storage) {
+        return None;
+    }
+    fitting().max_by_key(|b| b.created_at)
 }
 
 /// A suspicious backup that would start a window if a restore test cleared it.
@@ -347,29 +354,37 @@ pub fn choose_source(
         }
         return Ok(RecoverySource { base: base.clone(), storage: stretch.storage.clone(), parts });
     }
+    Err(no_source_error(bases, parts, chain, until))
+}
+
+/// Explains why no backup and WAL lead to `until`, from where it lies among the recovery windows.
+/// If it is inside one, the backup that the user chose is at fault.
+fn no_source_error(
+    bases: &[Backup],
+    parts: &[WalPart],
+    chain: Option<&WalChain>,
+    until: Time,
+) -> Error {
+    let refuse = |code: ErrorCode, why: String| Error::invalid("until", why).with_code(code);
     let spans = recovery_windows(bases, parts);
     let is_coming = will_reach(bases, parts, chain, until);
     let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
         if is_coming {
-            return Err(not_archived_error(format!("the WAL of {until} is not archived yet")));
+            return not_archived_error(format!("the WAL of {until} is not archived yet"));
         }
         let enable = ActionKind::EnablePitr.action().with_args("CLUSTER");
         let why = format!(
             "no point-in-time recovery is possible yet: it needs a good backup made after \
              point-in-time recovery was turned on ({enable})"
         );
-        return Err(Error::invalid("until", why)
-            .with_code(ErrorCode::NoWindow)
-            .with_action(enable));
+        return refuse(ErrorCode::NoWindow, why).with_action(enable);
     };
     let range = format!("the earliest possible time is {}, the latest is {}", first.from, last.to);
     if until < first.from {
         return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }
     if until > last.to && is_coming {
-        return Err(not_archived_error(format!(
-            "the WAL archive does not reach {until} yet: {range}"
-        )));
+        return not_archived_error(format!("the WAL archive does not reach {until} yet: {range}"));
     }
     if until > last.to {
         let why = format!(
@@ -424,7 +439,8 @@ fn validate_base(base: &Backup, until: Time) -> Result<()> {
     }
 }
 
-/// What is wrong with WAL archiving: any time until just now should be restorable.
+/// The text of the alert if a running cluster cannot be restored to a time in the last five
+/// minutes, or archiving has failed for that long. `None` if all is well, or nothing is archived.
 pub fn describe_archive_problem(
     cluster: &Cluster,
     bases: &[Backup],
@@ -433,8 +449,10 @@ pub fn describe_archive_problem(
     now: Time,
 ) -> Option<String> {
     const MAX_LAG_SECONDS: i64 = 300;
-    let settings =
-        cluster.pitr.as_ref().filter(|_| cluster.desired_state == DesiredState::Running)?;
+    if cluster.desired_state != DesiredState::Running {
+        return None;
+    }
+    let settings = cluster.pitr.as_ref()?;
     let archive = archive?;
     let cutoff = now.plus_seconds(-MAX_LAG_SECONDS);
     let name = &cluster.name;
@@ -454,6 +472,7 @@ pub fn describe_archive_problem(
             "cluster {name} can only be restored to {}, not to a later time{why}",
             span.to
         )),
+        // A chain that has just begun has had no time to open a window.
         None if started_at > cutoff => None,
         None => Some(format!(
             "point-in-time recovery of {name} is not possible: no good backup has a matching \

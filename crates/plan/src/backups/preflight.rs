@@ -24,14 +24,15 @@ pub fn expected_added_bytes(newest_first: &[Backup], storage: &StorageId) -> Opt
     })
 }
 
-/// The free space that a later copy of a backup of `data_bytes` bytes needs.
+/// The free space that a later copy of a backup of `data_bytes` bytes needs. If the storage has no
+/// earlier backup to go by, the copy is estimated at half of the data.
 pub fn bytes_needed_for_copy(newest_first: &[Backup], storage: &StorageId, data_bytes: u64) -> u64 {
     expected_added_bytes(newest_first, storage)
         .unwrap_or(data_bytes / 2)
         .saturating_add(SPARE_BYTES)
 }
 
-/// Whether the backup was finished in the future.
+/// Whether `finished` is in the future, by more than the clocks of two hosts may differ.
 pub fn is_in_future(finished: Time, now: Time) -> bool {
     finished.seconds_since(now) > MAX_CLOCK_SKEW_SECONDS
 }

@@ -12,13 +12,16 @@ use std::collections::BTreeSet;
 pub struct Recoverability {
     /// The latest time that the cluster can be restored to.
     pub to: Option<Time>,
+    /// The number of good copies of the latest good backup.
     pub copies_verified: u32,
+    /// The number of that backup's copies, except those that have expired or are being deleted.
     pub copies: u32,
     /// When the last restore test (*drill* in the API) passed.
     pub last_drill_at: Option<Time>,
     pub last_drill_seconds: Option<f64>,
     /// What the latest good backup contains, for engines whose backups differ in that.
     pub contents: Option<String>,
+    /// The restore point, the copies and the restore tests, as text for users.
     pub sentence: String,
     /// What is missing for the 3-2-1 rule: three copies, on two kinds of storage, one on another
     /// host.
@@ -30,7 +33,7 @@ pub struct Recoverability {
 pub struct CopyLocation {
     pub storage: StorageId,
     pub kind: String,
-    /// Whether it is a directory on this host.
+    /// Whether the storage would be lost with this host, as a local directory would.
     pub is_here: bool,
     pub region: Option<String>,
 }
@@ -48,9 +51,9 @@ pub struct LatestRestoreTests {
 /// has to leave the host.
 pub const RECENT_DAYS: i64 = 7;
 
-/// `newest_good` is the latest good backup, `recent` the storages with a good copy of it or of one
-/// made at most [`RECENT_DAYS`] before, `storages` those of the project, `moment` the latest
-/// restorable point in time.
+/// Builds a cluster's summary. `newest_good` is its latest good backup, and `recent` are the
+/// storages with a good copy of that, or of a backup made at most [`RECENT_DAYS`] before.
+/// `storages` are all of the project. `moment` is the latest restorable point in time.
 pub fn recoverability(
     newest_good: Option<&Backup>,
     recent: &[StorageId],
@@ -96,9 +99,10 @@ fn describe_recoverability(
     )
 }
 
-/// If a later test did not pass, the sentence says so.
+/// Describes the last restore test that passed, or a later one that failed or could not run.
 fn describe_restore_tests(tests: &LatestRestoreTests) -> String {
     let duration = |test: &RestoreTestRecord| format!("{:.0} s", test.seconds.unwrap_or_default());
+    // Only the first clause of the reason is shown.
     let why = |test: &RestoreTestRecord| {
         test.reason
             .as_deref()
@@ -124,8 +128,9 @@ fn describe_restore_tests(tests: &LatestRestoreTests) -> String {
     }
 }
 
-/// Counts the live data as one copy. Storages in a directory are on this host, whatever their
-/// region label says. Snapshots are on the same disk as the data and are no additional copy.
+/// Says whether the 3-2-1 rule is met, and what is missing. The live data counts as one copy, on a
+/// local storage. A storage on this host is never off-site, whatever its region label says.
+/// Reflink snapshots are on the same disk as the data and are no additional copy.
 fn describe_three_two_one(locations: &[&CopyLocation]) -> String {
     const LOCAL_KIND: &str = "local";
     let copies: Vec<&CopyLocation> =
@@ -158,11 +163,9 @@ fn describe_three_two_one(locations: &[&CopyLocation]) -> String {
         format_kind_count(kinds.len()),
         Vec::from_iter(kinds).join(", ")
     );
-    match offsite_region.filter(|_| missing.is_empty()) {
-        Some(region) => format!("3-2-1: {summary}, one in {region}."),
-        None => {
-            format!("The 3-2-1 rule is not met: {summary}; missing: {}.", missing.join(" and "))
-        }
+    match offsite_region {
+        Some(region) if missing.is_empty() => format!("3-2-1: {summary}, one in {region}."),
+        _ => format!("The 3-2-1 rule is not met: {summary}; missing: {}.", missing.join(" and ")),
     }
 }
 

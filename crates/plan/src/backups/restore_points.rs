@@ -66,9 +66,10 @@ impl Inventory {
         self.points_in(&Descent::new(&self.lineage, until), Time(i64::MAX))
     }
 
-    /// Returns the restore points in `descent`, the best first. An unrecorded restore may have
-    /// replaced the data of a safety backup, so a safety backup comes last in its history, unless
-    /// WAL continues it.
+    /// Returns the restore points in `descent` up to the time `latest`, one for each good copy of a
+    /// backup. Later histories come first, and within a history later points. An unrecorded restore
+    /// may have replaced the data of a safety backup (one made before a restore), so that comes
+    /// last in the newest history, unless WAL continues it.
     fn points_in(&self, descent: &Descent, latest: Time) -> Vec<RestorePoint> {
         let stretches = pitr::stretches(&self.parts);
         let mut ranked = vec![];
@@ -78,14 +79,16 @@ impl Inventory {
             };
             let Some(limit) = descent.limit(history).map(|at| at.min(latest)) else { continue };
             let is_ancestor = descent.is_ancestor(history);
+            // A later history began with exactly this backup, so no WAL is replayed onto it.
             let is_origin = is_ancestor && limit == backup.data_as_of();
-            let end = stretches
+            let wal_end = stretches
                 .iter()
                 .filter(|stretch| !is_origin && stretch.continues(backup))
                 .map(|stretch| stretch.until.min(limit))
                 .max();
-            let replayed =
-                end.filter(|end| pitr::consistent_at(backup).is_some_and(|start| start <= *end));
+            // The time until which WAL is replayed. `None` if the backup is restored as it is.
+            let replayed = wal_end
+                .filter(|end| pitr::consistent_at(backup).is_some_and(|start| start <= *end));
             let at = replayed.unwrap_or(backup.data_as_of());
             let is_preferred =
                 backup.kind != BackupKind::PreRestore || replayed.is_some() || is_ancestor;
@@ -151,7 +154,8 @@ impl Inventory {
         (!self.is_live(backup, None)).then_some(sentence)
     }
 
-    /// The end of the WAL that follows the point after a gap, or after a damaged part.
+    /// The end of the stored WAL that is newer than the point, but cannot be replayed because of a
+    /// gap or a damaged part. `None` unless the point replays WAL of the live history.
     pub fn wal_after_gap(&self, point: &RestorePoint) -> Option<Time> {
         let backup = self.backups.iter().find(|backup| backup.id == point.backup)?;
         let stretches = pitr::stretches(&self.parts);
@@ -165,6 +169,7 @@ impl Inventory {
             .filter(|end| is_live && point.replays_wal && *end > point.at)
     }
 
+    /// The best restore point with data of the live history.
     pub fn newest(&self) -> Option<RestorePoint> {
         self.restore_points(None).into_iter().next()
     }
@@ -260,6 +265,8 @@ pub fn consistent_group_points(
     let by_backup = group_backups
         .iter()
         .filter_map(|group_backup| points_of_group_backup(members, group_backup, until));
+    // The member with the oldest data decides. Every member has a point, and all its points have
+    // the same time.
     by_wal
         .into_iter()
         .chain(by_backup)
@@ -284,6 +291,7 @@ fn common_moments(members: &BTreeMap<ClusterId, Inventory>, until: Option<Time>)
         .collect()
 }
 
+/// Each member's restore points at exactly `moment`. `None` if a member has none.
 fn points_at_moment(
     members: &BTreeMap<ClusterId, Inventory>,
     moment: Time,
@@ -297,6 +305,8 @@ fn points_at_moment(
     members.iter().map(member_points).collect()
 }
 
+/// Each member's restore points from its part of the group backup, one for each good copy. `None`
+/// unless the group backup is consistent, and each part is good and has data of the live history.
 fn points_of_group_backup(
     members: &BTreeMap<ClusterId, Inventory>,
     group_backup: &GroupBackup,
@@ -309,7 +319,10 @@ fn points_of_group_backup(
         let part = group_backup.parts.iter().find(|part| part.cluster == *id)?;
         let backup =
             member.backups.iter().find(|backup| backup.id == part.backup && backup.is_good())?;
-        let at = Some(backup.data_as_of()).filter(|_| member.is_live(backup, until))?;
+        if !member.is_live(backup, until) {
+            return None;
+        }
+        let at = backup.data_as_of();
         let history = histories::history_number_of(&member.lineage, backup)?;
         let copies = backup.copies.iter().filter(|copy| copy.is_good());
         let points = copies.map(|copy| RestorePoint {

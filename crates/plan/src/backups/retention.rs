@@ -80,10 +80,11 @@ pub const MIN_KEEP: u32 = 2;
 /// What must not be deleted now, whatever the rules say.
 #[derive(Debug, Clone, Default)]
 pub struct DeletionBlockers {
+    /// Backups that are pinned, in use or locked.
     pub held: BTreeMap<BackupId, Hold>,
     /// Storages whose content differs from the list of backups, and how.
     pub suspended: BTreeMap<StorageId, String>,
-    /// Storages that did not respond: their copies do not count.
+    /// Storages that did not respond. A copy there does not allow deleting another copy.
     pub unreachable: BTreeSet<StorageId>,
     /// Whether the latest restore test failed: then an older backup may be the only one that works.
     pub frozen: bool,
@@ -100,7 +101,7 @@ pub enum Hold {
     Locked(Time),
 }
 
-/// The time now, and that of the previous run.
+/// The time now, and that of retention's previous run, which is `None` in the first run.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     pub now: Time,
@@ -111,7 +112,7 @@ pub struct Clock {
 pub const MAX_CLOCK_JUMP_SECONDS: i64 = 48 * 3600;
 
 impl Clock {
-    /// Why nothing may be deleted with this clock.
+    /// Why the clock may be wrong, so that nothing may be deleted. `None` if it is trusted.
     pub fn distrust_reason(&self) -> Option<&'static str> {
         match self.last {
             None => Some("Mainstay has just started"),
@@ -128,7 +129,7 @@ impl Clock {
 pub struct RetentionPlan {
     pub keep: Vec<(BackupId, KeepReason)>,
     pub delete: Vec<(BackupId, DeleteReason)>,
-    /// WAL since this time belongs to backups that are kept.
+    /// When the oldest kept good full backup was made. WAL since then belongs to kept backups.
     pub log_from: Option<Time>,
     /// Set if so many backups would be deleted at once that a user has to confirm it.
     pub to_confirm: Option<DeletionLimit>,
@@ -159,19 +160,21 @@ impl DeletionLimit {
 pub fn plan(
     policy: &Policy,
     catalogue: &[RetentionItem],
-    pins: &DeletionBlockers,
+    blockers: &DeletionBlockers,
     clock: Clock,
 ) -> RetentionPlan {
+    // The order decides which reason users see. `keep_parents` must be last, as it depends on all
+    // the others.
     let mut pass = RetentionPass::new(policy, catalogue, clock.now);
     pass.keep_in_progress();
-    pass.keep_held(pins);
+    pass.keep_held(blockers);
     pass.keep_in_recycle_bin();
     pass.keep_by_rules();
     pass.keep_newest();
     pass.keep_minimum();
     pass.keep_pitr_bases();
-    pass.keep_if_deletion_is_unsafe(pins, clock);
-    pass.keep_group_members(pins);
+    pass.keep_if_deletion_is_unsafe(blockers, clock);
+    pass.keep_group_members(blockers);
     pass.keep_parents();
     pass.into_plan()
 }
@@ -217,9 +220,10 @@ impl<'a> RetentionPass<'a> {
         self.keep_where(|_| bin.map(|Bin(until)| KeepReason::Bin(until)));
     }
 
-    fn keep_held(&mut self, pins: &DeletionBlockers) {
+    /// Keeps the backups that have a hold, and final backups that have not expired.
+    fn keep_held(&mut self, blockers: &DeletionBlockers) {
         let now = self.now;
-        self.keep_where(|i| match pins.held.get(&i.id) {
+        self.keep_where(|i| match blockers.held.get(&i.id) {
             Some(Hold::Pinned) => Some(KeepReason::Pinned),
             Some(Hold::InUse) => Some(KeepReason::InUse),
             Some(Hold::Locked(until)) => Some(KeepReason::Locked(*until)),
@@ -270,7 +274,8 @@ impl<'a> RetentionPass<'a> {
         }
     }
 
-    /// Keeps the minimum number. Only full backups count, as others depend on them.
+    /// Keeps the newest `min_keep` backups of the cluster, and as many of each idle schedule. Only
+    /// good full backups count, as others depend on them.
     fn keep_minimum(&mut self) {
         let min_keep = self.policy.min_keep.max(1);
         let full: Vec<usize> =
@@ -292,6 +297,8 @@ impl<'a> RetentionPass<'a> {
         }
     }
 
+    /// Keeps the backups that point-in-time recovery needs: see `Policy::window_from` and
+    /// `Policy::first_bases`.
     fn keep_pitr_bases(&mut self) {
         let Some(from) = self.policy.window_from else { return };
         let base = self.items.iter().position(|i| i.is_full() && i.created_at <= from);
@@ -305,22 +312,24 @@ impl<'a> RetentionPass<'a> {
         });
     }
 
-    /// Keeps what must not be deleted now.
-    fn keep_if_deletion_is_unsafe(&mut self, pins: &DeletionBlockers, clock: Clock) {
+    /// Keeps all backups if the clock is not trusted or the latest restore test failed, and
+    /// otherwise those with a copy in a suspended storage.
+    fn keep_if_deletion_is_unsafe(&mut self, blockers: &DeletionBlockers, clock: Clock) {
         let doubt = clock.distrust_reason();
-        let frozen = pins.frozen.then_some(KeepReason::Frozen);
+        let frozen = blockers.frozen.then_some(KeepReason::Frozen);
         self.keep_where(|i| {
             doubt
                 .map(KeepReason::Clock)
                 .or_else(|| frozen.clone())
-                .or_else(|| pins.suspended_for(i).map(KeepReason::Suspended))
+                .or_else(|| blockers.suspended_for(i).map(KeepReason::Suspended))
         });
     }
 
     /// Keeps members of a group backup that is kept.
-    fn keep_group_members(&mut self, pins: &DeletionBlockers) {
+    fn keep_group_members(&mut self, blockers: &DeletionBlockers) {
         self.keep_where(|i| {
-            i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(KeepReason::PartOf)
+            let kept_group = i.group.as_ref().filter(|g| blockers.groups.contains(g));
+            kept_group.cloned().map(KeepReason::PartOf)
         });
     }
 
@@ -351,6 +360,7 @@ impl<'a> RetentionPass<'a> {
             total_good += usize::from(item.status == RetentionStatus::Good);
             match kept {
                 Some(reason) => {
+                    // The items are newest first, so the oldest one is assigned last.
                     if item.is_full() {
                         plan.log_from = Some(item.created_at);
                     }
@@ -368,6 +378,7 @@ impl<'a> RetentionPass<'a> {
 }
 
 impl DeletionBlockers {
+    /// The first suspended storage that has a copy of the backup.
     fn suspended_for(&self, item: &RetentionItem) -> Option<StorageId> {
         if self.suspended.is_empty() {
             return None;

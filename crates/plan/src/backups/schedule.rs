@@ -35,12 +35,16 @@ pub struct Rules {
     pub jitter_seconds: i64,
 }
 
+/// What the scheduler has to do for one schedule now.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduleDecision {
     /// Missed slots, oldest first, with the reason.
     pub missed: Vec<(Time, String)>,
+    /// The slot whose backup starts now, if any.
     pub run: Option<Time>,
+    /// All slots up to this time are handled by this decision or an earlier one.
     pub done_until: Time,
+    /// When the next run is due, including the jitter. `None` while the schedule is paused.
     pub next_at: Option<Time>,
 }
 
@@ -53,6 +57,7 @@ pub fn find_time_zone(name: &str) -> Result<TimeZone> {
         );
         Error::invalid("time_zone", why)
     };
+    // A name that is too long is not looked up. The empty name gives the same error.
     let name = if name.len() > MAX_ZONE_NAME_BYTES { "" } else { name };
     TimeZone::get(name).map_err(unknown)
 }
@@ -62,15 +67,20 @@ pub struct Slots<'a> {
     days: &'a BTreeSet<Weekday>,
     times: BTreeSet<TimeOfDay>,
     zone: TimeZone,
+    /// The next date whose slots are computed. `None` at the end of the calendar.
     date: Option<Date>,
+    /// The latest slot so far, or the starting instant. Only later slots are queued.
     last: Time,
+    /// The slots that are computed, but not returned yet.
     pending: VecDeque<Time>,
 }
 
+/// Iterates over the timing's slots that are later than `after`. An error for an unknown time zone.
 pub fn slots(timing: &Timing, after: Time) -> Result<Slots<'_>> {
     let zone = find_time_zone(&timing.time_zone)?;
     let at = jiff::Timestamp::from_microsecond(after.micros()).unwrap_or(jiff::Timestamp::MIN);
-    // If a time zone moved across the date line, a date may occur twice or not at all.
+    // Start two days early: if a time zone moved across the date line, a date may occur twice or
+    // not at all.
     let today = zone.to_datetime(at).date();
     let date = today.checked_sub(jiff::Span::new().days(2)).unwrap_or(today);
     Ok(Slots {
@@ -111,7 +121,8 @@ impl Slots<'_> {
     }
 }
 
-/// The instant of a local time.
+/// The instant of a local time. For a time that occurs twice it is the first, and for one that a
+/// clock change skips it is the instant of that change.
 pub(crate) fn resolve_local_time(zone: &TimeZone, at: DateTime) -> Option<Time> {
     let with_offset = |offset: Offset| offset.to_timestamp(at).ok();
     let timestamp = match zone.to_ambiguous_timestamp(at).offset() {
@@ -169,7 +180,10 @@ fn next_run_at(schedule: &Schedule, after: Time, rules: Rules) -> Result<Option<
     Ok(next.map(|slot| slot.plus_seconds(jitter(&schedule.id, rules.jitter_seconds))))
 }
 
+/// Decides about the slots that have become due since `schedule.done_until`. The newest one runs,
+/// unless it is more than `catch_up_seconds` late, and all others are missed.
 pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<ScheduleDecision> {
+    // `done_until` is in the future if the clock was set back.
     let after = schedule.done_until.min(now);
     if !schedule.enabled {
         return Ok(ScheduleDecision {
@@ -189,7 +203,9 @@ pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<ScheduleDe
     }
     let mut missed: Vec<_> =
         due.into_iter().map(|slot| (slot, why_missed(schedule, run, rules))).collect();
-    if let Some((_, why)) = missed.first_mut().filter(|_| older_count > 0) {
+    if older_count > 0
+        && let Some((_, why)) = missed.first_mut()
+    {
         why.push_str(&format!("; {older_count} earlier runs were missed too"));
     }
     let done_until = newest.unwrap_or(after);
@@ -208,6 +224,7 @@ fn due_slots(schedule: &Schedule, after: Time, until: Time) -> Result<(VecDeque<
     let mut older_count = 0;
     for slot in slots(&schedule.timing, from)?.take_while(|slot| *slot <= until) {
         newest.push_back(slot);
+        // One more is kept, because the newest slot may run instead of being missed.
         if newest.len() > MAX_MISSED_RECORDED + 1 {
             newest.pop_front();
             older_count += 1;

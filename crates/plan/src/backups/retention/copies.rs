@@ -35,7 +35,7 @@ pub struct CopyPlan {
     pub to_confirm: Option<(StorageId, DeletionLimit)>,
 }
 
-/// Why a copy stays although its retention has ended.
+/// Why a copy stays although its retention has ended. The `Display` text explains each reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyKeepReason {
     Pinned,
@@ -107,7 +107,7 @@ impl fmt::Display for CopyKeepReason {
 pub fn plan_copies(
     policy: &Policy,
     catalogue: &[RetentionItem],
-    pins: &DeletionBlockers,
+    blockers: &DeletionBlockers,
     plan: &RetentionPlan,
     clock: Clock,
 ) -> CopyPlan {
@@ -118,7 +118,7 @@ pub fn plan_copies(
         return copy_plan;
     }
     let rules = KeepRules {
-        pins,
+        blockers,
         clock,
         policy,
         minimums: minimum_copies(policy, &items),
@@ -138,10 +138,13 @@ pub fn plan_copies(
     for item in &items {
         for copy in &item.copies {
             let id = (item.id.clone(), copy.storage.clone());
+            if !to_delete.contains(&id) {
+                continue;
+            }
             match copy.leaving {
-                _ if !to_delete.contains(&id) => {}
                 None => copy_plan.delete.push(id),
                 Some(until) if until <= clock.now => copy_plan.due.push(id),
+                // The deletion is announced, and can still be cancelled.
                 Some(_) => {}
             }
         }
@@ -152,16 +155,18 @@ pub fn plan_copies(
 
 struct KeepRules<'a> {
     policy: &'a Policy,
-    pins: &'a DeletionBlockers,
+    blockers: &'a DeletionBlockers,
     clock: Clock,
+    /// The copies that each storage needs to be useful alone, from `minimum_copies`.
     minimums: HashMap<(&'a BackupId, &'a StorageId), CopyKeepReason>,
     /// Backups that are deleted completely.
     deleted_backups: HashSet<&'a BackupId>,
 }
 
 impl KeepRules<'_> {
+    /// The first reason to keep an expired copy. `None` if it may be deleted.
     fn keep_reason(&self, item: &RetentionItem, copy: &CopyItem) -> Option<CopyKeepReason> {
-        match self.pins.held.get(&item.id) {
+        match self.blockers.held.get(&item.id) {
             Some(Hold::Pinned) => return Some(CopyKeepReason::Pinned),
             Some(Hold::InUse) => return Some(CopyKeepReason::InUse),
             // A lock applies to a single copy and is checked below.
@@ -181,9 +186,9 @@ impl KeepRules<'_> {
             Some(minimum.clone())
         } else if let Some(why) = self.clock.distrust_reason() {
             Some(CopyKeepReason::Clock(why))
-        } else if self.pins.frozen {
+        } else if self.blockers.frozen {
             Some(CopyKeepReason::Frozen)
-        } else if self.pins.suspended.contains_key(&copy.storage) {
+        } else if self.blockers.suspended.contains_key(&copy.storage) {
             Some(CopyKeepReason::Suspended)
         } else if !self.has_other_reliable_copy(item, copy) {
             Some(CopyKeepReason::OnlyOne)
@@ -195,7 +200,7 @@ impl KeepRules<'_> {
     /// Whether the backup has another good copy, in a storage that can be relied on.
     fn has_other_reliable_copy(&self, item: &RetentionItem, copy: &CopyItem) -> bool {
         let is_unreliable = |s: &StorageId| {
-            self.pins.suspended.contains_key(s) || self.pins.unreachable.contains(s)
+            self.blockers.suspended.contains_key(s) || self.blockers.unreachable.contains(s)
         };
         let stays = |stored: &&CopyItem| {
             stored.good
@@ -234,16 +239,18 @@ fn minimum_copies<'a>(
                 *taken += 1;
                 *taken <= min_keep
             });
-            let why = match () {
-                () if index < min_keep as usize => CopyKeepReason::NewestThere(min_keep),
-                () if drilled == Some(&item.id) => CopyKeepReason::NewestDrilled,
-                () if last_of_idle => CopyKeepReason::LastOfIdle(min_keep),
-                () => match window {
-                    Some((from, oldest)) if item.created_at >= oldest => {
-                        CopyKeepReason::Window(from)
-                    }
-                    _ => continue,
-                },
+            let why = if index < min_keep as usize {
+                CopyKeepReason::NewestThere(min_keep)
+            } else if drilled == Some(&item.id) {
+                CopyKeepReason::NewestDrilled
+            } else if last_of_idle {
+                CopyKeepReason::LastOfIdle(min_keep)
+            } else if let Some((from, oldest)) = window
+                && item.created_at >= oldest
+            {
+                CopyKeepReason::Window(from)
+            } else {
+                continue;
             };
             minimums.insert((&item.id, storage), why);
         }
@@ -257,8 +264,8 @@ fn idle_schedule<'a>(policy: &Policy, item: &'a RetentionItem) -> Option<&'a Sch
 }
 
 /// For a storage with a WAL archive: since when every point in time should be restorable, and the
-/// age of the oldest copy that this needs. All newer copies stay, as a promotion may have ended the
-/// WAL chain that one of them starts.
+/// time of the oldest copy that this needs. All newer copies stay, as a promotion may have ended
+/// the WAL chain that one of them starts.
 fn pitr_window(
     policy: &Policy,
     storage: &StorageId,
@@ -278,6 +285,7 @@ fn keep_parents(
 ) {
     let children: Vec<(&RetentionItem, &BackupId)> =
         items.iter().filter_map(|i| Some((*i, i.parent.as_ref()?))).collect();
+    // A parent that is kept may need its own parent, so repeat until nothing changes.
     let mut changed = !children.is_empty();
     while std::mem::take(&mut changed) {
         for (child, parent) in children.iter().filter(|(c, _)| !deleted_backups.contains(&c.id)) {
@@ -301,11 +309,12 @@ fn deletions_to_confirm(
 ) -> Option<(StorageId, DeletionLimit)> {
     let mut counts: BTreeMap<&StorageId, (usize, usize)> = BTreeMap::new();
     for copy in items.iter().filter(|i| i.status == RetentionStatus::Good).flat_map(|i| &i.copies) {
-        counts.entry(&copy.storage).or_default().1 +=
-            usize::from(copy.good && copy.leaving.is_none());
+        let (_, total) = counts.entry(&copy.storage).or_default();
+        *total += usize::from(copy.good && copy.leaving.is_none());
     }
     for (_, storage) in deletions {
-        counts.entry(storage).or_default().0 += 1;
+        let (deleted, _) = counts.entry(storage).or_default();
+        *deleted += 1;
     }
     let over_limit = counts.into_iter().filter_map(|(storage, (deleted, total))| {
         Some((storage.clone(), DeletionLimit::if_exceeded(deleted, total)?))

@@ -4,37 +4,55 @@ use jiff::civil;
 use mainstay_model::{BackupId, GroupBackupId, StorageId, Time, retention::Gfs};
 use std::fmt;
 
+/// Why retention keeps a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeepReason {
     Running,
+    /// Its deletion is announced already.
     Leaving,
+    /// Its cluster is in the recycle bin, until this time or until a user deletes it.
     Bin(Option<Time>),
     Pinned,
     InUse,
+    /// It is the final backup of a deleted cluster, kept until this time or until it is deleted.
     Final(Option<Time>),
+    /// It has not expired. `days` is its whole retention, if that is a whole number of days.
     Until {
         until: Time,
         days: Option<i64>,
     },
+    /// It is one of this many newest backups of its class.
     KeepLast(u32),
+    /// It is one of this many newest failed backups of its class.
     KeepLastFailed(u32),
+    /// It is the newest backup of its period, and this many such periods are kept.
     Generation(Period, u32),
+    /// It and the newer kept backups of its class fit into this size.
     MaxBytes(u64),
+    /// It has no rules, and so stays until a user deletes it.
     NoRule,
     NewestGood,
+    /// It is the newest good backup that passed a restore test.
     NewestDrilled,
+    /// It is suspicious or lacks a copy, but is newer than every good backup.
     NewestDoubtful,
+    /// It is one of this many newest good backups of the cluster.
     MinKeep(u32),
-    /// The last backup of a disabled or deleted schedule.
+    /// It is one of this many last backups of a disabled or deleted schedule.
     LastOfIdle(u32),
+    /// Point-in-time recovery since this time needs it.
     Window(Time),
+    /// A storage does not allow its deletion before this time.
     Locked(Time),
+    /// This kept backup depends on it.
     NeededBy(BackupId),
-    /// Another member's backup is kept.
+    /// Another member's backup in this group backup is kept.
     PartOf(GroupBackupId),
+    /// The content of this storage differs from Mainstay's list of backups.
     Suspended(StorageId),
-    /// A restore test failed.
+    /// The latest restore test failed, so nothing is deleted.
     Frozen,
+    /// The clock is not trusted, for this reason, so nothing is deleted.
     Clock(&'static str),
 }
 
@@ -102,7 +120,8 @@ impl KeepReason {
         }
     }
 
-    /// The texts without a number or a name.
+    /// The texts without a number or a name. `describe` handles all other reasons first, so the
+    /// last arm is reached only by `NoRule`.
     fn fixed_text(&self) -> &'static str {
         match self {
             KeepReason::Running => "running",
@@ -141,8 +160,10 @@ impl KeepReason {
 pub struct DeleteReason {
     pub until: Option<Time>,
     pub keep_last: Option<u32>,
+    /// Whether the backup had hourly to yearly (grandfather-father-son) rules.
     pub gfs: bool,
     pub max_bytes: Option<u64>,
+    /// Whether it is a failed backup, to which `gfs` and `max_bytes` do not apply.
     pub failed: bool,
 }
 
@@ -155,11 +176,9 @@ impl fmt::Display for DeleteReason {
         if self.gfs && !self.failed {
             parts.push("no hourly, daily, weekly, monthly or yearly rule keeps it".into());
         }
-        parts.extend(
-            self.max_bytes
-                .filter(|_| !self.failed)
-                .map(|n| format!("it exceeds the newest {n} bytes")),
-        );
+        if !self.failed {
+            parts.extend(self.max_bytes.map(|n| format!("it exceeds the newest {n} bytes")));
+        }
         if parts.is_empty() {
             parts.push("the time to investigate the failure is over".into());
         }
@@ -190,6 +209,7 @@ impl Period {
         }
     }
 
+    /// For how many of these periods the rules keep a backup.
     pub fn count(self, gfs: Gfs) -> u32 {
         match self {
             Period::Hour => gfs.hourly,
@@ -200,7 +220,8 @@ impl Period {
         }
     }
 
-    /// Two times with the same key are in the same bucket. Weeks start on Monday, as in ISO 8601.
+    /// A number that identifies the hour, day, week, month or year that the time is in, such as
+    /// 20261130 for a day. Weeks start on Monday, as in ISO 8601.
     pub(super) fn key(self, local_time: civil::DateTime) -> i64 {
         let date = local_time.date();
         let year = i64::from(date.year());

@@ -24,11 +24,12 @@ pub struct CopyItem {
     pub until: Option<Time>,
     /// The storage does not allow its deletion before this time.
     pub locked: Option<Time>,
-    /// Whether it is on the same disk as the data, and so does not count as the only copy.
+    /// Whether it is on the same disk as the data, and so may never be left as the only copy.
     pub is_on_data_disk: bool,
 }
 
 impl CopyItem {
+    /// Whether the copy's own retention has ended, or its deletion is announced already.
     pub(crate) fn is_expired(&self, now: Time) -> bool {
         self.leaving.is_some() || self.until.is_some_and(|t| t <= now)
     }
@@ -39,9 +40,11 @@ impl CopyItem {
 pub enum Class {
     Schedule(ScheduleId),
     Manual,
-    /// Made by operations, for example after a promotion or before a restore.
+    /// Made after a replica became the primary.
     Promotion,
+    /// Made before a restore or another change that replaces data.
     PreRestore,
+    /// Made before the cluster was deleted.
     Final,
     /// Made by a schedule that was deleted.
     Orphaned,
@@ -67,7 +70,8 @@ impl Class {
     }
 }
 
-/// The state of a backup. Only good ones count.
+/// The state of a backup. The rules count the backups of each state separately, and only good ones
+/// count towards the minimum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RetentionStatus {
     Good,
@@ -131,6 +135,7 @@ pub struct RetentionItem {
 }
 
 impl RetentionItem {
+    /// Whether the backup is good, and depends on no other one.
     pub fn is_full(&self) -> bool {
         self.status == RetentionStatus::Good && self.parent.is_none()
     }
@@ -166,6 +171,7 @@ pub(crate) fn apply(
     let mut kept_bytes = 0u64;
     let mut reasons = Vec::with_capacity(items.len());
     for item in items {
+        // The position and the total size that the backup would have among the kept ones.
         let rank = kept_count.saturating_add(1);
         let total_bytes = kept_bytes.saturating_add(item.bytes);
         let item_buckets =
@@ -177,7 +183,9 @@ pub(crate) fn apply(
         if why.is_some() {
             kept_count = rank;
             kept_bytes = total_bytes;
-            item_buckets.into_iter().for_each(|p| buckets.mark_used(&p));
+            if let Some(item_buckets) = &item_buckets {
+                buckets.mark_used(item_buckets);
+            }
         }
         reasons.push(why);
     }
@@ -202,6 +210,8 @@ fn within_keep_last(item: &RetentionItem, rank: u32) -> Option<u32> {
     item.rules.keep_last.filter(|n| rank <= *n)
 }
 
+/// The first rule that keeps a backup that has not failed. `rank` counts from 1, and `bytes`
+/// includes the newer backups that are kept.
 fn reason_for_good(
     item: &RetentionItem,
     rank: u32,
@@ -231,7 +241,8 @@ fn keep_by_generation(gfs: Gfs, item_buckets: &PeriodBuckets) -> Option<KeepReas
     found.map(|(period, _)| KeepReason::Generation(period, period.count(gfs)))
 }
 
-/// Size limits and periods do not apply to failed backups.
+/// The first rule that keeps a failed backup. Size limits and periods do not apply to it: with only
+/// such rules, it is kept for [`KEEP_FAILED_DAYS`].
 fn reason_for_failed(item: &RetentionItem, rank: u32, now: Time) -> Option<KeepReason> {
     if item.rules.is_empty() {
         return Some(KeepReason::NoRule);
@@ -268,16 +279,18 @@ impl<'a> Zone<'a> {
     }
 }
 
-/// The last bucket of each period. Backups are visited from the newest to the oldest, so a bucket
-/// never returns.
+/// The buckets of the backup that was kept last, in the order of `Period::ALL`. Backups are visited
+/// from the newest to the oldest, so no earlier bucket can come up again.
 #[derive(Default)]
 struct Buckets([Option<Bucket>; 5]);
 
 #[derive(Clone, Copy)]
 struct Bucket {
+    /// Identifies the hour, day, week, month or year: see `Period::key`.
     key: i64,
-    /// The bucket's number, counted from the newest.
+    /// The number of newer buckets that have a kept backup.
     ordinal: u32,
+    /// Whether no newer backup in this bucket is kept.
     is_new: bool,
 }
 
