@@ -22,7 +22,9 @@ use mainstay_control::requests::{
     clusters::{self, ClusterView},
     people::projects,
 };
-use mainstay_model::{Result, alert::Alert, cluster::ClusterStatus, node::NodeRole, project::Project};
+use mainstay_model::{
+    Result, alert::Alert, cluster::ClusterStatus, node::NodeRole, project::Project,
+};
 use mainstay_operations::{ExecutionStatus, OperationFilter};
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 

@@ -188,12 +188,9 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
         .into_iter()
         .chain(new.require_tls.then(|| "clients must use TLS".into()))
         .fold(dry_run, DryRunPlan::also);
-    let window = maintenance_window::for_new_cluster(
-        &shared.app,
-        &planned.engine,
-        &new.maintenance_window,
-    )
-    .await?;
+    let window =
+        maintenance_window::for_new_cluster(&shared.app, &planned.engine, &new.maintenance_window)
+            .await?;
     let dry_run =
         window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
     let sentence = |setting: mainstay_model::engine::RecommendedSetting| {

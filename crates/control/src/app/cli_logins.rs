@@ -88,8 +88,9 @@ impl CliLogins {
     /// Returns the login with this secret's hash, and removes it if it has a decision.
     pub fn poll(&self, hash: &str, now: Time) -> Option<PendingLogin> {
         let mut logins = self.0.lock();
-        let position =
-            logins.iter().position(|login| login.secret_hash == hash && now < login.expires_at())?;
+        let position = logins
+            .iter()
+            .position(|login| login.secret_hash == hash && now < login.expires_at())?;
         Some(if logins[position].decision.is_some() {
             logins.swap_remove(position)
         } else {

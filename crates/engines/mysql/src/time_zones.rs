@@ -115,9 +115,10 @@ impl Zones {
             let rules = &self.rules[id];
             // `N` says that the zone does not use leap seconds.
             zones.push(format!("({id},'N')"));
-            let to_row = |(index, (offset, is_dst, abbreviation)): (usize, &(i32, bool, String))| {
-                format!("({id},{index},{offset},{is_dst},{})", literal(abbreviation))
-            };
+            let to_row =
+                |(index, (offset, is_dst, abbreviation)): (usize, &(i32, bool, String))| {
+                    format!("({id},{index},{offset},{is_dst},{})", literal(abbreviation))
+                };
             types.extend(rules.types.iter().enumerate().map(to_row));
             transitions.extend(
                 rules.transitions.iter().map(|(second, kind)| format!("({id},{second},{kind})")),

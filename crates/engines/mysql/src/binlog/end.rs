@@ -91,7 +91,8 @@ impl TransactionEnd {
         let Some(statement) = query_text(body) else { return false };
         let starts_with = |words: &str| statement.starts_with(words.as_bytes());
         self.needs_commit |= starts_with("BEGIN") || starts_with("XA START");
-        let is_end = ["COMMIT", "ROLLBACK", "XA COMMIT", "XA ROLLBACK"].into_iter().any(starts_with);
+        let is_end =
+            ["COMMIT", "ROLLBACK", "XA COMMIT", "XA ROLLBACK"].into_iter().any(starts_with);
         !self.needs_commit || is_end && !starts_with("ROLLBACK TO")
     }
 }

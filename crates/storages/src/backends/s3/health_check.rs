@@ -382,7 +382,9 @@ async fn check_object_lock(s3: &S3) -> Check {
         (
             text_of("ObjectLockEnabled"),
             text_of("Mode"),
-            text_of("Days").map(|days| format!("{days} days")).or_else(|| text_of("Years").map(|years| format!("{years} years"))),
+            text_of("Days")
+                .map(|days| format!("{days} days"))
+                .or_else(|| text_of("Years").map(|years| format!("{years} years"))),
         )
     };
     match read_setting(s3, "object-lock").await {
