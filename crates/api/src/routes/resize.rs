@@ -1,4 +1,4 @@
-//! Resizing, and restarts and resizes in a maintenance window.
+//! Resizes a cluster now, or schedules a restart or a resize for a maintenance window.
 
 use crate::{
     auth::Caller,
@@ -69,9 +69,7 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
     let cluster = on.cluster().await?;
     let planned = plan_resize(shared, &cluster, size).await?;
     if on.is_dry_run() {
-        let has_waiting_resize =
-            cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
-        let replaced = has_waiting_resize
+        let replaced = has_scheduled_resize(&cluster)
             .then_some("this cancels the resize that waits for its maintenance window");
         return resize_dry_run(&cluster, planned)
             .warning(Vec::from_iter(replaced))
@@ -83,12 +81,14 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
         .await
 }
 
+fn has_scheduled_resize(cluster: &Cluster) -> bool {
+    cluster.setup.maintenance.as_ref().is_some_and(|maintenance| maintenance.size.is_some())
+}
+
 /// Requires the role admin if the request plans a resize (`is_resize`), or if it replaces or
 /// cancels a planned one. An operator may plan and cancel restarts only.
 fn require_admin_for_resize(caller: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
-    let has_resize =
-        cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
-    if is_resize || has_resize { caller.require(Role::Admin) } else { Ok(()) }
+    if is_resize || has_scheduled_resize(cluster) { caller.require(Role::Admin) } else { Ok(()) }
 }
 
 /// Schedules a resize, or a restart if no size is given, for the next maintenance window.

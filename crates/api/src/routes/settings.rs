@@ -140,6 +140,15 @@ pub(crate) async fn show_allow_list(
 const LOCKED_OUT: &str =
     "your own IP address is not on this list: you can no longer connect to the cluster from here";
 
+/// Returns the address from which the cluster's endpoint sees this caller. A caller on this machine
+/// that connects to an outward address of the machine has that address as its source.
+fn address_seen_by_endpoint(cluster: &Cluster, caller: IpAddr) -> IpAddr {
+    match cluster.read_write.host.parse::<IpAddr>() {
+        Ok(ip) if caller.is_loopback() && !ip.is_loopback() && !ip.is_unspecified() => ip,
+        _ => caller,
+    }
+}
+
 /// Replaces the allow list, and warns if that locks out the caller. `check` also corrects
 /// `client_ip` for that warning, as only it has the cluster.
 pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllowList>) -> Answer {
@@ -162,16 +171,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllow
     let mut client_ip = on.caller.actor.client_ip;
     let check = async |cluster: &Cluster| {
         require_not_deleted(cluster)?;
-        // A caller on this machine reaches an endpoint for other machines from that endpoint's
-        // address.
-        let endpoint = cluster
-            .read_write
-            .host
-            .parse::<IpAddr>()
-            .ok()
-            .filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
-        client_ip = client_ip
-            .map(|client_ip| endpoint.filter(|_| client_ip.is_loopback()).unwrap_or(client_ip));
+        client_ip = client_ip.map(|ip| address_seen_by_endpoint(cluster, ip));
         match on.is_dry_run() {
             true => Ok::<_, Error>(vec![(
                 "connections_cut",

@@ -1,6 +1,4 @@
-//! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then those that were
-//! not rented for another node, then regions that have none, then hosts with enough memory left,
-//! then for a primary those with the fewest primaries, then the emptiest.
+//! Chooses hosts for new nodes. [`Crowding`] has the rules.
 
 use mainstay_model::{Error, ErrorCode, HostId, Result, error::sanitize};
 use std::collections::BTreeSet;
@@ -8,7 +6,7 @@ use std::collections::BTreeSet;
 /// A host, as far as it matters for a node of one cluster.
 #[derive(Debug, Clone, Default)]
 pub struct PlacementHost {
-    /// `None` is the first host.
+    /// `None` is the host that runs Mainstay.
     pub key: Option<HostId>,
     pub name: String,
     pub region: Option<String>,
@@ -128,6 +126,7 @@ pub fn place_shards(
         .max()
         && (candidates.len() > 1 && shards > 0 && most > 1 && most * 2 >= primaries.len())
     {
+        // A failover needs the votes of more than half of the primaries.
         let count = primaries.len();
         warnings.push(format!("one host gets {most} of the {count} primaries, so its loss stops the cluster; add a shard or a host"));
     }
@@ -162,6 +161,18 @@ fn find_by_name<'a>(candidates: &'a [PlacementHost], name: &str) -> Result<&'a P
     }
 }
 
+/// What speaks against a host, with the most important first. The host with the lowest value wins.
+/// Own nodes are those of the same cluster.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Crowding {
+    own_nodes: usize,
+    is_rented_for_another_node: bool,
+    own_nodes_in_region: usize,
+    is_out_of_memory: bool,
+    primaries: usize,
+    all_nodes: usize,
+}
+
 /// Returns the least crowded host that can take the node. The nodes in `taken` from index
 /// `existing_count` on are not counted in `candidates` yet.
 fn least_crowded<'a>(
@@ -169,21 +180,22 @@ fn least_crowded<'a>(
     taken: &[&PlacementHost],
     existing_count: usize,
 ) -> Result<&'a PlacementHost> {
-    // The fields are in the order of the rules at the top of this file, and the lowest wins.
     let crowding = |candidate: &&PlacementHost| {
         let nodes_on_host = |chosen: &[&PlacementHost]| {
             chosen.iter().filter(|other| other.key == candidate.key).count()
         };
-        let in_region = taken.iter().filter(|other| other.region == candidate.region).count();
-        let primaries = if taken.is_empty() { candidate.primaries } else { 0 };
-        (
-            nodes_on_host(taken),
-            candidate.is_rented && candidate.nodes > 0,
-            in_region,
-            nodes_on_host(&taken[existing_count..]) >= candidate.room_for,
-            primaries,
-            candidate.nodes,
-        )
+        let is_placing_primary = taken.is_empty();
+        Crowding {
+            own_nodes: nodes_on_host(taken),
+            is_rented_for_another_node: candidate.is_rented && candidate.nodes > 0,
+            own_nodes_in_region: taken
+                .iter()
+                .filter(|host| host.region == candidate.region)
+                .count(),
+            is_out_of_memory: nodes_on_host(&taken[existing_count..]) >= candidate.room_for,
+            primaries: if is_placing_primary { candidate.primaries } else { 0 },
+            all_nodes: candidate.nodes,
+        }
     };
     candidates
         .iter()
