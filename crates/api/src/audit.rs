@@ -278,7 +278,7 @@ fn without_token(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::audit::named;
+    use crate::audit::parse_path;
 
     #[test]
     fn the_object_is_what_the_path_names() {
