@@ -1,7 +1,7 @@
 //! Encodes and reads the header at the end of each pack, which lists its blobs. An index can be
 //! rebuilt from the headers.
 
-use super::{repo::Repo, table::IndexBlob};
+use super::{index_format::LENGTH_FIELD_BYTES, repo::Repo, table::IndexBlob};
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 
@@ -10,8 +10,6 @@ const INITIAL_READ_BYTES: u64 = 64 << 10;
 const COMPRESSED_FLAG: u8 = 2;
 const TREE_TYPE: u8 = 1;
 const DATA_TYPE: u8 = 0;
-/// A pack ends with the length of its encrypted header, as a `u32`.
-pub const LENGTH_FIELD_BYTES: usize = 4;
 
 /// Encodes each blob as its type, its stored length, its plain length if it is compressed, and its
 /// ID.

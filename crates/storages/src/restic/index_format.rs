@@ -1,11 +1,13 @@
 //! The JSON format of restic's index files.
 
-use super::{crypto::SEAL_OVERHEAD_BYTES, header::LENGTH_FIELD_BYTES, table::IndexBlob};
+use super::{crypto::SEAL_OVERHEAD_BYTES, table::IndexBlob};
 use jiff::Timestamp;
 use rustic_core::Id;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub const MAX_BLOBS_PER_FILE: usize = 50_000;
+/// A pack ends with the length of its encrypted header, as a `u32`.
+pub const LENGTH_FIELD_BYTES: usize = 4;
 /// The size of a blob's entry in a pack's header: its type, its stored length and its ID.
 const PLAIN_ENTRY_BYTES: u64 = 1 + 4 + 32;
 /// The entry of a compressed blob also has its uncompressed length.
