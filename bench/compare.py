@@ -27,7 +27,7 @@ def backup_seconds(server: Mainstay) -> float:
 
 
 def restore_seconds(server: Mainstay) -> float:
-    backup = server.cli("backup", "list", "sql")[0]["id"]
+    backup = server.cli("backup", "create", "sql")["id"]
     seconds = server.timed("restore", "run", backup, "--new", "restored", "--yes")[0]
     server.drop("restored")
     return float(seconds)
