@@ -3,6 +3,7 @@
 import http.client
 import random
 import statistics
+import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +12,7 @@ from functools import partial
 from common import Mainstay, arguments, figure, publish
 from endpoint import Address, Login, pgbench, redis_benchmark
 
-CLUSTERS = 100
+CLUSTERS = 30
 REQUESTS = 50
 PATHS = ["/clusters?limit=100", "/clusters/cache-7", "/backups?limit=100", "/operations?limit=100"]
 
@@ -88,7 +89,9 @@ def main() -> None:
     lines = ["| | this | other | this / other |", "|---|---|---|---|"]
     flags = ["--disable-task", "schedule,self_backup,drill"]
     with Mainstay(flags=flags) as ours, Mainstay(flags=flags, program=options.other) as other:
-        lines += rows([ours, other], options.rounds, options.scale)
+        for line in rows([ours, other], options.rounds, options.scale):
+            print(line, file=sys.stderr, flush=True)
+            lines.append(line)
     publish(None, "Times beside another program", lines, f"Medians of {options.rounds} rounds.")
 
 
