@@ -57,7 +57,7 @@ pub(crate) async fn on_backup(app: &App, submit: Submission) -> Result<Operation
 
 /// Calls `submit`, and repeats it for a while if automatic work locks the cluster or the backup. If
 /// the request is still refused because of a cluster's first backup, that backup is cancelled once,
-/// and the wait begins anew. A dry run does not wait.
+/// and the wait starts again. A dry run does not wait.
 pub(crate) async fn retry_during_automatic_work<T, F: Future<Output = Result<T>>>(
     app: &App,
     submit: impl Fn() -> F,

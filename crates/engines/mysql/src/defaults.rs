@@ -47,7 +47,7 @@ pub(super) async fn apply_or_warn(node: &Node) {
 }
 
 /// Applies all defaults to the running server. An isolated instance gets only the time zones and
-/// the hash functions. It writes only what is missing, and may run at any moment.
+/// the hash functions. It writes only what is missing, and may run at any time.
 async fn apply_defaults(node: &Node) -> Result<()> {
     const ACTION: &str = "installing its hash functions";
     // `apply_defaults` runs for each new process of the server, also after a crash. So this is the

@@ -369,7 +369,7 @@ async fn add_voter(node: &Node) -> Result<()> {
     check_error("giving a node its vote", response.error_code, response.error_message.as_deref())
 }
 
-/// Makes the cluster forget a broker that has stopped for good.
+/// Makes the cluster forget a broker that has stopped permanently.
 async fn unregister_broker(node: &Node, id: i32) -> Result<()> {
     const NOT_REGISTERED: i16 = 102;
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));

@@ -2,7 +2,7 @@
 //! is kept here, so polling can stop at any moment and resume with another node.
 //!
 //! A session's *mobility* says whether it can move to another node now: it is idle, busy, or pinned
-//! to its node for good.
+//! to its node permanently.
 
 use super::session::BUFFER_BYTES;
 use mainstay_drivers::sessions::{Duplex, SessionMobility, SessionTracker};

@@ -39,7 +39,7 @@ async fn ends_are_told_to_those_who_want_to_hear() {
         .await
         .unwrap();
     control.await_success(&id).await.unwrap();
-    // The new primary's backup is told of, the other parts of the promotion are not.
+    // The new primary's backup is notified, the other parts of the promotion are not.
     assert_eq!(
         delivered_kinds(&world, &control, "all").await[1..],
         [NotificationKind::BackupSucceeded, NotificationKind::PromotionDone]

@@ -107,7 +107,7 @@ async fn an_interrupted_creation_is_done_again() {
     if let Some(check) = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]) {
         assert!(check.status.success(), "{}", output_text(&check));
     }
-    // With data in it, a repository without its config is not made anew.
+    // With data in it, a repository without its config is not created again.
     fs::remove_file(repo.repository().join("config")).unwrap();
     assert_eq!(
         repo.storages.open(&repo.reference, true).await.err().unwrap().kind,
