@@ -57,12 +57,13 @@ impl VerbHandler for Agent {
 }
 
 impl Agent {
-    /// Whether the call shows that the current control plane is alive. The three local verbs come
+    /// Whether the call shows that the current control plane is alive. The local verbs come
     /// from this host's command line, and a replaced control plane may still send `ShowClaim`, with
     /// its lower rank (`claim`).
     fn is_from_leading_control_plane(&self, call: &IncomingCall) -> bool {
         match call.verb.as_str() {
             verbs::GetLocalStatus::NAME
+            | verbs::DetachNodeLocally::NAME
             | verbs::StartNodeLocally::NAME
             | verbs::StopNodeLocally::NAME => false,
             verbs::ShowClaim::NAME => call.claim >= self.claims.highest.get(),
@@ -167,11 +168,13 @@ table! {
     ImportUpload => import_upload,
     SetTunnels => set_tunnels,
     SetStandby => set_standby,
+    CheckStorageReach => check_storage_reach,
     SetFirstHostWatch => set_first_host_watch,
     IsFirstHostAlertHandled => is_first_host_alert_handled,
     GetLocalStatus => get_local_status,
     ShowClaim => show_claim,
     ListHostedNodes => list_hosted_nodes,
+    DetachNodeLocally => detach_node_locally,
     StartNodeLocally => start_node_locally,
     StopNodeLocally => stop_node_locally,
     SetCertificate => set_certificate,

@@ -291,6 +291,51 @@ pub struct ChangeCoordination {
     pub lease_seconds: f64,
 }
 
+/// Whether the control plane survives the loss of a host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HighAvailability {
+    /// Whether high availability is on, off, or being changed.
+    pub state: OpenEnum<mainstay_model::fleet::HighAvailabilityState>,
+    /// Whether the API, backups and alerts would continue if any one host were lost now. It is
+    /// `false` in the state `external`, as Mainstay does not know that server.
+    pub ready: bool,
+    /// The state in words, with what to do if something is wrong.
+    pub sentence: String,
+    /// What `sentence` advises. Absent if it advises nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
+    /// Why the last change of the state has failed. `null` if it has not.
+    pub failure: Option<String>,
+    /// Name of the host that takes the control plane back while it is being turned off. `null` if
+    /// the control plane stays where it is.
+    pub moves_to: Option<String>,
+    /// The hosts that have a copy of Mainstay's own database.
+    pub hosts: Vec<HighAvailabilityHost>,
+}
+
+/// A host that has a copy of Mainstay's own database.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HighAvailabilityHost {
+    /// Name of the host.
+    pub host: String,
+    /// Whether the control plane runs on this host.
+    pub leads: bool,
+    /// Role of the host's copy of the database.
+    pub role: OpenEnum<mainstay_model::node::NodeRole>,
+    /// Why the host could not take over now. `null` if it could.
+    pub problem: Option<String>,
+}
+
+/// Turns the control plane's high availability on or off. The change continues in the background.
+/// Databases keep running, and the API pauses for some seconds.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeHighAvailability {
+    /// `true` moves Mainstay's own database to a cluster on three of its hosts, and `false` back to
+    /// a file.
+    pub enabled: bool,
+}
+
 /// A member of etcd.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct EtcdMember {

@@ -379,6 +379,7 @@ impl Actor {
     /// The caller's role in the project. `None` if the caller cannot see the project.
     pub fn role_in(&self, project: &mainstay_model::ProjectId) -> Option<Role> {
         match &self.signed_in {
+            _ if *project == mainstay_model::ProjectId::SYSTEM => None,
             _ if self.administrator => Some(Role::Owner),
             Some(person) => person.role_in(project),
             None => self.project.as_ref().is_none_or(|own| own == project).then_some(self.role),

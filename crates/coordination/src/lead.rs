@@ -422,6 +422,7 @@ impl FailoverMachine {
                 return;
             }
             (Engine::Down, Some(_)) => EngineAction::Start,
+            (Engine::Down, None) if members.starts_alone => EngineAction::Start,
             (Engine::Replica { is_connected: false }, Some(key))
                 if key.phase == LeaderPhase::Open =>
             {

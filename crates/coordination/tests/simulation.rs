@@ -122,6 +122,7 @@ impl World {
             leaving: BTreeSet::new(),
             fenced: Default::default(),
             unverified: BTreeSet::new(),
+            starts_alone: false,
         };
         let node = |n: usize| Node {
             lead: FailoverMachine::new(ids[n].clone(), DurableState::default(), timing(flaw), 0),

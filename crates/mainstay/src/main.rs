@@ -11,6 +11,7 @@ use mainstay_cli::{
     args::{
         Args, Command, Common,
         engine::{Engine, EngineVerb, Install},
+        high_availability::{self, ControlPlane},
         host::AgentVerb,
         non_empty_dirs,
         process::Up,
@@ -85,6 +86,9 @@ async fn run(args: Args) -> Outcome {
         }
         Command::Demo(args) => return demo::run(args).await,
         Command::Recover(args) => return recovery::command::run(common, *args).await,
+        Command::ControlPlane(ControlPlane { verb: high_availability::Verb::Rescue }) => {
+            recovery::rescue::run(&common).await?;
+        }
         Command::Engine(Engine { verb: EngineVerb::Bundle(args) }) => {
             return commands::bundle::bundle(&common, args).await;
         }

@@ -168,6 +168,8 @@ pub enum AlertKind {
     KnownPassword,
     /// A primary's data comes from a rewind, and no verified node is left to compare it with.
     DataUnverified,
+    /// The control plane is meant to be highly available, but would not survive the loss of a host.
+    ControlPlaneAtRisk,
 }
 
 impl AlertKind {
@@ -235,6 +237,7 @@ impl AlertKind {
             AlertKind::ControlPlaneReplaced => "control_plane_replaced",
             AlertKind::HostCloned => "host_cloned",
             AlertKind::DataKeptAside => "data_kept_aside",
+            AlertKind::ControlPlaneAtRisk => "control_plane_at_risk",
             AlertKind::TooFewCopies => "too_few_copies",
             AlertKind::LoginRefused => "login_refused",
             AlertKind::KnownPassword => "known_password",

@@ -208,6 +208,11 @@ impl Cluster {
     }
 
     /// Whether all of its nodes accept writes.
+    /// Whether Mainstay has made this cluster for its own database.
+    pub fn is_system(&self) -> bool {
+        self.project == ProjectId::SYSTEM
+    }
+
     pub fn is_multi_primary(&self) -> bool {
         self.mode == ClusterMode::MultiPrimary
     }

@@ -62,7 +62,7 @@ pub enum ErrorCode {
     StatementMissed, StillStoring, StoppedMeanwhile, Stopping, StorageElsewhere, StorageEmpty, StorageInUse, StorageIo, StorageProtocol,
     StorageRefused, StorageRekeyed, StorageRemoved, StorageSilent, StorageStalled, StorageStuck, StorageTwice, StorageUnfinished,
     StorageUnreachable, StorageUnwell, StoreBusy, StoreFailed, StoreNotCopied, StoreNotShared, StoreOpen, StoreReadOnly, StoreTooNew,
-    StoreUnavailable, StoreUnusable, StoreUrl, StoresChanged, Stuck, TableBusy, TableExists, TableNeeded, TableUnreadable,
+    StoreUnavailable, StoreUnusable, SystemCluster, StoreUrl, StoresChanged, Stuck, TableBusy, TableExists, TableNeeded, TableUnreadable,
     TablesRenamed, Tablespaces, Terminal, TimedOut, TimelineChanged, TooFast, TooLarge, TooManyCopies,
     TooManyFailures, TooManyKeys, TooManyListeners,
     TooManyNodes, TooManyNotifiers, TooManySchedules, TooManyTables, TooManyTerminals, TooManyUsers, TooMuchOutput, TooMuchRetained,

@@ -163,6 +163,19 @@ impl Host {
     }
 }
 
+/// State of the control plane's high availability: `off`; `turning_on`; `on` (Mainstay's own
+/// database is in a cluster on its hosts); `turning_off`; `external` (it is in a PostgreSQL server
+/// that `--store-file` names).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HighAvailabilityState {
+    Off,
+    TurningOn,
+    On,
+    TurningOff,
+    External,
+}
+
 /// Status of a host: `ready`; `drained` (it gets no new nodes); `unreachable` (its agent does not
 /// answer); `unknown` (not checked yet).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -108,6 +108,12 @@ macro_rules! id {
 }
 
 id!(ProjectId, "pj");
+
+impl ProjectId {
+    /// The project of the cluster that holds Mainstay's own database. No user can see it.
+    pub const SYSTEM: ProjectId = ProjectId(*b"pj_00000000000000000000000000");
+}
+
 id!(ClusterId, "cl");
 id!(NodeId, "nd");
 id!(BackupId, "bk");

@@ -199,6 +199,10 @@ pub struct ClusterMembers {
     /// no other candidate has as much.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unverified: BTreeSet<NodeId>,
+    /// Whether the agents start the nodes also without a leader record. The control plane cannot
+    /// start those of its own database.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub starts_alone: bool,
 }
 
 /// A node of a cluster, as the agents need to know it for failover.

@@ -5,6 +5,7 @@ pub mod builds;
 pub mod claims;
 pub mod destruction;
 pub mod disk_use;
+pub mod high_availability;
 pub mod machines;
 pub mod placement;
 pub mod spread;

@@ -3,10 +3,12 @@
 //! would not do: if its holder loses power, the lock stays until TCP times out.
 
 use crate::{error::error, kv, open};
-use mainstay_model::{Error, HostId, Result};
+use mainstay_model::{Error, HostId, Result, Time};
 use sqlx::{AnyConnection, AnyPool};
 
 pub(crate) const NAME: &str = "leader";
+/// The key of the standby that is to take the lease at once.
+const SUCCESSOR: &str = "leader/successor";
 /// A standby that has not reported for this long does not count.
 const STANDBY_MAX_SILENCE_SECONDS: i64 = 30;
 
@@ -86,6 +88,12 @@ impl Lease {
             .any(|known| known.id == *host && known.standby))
     }
 
+    /// Returns whether the leader has asked this host to take over.
+    pub async fn is_successor(&self, host: &HostId) -> Result<bool> {
+        let successor = kv::get(&mut *self.0.acquire().await.map_err(error)?, SUCCESSOR).await?;
+        Ok(successor.as_deref() == Some(host.as_str()))
+    }
+
     /// Records that this standby reaches the database, with the time of the database's clock.
     pub async fn report_standby(&self, host: &HostId) -> Result<()> {
         let sql =
@@ -98,6 +106,32 @@ impl Lease {
             .map(drop)
             .map_err(error)
     }
+}
+
+/// Asks a standby to take the lease now, or with `None` withdraws that.
+pub async fn set_successor(conn: &mut AnyConnection, host: Option<&HostId>) -> Result<()> {
+    match host {
+        Some(host) => kv::put(conn, SUCCESSOR, host.as_str()).await,
+        None => kv::delete(conn, SUCCESSOR).await,
+    }
+}
+
+/// Gives a database in which nobody has led its first term, and forgets the standbys' reports that
+/// were copied from an earlier one.
+pub async fn begin_at(conn: &mut AnyConnection, term: i64) -> Result<()> {
+    for key in kv::keys(conn, "standby/").await? {
+        kv::delete(conn, &key).await?;
+    }
+    kv::put(conn, NAME, &format!("{term} 0")).await
+}
+
+/// Returns when a standby last reported, which tells how current a copy of the database is.
+pub async fn last_report(conn: &mut AnyConnection) -> Result<Option<Time>> {
+    let mut last = None;
+    for key in kv::keys(conn, "standby/").await? {
+        last = last.max(kv::get(conn, &key).await?.and_then(|text| text.parse::<i64>().ok()));
+    }
+    Ok(last.map(|seconds| Time(0).plus_seconds(seconds)))
 }
 
 /// The content of a database before Mainstay changes anything in it.

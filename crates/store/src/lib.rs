@@ -61,7 +61,7 @@ pub mod users;
 pub mod wal;
 
 pub use error::{commit, error};
-pub use open::{Store, StoreKind};
+pub use open::{CLUSTER_ENGINE, CLUSTER_SETTINGS, Store, StoreKind};
 pub use page::{Page, Paging};
 pub use schema::is_from_first_release;
 pub use seal::Sealer;

@@ -13,7 +13,16 @@ use sqlx::{
     any::AnyConnectOptions,
     pool::{PoolConnection, PoolOptions},
 };
-use std::{path::Path, pin::Pin, str::FromStr, sync::Arc, time::Duration};
+use std::{
+    path::Path,
+    pin::Pin,
+    str::FromStr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
@@ -22,6 +31,12 @@ pub enum StoreKind {
     Sqlite,
     Postgres,
 }
+
+/// The engine of the cluster that Mainstay creates for its own database.
+pub const CLUSTER_ENGINE: &str = "postgres";
+/// The settings of that cluster, which is small beside the clusters of users.
+pub const CLUSTER_SETTINGS: [(&str, &str); 2] =
+    [("shared_buffers", "32MB"), ("max_wal_size", "256MB")];
 
 impl StoreKind {
     fn from_url(url: &str) -> Result<StoreKind> {
@@ -70,6 +85,8 @@ struct Inner {
     sealer: Sealer,
     /// The lease term that [`Store::lead_in`] has set. Without one, writes do not check the lease.
     term: std::sync::OnceLock<i64>,
+    /// Set by [`Store::refuse_writes`].
+    refuses_writes: AtomicBool,
 }
 
 /// The future that [`Store::write`] runs. It must have no effects outside its connection, as it may
@@ -83,11 +100,34 @@ impl Store {
         let kind = StoreKind::from_url(url)?;
         let writer = writer(url, kind).await?;
         schema::migrate(&writer, kind).await?;
-        let readers = pool(kind, true).max_connections(READERS).connect_lazy_with(options(url)?);
-        let store =
-            Store(Arc::new(Inner { readers, writer, kind, sealer, term: Default::default() }));
+        let store = Store::with_writer(url, writer, sealer)?;
         store.check_key().await?;
         Ok(store)
+    }
+
+    /// Opens a store that cannot be written, such as a replica. It must have this version's tables.
+    pub async fn open_read_only(url: &str, sealer: Sealer) -> Result<Store> {
+        let kind = StoreKind::from_url(url)?;
+        sqlx::any::install_default_drivers();
+        let writer = pool(kind, true).connect_lazy_with(options(url)?);
+        let store = Store::with_writer(url, writer, sealer)?;
+        store.refuse_writes();
+        schema::require_current(&mut *store.read().await?, kind).await?;
+        Ok(store)
+    }
+
+    fn with_writer(url: &str, writer: AnyPool, sealer: Sealer) -> Result<Store> {
+        let kind = StoreKind::from_url(url)?;
+        let readers = pool(kind, true).max_connections(READERS).connect_lazy_with(options(url)?);
+        let term = Default::default();
+        let refuses_writes = AtomicBool::new(false);
+        Ok(Store(Arc::new(Inner { readers, writer, kind, sealer, term, refuses_writes })))
+    }
+
+    /// Makes all later writes of this process fail, also those that wait for the current one. Call
+    /// it when the rows were copied to another store, which would lack such a write.
+    pub fn refuse_writes(&self) {
+        self.0.refuses_writes.store(true, SeqCst);
     }
 
     /// From now on, writes succeed only in this term of the [lease](crate::lease). Only the first
@@ -111,7 +151,24 @@ impl Store {
     /// another. So keep it short, and never wait for anything else in it. A second write within the
     /// first one fails as busy. Dropping it rolls it back; see [`crate::commit`].
     pub fn begin_write(&self) -> Boxed<'_, Transaction<'static, Any>> {
-        Box::pin(self.begin())
+        Box::pin(async {
+            let tx = self.begin().await?;
+            if self.0.refuses_writes.load(SeqCst) {
+                let why = "Mainstay's database is being moved; try again";
+                return Err(Error::unavailable(ErrorCode::StoreUnavailable, why));
+            }
+            Ok(tx)
+        })
+    }
+
+    /// Like [`Store::begin_write`], for a write that stays idle while all rows are copied.
+    pub async fn begin_long_write(&self) -> Result<Transaction<'static, Any>> {
+        let mut tx = self.begin_write().await?;
+        if self.0.kind == StoreKind::Postgres {
+            let sql = "SET LOCAL idle_in_transaction_session_timeout = '30min'";
+            sqlx::raw_sql(sql).execute(&mut *tx).await.map_err(error)?;
+        }
+        Ok(tx)
     }
 
     async fn begin(&self) -> Result<Transaction<'static, Any>> {
@@ -326,6 +383,22 @@ mod tests {
         assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Unavailable, "store_busy"), "{e:?}");
         drop(held);
         put(&two, "x").await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_write_that_waits_is_refused_once_the_store_has_moved() {
+        let dir = tempfile::tempdir().unwrap();
+        let url = sqlite::url(&dir.path().join("store.db")).unwrap();
+        let store = Store::open(&url, Sealer::from_key([1; 32])).await.unwrap();
+        let last = store.begin_write().await.unwrap();
+        let end_last = async {
+            store.refuse_writes();
+            error::commit(last).await
+        };
+        let (late, ended) = tokio::join!(biased; put(&store, "late"), end_last);
+        ended.unwrap();
+        assert_eq!(late.unwrap_err().code, ErrorCode::StoreUnavailable);
+        assert_eq!(kv::get(&mut store.read().await.unwrap(), "a").await, Ok(None));
     }
 
     #[tokio::test]

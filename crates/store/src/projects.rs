@@ -38,8 +38,12 @@ pub async fn by_name(conn: &mut AnyConnection, name: &str) -> Result<Project> {
 }
 
 /// Returns all rows, oldest first.
+/// Lists the projects of users, which [`ProjectId::SYSTEM`] is not.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<Project>> {
-    doc::read_all(&Query::new("SELECT doc FROM projects ORDER BY id").fetch_all(conn).await?)
+    let rows = Query::new("SELECT doc FROM projects ORDER BY id").fetch_all(conn).await?;
+    let mut projects: Vec<Project> = doc::read_all(&rows)?;
+    projects.retain(|project| project.id != ProjectId::SYSTEM);
+    Ok(projects)
 }
 
 /// Returns the project that is used if none is named, and creates it if it is missing.

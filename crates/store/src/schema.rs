@@ -53,6 +53,18 @@ pub(crate) async fn migrate(pool: &AnyPool, kind: StoreKind) -> Result<()> {
     tx.commit().await.map_err(error)
 }
 
+/// Fails unless the store has the tables of this version.
+pub(crate) async fn require_current(conn: &mut AnyConnection, kind: StoreKind) -> Result<()> {
+    let present = version(conn, kind).await?;
+    let newest = MIGRATIONS.last().map_or(0, |m| m.version);
+    require_supported_version(present, newest)?;
+    if present < newest {
+        let why = "Mainstay's database is of an earlier version; run this with that version";
+        return Err(Error::conflict(ErrorCode::StoreUnusable, why));
+    }
+    Ok(())
+}
+
 async fn migrate_to(pool: &AnyPool, kind: StoreKind, known: &[Migration]) -> Result<()> {
     let mut conn = pool.acquire().await.map_err(error)?;
     let newest = known.last().map_or(0, |m| m.version);

@@ -9,7 +9,7 @@ use crate::{
     },
     lead::state::Setup,
 };
-use mainstay_drivers::runtime::InstanceId;
+use mainstay_drivers::{proxy, runtime::InstanceId};
 use mainstay_gateway::{ExternalTls, Identity, Role};
 use mainstay_model::{
     ActionKind, Error, ErrorCode, ErrorKind, HostId, Result,
@@ -18,13 +18,14 @@ use mainstay_model::{
 };
 use mainstay_rpc::{
     Dialer, PeerStream,
-    verbs::{Done, SetCertificate, SetStandby, SetTunnels},
+    verbs::{CheckStorageReach, Done, SetCertificate, SetStandby, SetTunnels},
 };
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 /// The file that marks a host that may run the control plane, relative to the data directory.
 pub const STANDBY_FILE: &str = "agent/standby.json";
 const EXTERNAL_ETCD_TIMEOUT: Duration = Duration::from_secs(3);
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads this host's saved failover setup. A file that cannot be read counts as absent.
@@ -41,6 +42,11 @@ pub fn dial_first(data_dir: &Path, joined_address: SocketAddr) -> Dialer {
         let dialer = dial(&data_dir, address, None);
         dialer()
     })
+}
+
+/// The lease of primaries that is in force on the host of this data directory, in milliseconds.
+pub fn primary_lease_ms(data_dir: &Path) -> u64 {
+    read_setup(data_dir).unwrap_or_default().coordination.lease_ms()
 }
 
 /// Whether the host of this data directory knows of other hosts.
@@ -102,6 +108,38 @@ impl Agent {
         })
         .await?;
         Ok(Done {})
+    }
+
+    pub(crate) async fn check_storage_reach(
+        &self,
+        verb: CheckStorageReach,
+        _: &CallContext,
+    ) -> Result<Done> {
+        let unreachable = |why: String| Error::unavailable(ErrorCode::StorageUnreachable, why);
+        let check = async {
+            if let Some(directory) = verb.directory {
+                // An empty directory is a mount point without its mount.
+                let mut entries = tokio::fs::read_dir(&directory).await?;
+                entries
+                    .next_entry()
+                    .await?
+                    .ok_or(std::io::Error::other("its directory is empty"))?;
+            }
+            // Behind a proxy, a direct connection would say nothing.
+            let is_direct = |(host, port): &(String, u16)| {
+                ["http", "https"]
+                    .iter()
+                    .all(|scheme| proxy::for_host(scheme, host, *port).is_none())
+            };
+            if let Some(server) = verb.server.filter(is_direct) {
+                tokio::net::TcpStream::connect(server).await?;
+            }
+            Ok::<_, std::io::Error>(Done {})
+        };
+        match tokio::time::timeout(STORAGE_TIMEOUT, check).await {
+            Ok(checked) => checked.map_err(|e| unreachable(e.to_string())),
+            Err(_) => Err(unreachable(format!("no answer within {} s", STORAGE_TIMEOUT.as_secs()))),
+        }
     }
 
     /// Replaces the gateway's tunnels, through which nodes on different hosts reach each other.

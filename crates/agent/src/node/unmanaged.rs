@@ -8,10 +8,16 @@ use crate::{
         registry::{DesiredRunState, Record, instance_id},
     },
 };
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::verbs::{
-    Done, HostedNode, ListHostedNodes, OpenedNode, StartNodeLocally, StopNodeLocally,
+    DetachNodeLocally, Done, HostedNode, ListHostedNodes, OpenedNode, StartNodeLocally,
+    StopNodeLocally,
 };
+use std::time::Duration;
+
+const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
+const DETACH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Agent {
     /// Lists this host's nodes that are members of a cluster. Temporary nodes, such as those of
@@ -63,6 +69,28 @@ impl Agent {
             password: login.password,
             database: login.database,
         })
+    }
+
+    /// Ends the failover of the cluster's node here, which may be a primary without a lease, and
+    /// opens that node. No client of this host reaches the cluster afterwards.
+    pub(crate) async fn detach_node_locally(
+        &self,
+        verb: DetachNodeLocally,
+        context: &CallContext,
+    ) -> Result<OpenedNode> {
+        let has_data = |record: &Record| {
+            record.plan.cluster == verb.cluster && record.initialised && !record.fenced
+        };
+        let record = self.registry.all().into_iter().find(has_data).ok_or_else(|| {
+            Error::conflict(ErrorCode::NoData, "this host has no current copy of it")
+        })?;
+        let node = record.plan.id;
+        self.forget_leadership(&verb.cluster).await?;
+        self.config.endpoint.remove_route(&verb.cluster).await?;
+        // The state machine ends by itself, and then removes the node's gate.
+        let mut wait = Wait::new(DETACH_TIMEOUT, DETACH_POLL_INTERVAL);
+        while self.failover.node(&node).is_some() && wait.tick().await {}
+        self.start_node_locally(StartNodeLocally { name: node.to_string() }, context).await
     }
 
     /// Starts a node that has complete data and is not fenced. On a retired host, whose control

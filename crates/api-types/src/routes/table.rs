@@ -282,6 +282,12 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Change the lease of primaries", ADMINISTRATOR checked => change;
         rebuild_coordination() -> reply<Coordination>: Post "/coordination/rebuild", "Start etcd anew", ADMINISTRATOR => rebuild;
     }
+    "system" in high_availability {
+        show_high_availability() -> reply<HighAvailability>: Get "/system/high-availability",
+            "Show whether the control plane survives the loss of a host", VIEWER => show;
+        change_high_availability() with ChangeHighAvailability -> reply<HighAvailability>: Patch "/system/high-availability",
+            "Turn the control plane's high availability on or off", ADMINISTRATOR checked => change;
+    }
     "metrics" in metrics {
         show_curves(id) -> reply<Curves>: Get "/clusters/{id}/metrics",
             "Show resource usage of a cluster", VIEWER query(METRICS_PERIOD) => show;

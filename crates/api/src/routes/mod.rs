@@ -23,6 +23,7 @@ pub mod engines;
 pub mod events;
 pub mod extensions;
 pub mod groups;
+mod high_availability;
 mod host_setup;
 pub mod hosts;
 mod maintenance_window;

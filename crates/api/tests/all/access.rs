@@ -120,7 +120,7 @@ fn the_table_says_what_was_agreed() {
             RouteAccess::Role(Role::Viewer),
             "listEngineBuilds listClusters showCluster showRepair showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
              followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
-             showRestoreSteps listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
+             showRestoreSteps listHosts showHost showCoordination showHighAvailability listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
         (
             RouteAccess::Role(Role::Operator),
@@ -141,7 +141,7 @@ fn the_table_says_what_was_agreed() {
         (
             RouteAccess::Administrator,
             "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster \
-             replaceGateway takeOver removeEngine uploadEngine importEngine",
+             changeHighAvailability replaceGateway takeOver removeEngine uploadEngine importEngine",
         ),
         (
             RouteAccess::Known,

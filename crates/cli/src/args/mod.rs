@@ -15,6 +15,7 @@ pub(crate) mod doctor;
 pub mod engine;
 pub(crate) mod extensions;
 pub(crate) mod group;
+pub mod high_availability;
 pub mod host;
 pub(crate) mod inspect;
 pub(crate) mod maintenance;
@@ -138,6 +139,8 @@ Examples:
     Agent(host::Agent),
     /// Show or rebuild the etcd that failover between hosts needs
     Coordination(host::Coordination),
+    /// Keep Mainstay itself running when a host is lost
+    ControlPlane(high_availability::ControlPlane),
     /// Create, test and manage backups
     Backup(backup::Backup),
     /// Restore backups
@@ -286,7 +289,7 @@ impl ClusterFilter {
 
 /// The nouns whose verbs talk to a server, and which therefore accept the common options. Add each
 /// new such variant of [`Command`] here, as it is spelled on the command line.
-const NOUNS: [&str; 32] = [
+const NOUNS: [&str; 33] = [
     "status",
     "doctor",
     "rehearsal",
@@ -299,6 +302,7 @@ const NOUNS: [&str; 32] = [
     "host",
     "provider",
     "coordination",
+    "control-plane",
     "backup",
     "restore",
     "migration",

@@ -28,6 +28,7 @@ mod engine;
 mod extensions;
 mod extract;
 mod group;
+mod high_availability;
 mod host;
 mod host_gateways;
 mod host_setup;
@@ -89,6 +90,7 @@ pub(crate) async fn run(session: &Session, command: Command) -> Outcome {
         Command::Host(args) => host::run(session, args.verb).await,
         Command::Provider(args) => provider::run(session, args.verb).await,
         Command::Coordination(args) => coordination::run(session, args.verb).await,
+        Command::ControlPlane(args) => high_availability::run(session, args.verb).await,
         Command::Backup(args) => backup::run(session, args.verb).await,
         Command::Restore(args) => restore::run(session, args.verb).await,
         Command::Migration(args) => migration::run(session, args.verb).await,

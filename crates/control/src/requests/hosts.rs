@@ -13,6 +13,7 @@ pub mod coordination;
 pub mod destruction;
 pub mod disk_use;
 pub mod disks;
+pub mod high_availability;
 pub mod join;
 pub mod machines;
 pub mod provider_accounts;
@@ -26,7 +27,7 @@ use crate::{
     requests::nodes,
     services::{
         clusters::topology::nodes_on,
-        hosts::{self, gateways, providers},
+        hosts::{self, gateways, providers, system_cluster},
     },
 };
 use futures::future::join_all;
@@ -242,9 +243,12 @@ pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> 
     }
     match change.standby {
         Some(true) if app.options.standby_secret.is_none() => {
-            let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in \
-                 `mainstay up --help`";
-            return Err(Error::conflict(ErrorCode::StoreNotShared, why));
+            let on = ActionKind::TurnHighAvailabilityOn.action();
+            let why = format!(
+                "a standby needs Mainstay's own database in PostgreSQL; run {on}, or see \
+                 --store-file in `mainstay up --help`"
+            );
+            return Err(Error::conflict(ErrorCode::StoreNotShared, why).with_action(on));
         }
         Some(true) if host.listen_address.is_some() => {
             return Err(Error::conflict(
@@ -257,6 +261,11 @@ pub async fn change(app: &App, host: &Host, change: HostChange) -> Result<Host> 
                 ErrorCode::FirstHost,
                 format!("host {} is the first host now", host.name),
             ));
+        }
+        Some(false) => {
+            for (cluster, _) in nodes_on(app, host).await? {
+                system_cluster::require_unused(app, &cluster).await?;
+            }
         }
         _ => {}
     }
@@ -303,7 +312,11 @@ async fn drain_to(
     for cluster_nodes in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
         let cluster = &cluster_nodes[0].0;
         let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
-        moves.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, to).await));
+        let moved = match cluster.is_system() {
+            true => Err(system_cluster::in_use_error()),
+            false => nodes::move_away(app, by, cluster, &names, to).await,
+        };
+        moves.push((cluster.clone(), moved));
     }
     Ok(moves)
 }

@@ -19,6 +19,7 @@ pub mod providers;
 pub(crate) mod shutdowns;
 pub mod ssh;
 pub(crate) mod stored_builds;
+pub(crate) mod system_cluster;
 pub mod tunnels;
 pub(crate) mod unknown_nodes;
 

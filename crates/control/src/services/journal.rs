@@ -8,10 +8,13 @@ use mainstay_store::Store;
 /// Replaces all rows of `to` by those of `from`, the journal's too. One of them is in PostgreSQL,
 /// the other in a file.
 pub(crate) async fn transfer(from: &Store, to: &Store) -> Result<()> {
-    for store in [from, to] {
-        Journal::open(std::sync::Arc::new(StoreDatabase(store.clone()))).await?;
-    }
+    create_tables(to).await?;
     mainstay_store::transfer(from, to).await
+}
+
+/// Creates or migrates the journal's tables.
+pub(crate) async fn create_tables(store: &Store) -> Result<()> {
+    Journal::open(std::sync::Arc::new(StoreDatabase(store.clone()))).await.map(drop)
 }
 
 /// Gives the journal the store's connection pool and its transactions.

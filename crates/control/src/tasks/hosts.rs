@@ -5,6 +5,7 @@ pub mod claims;
 pub mod disk_use;
 pub mod etcd;
 pub mod first_host;
+pub(crate) mod high_availability;
 pub mod host_alerts;
 pub mod providers;
 

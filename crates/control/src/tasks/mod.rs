@@ -126,6 +126,9 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| {
         Box::pin(hosts::disk_use::all(app, rounds))
     });
+    tasks.with_state("high_availability", Duration::from_secs(2), |app, state| {
+        Box::pin(hosts::high_availability::all(app, state))
+    });
     tasks.every("watchers", Duration::from_secs(2), |app| async move {
         hosts::first_host::appoint_watchers(&app).await
     });

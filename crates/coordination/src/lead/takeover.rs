@@ -281,6 +281,7 @@ mod tests {
             leaving: [].into(),
             fenced: BTreeMap::new(),
             unverified: [rewound.clone()].into(),
+            starts_alone: false,
         };
         let at = |bytes| ElectionReply::Replica(WalPosition::from_bytes("h", "", bytes));
         for (bytes, expected) in [(9, &verified), (10, &rewound)] {

@@ -1,7 +1,7 @@
 //! `mainstay status` on a host that does not run the control plane. It shows what the host's agent
 //! knows by itself.
 
-use crate::server::{data_dir, membership};
+use crate::server::{control_plane_config::ControlPlaneConfig, data_dir, membership};
 use mainstay_cli::{
     args::Common,
     exit::{Exit, Failure, Outcome},
@@ -42,7 +42,10 @@ pub(crate) async fn run(common: &Common) -> Outcome {
         let message = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
         Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, message))
     })?;
-    output::show(&AgentStatus(report), common.output.unwrap_or_default()).map(|()| Exit::Done)
+    let config = ControlPlaneConfig::read(&data_dir_of(common)).ok().flatten();
+    let has_database = config.is_some_and(|config| config.shared.cluster.is_some());
+    output::show(&AgentStatus { report, has_database }, common.output.unwrap_or_default())
+        .map(|()| Exit::Done)
 }
 
 fn node_cells(ReportedNode { name, cluster, is_fenced, seen }: &ReportedNode) -> Vec<String> {
@@ -69,12 +72,17 @@ fn primary_cells(
 }
 
 #[derive(Serialize)]
-#[serde(transparent)]
-struct AgentStatus(HostReport);
+struct AgentStatus {
+    #[serde(flatten)]
+    report: HostReport,
+    /// Whether this host is a standby with a copy of Mainstay's database.
+    #[serde(skip)]
+    has_database: bool,
+}
 
 impl Show for AgentStatus {
     fn to_text(&self) -> String {
-        let report = &self.0;
+        let report = &self.report;
         let first_host = match report.first_host_silent_seconds {
             _ if let Some(address) = report.missing_address => format!(
                 "This machine lacks its host's address, {address}, so it takes no part in failover. If it is a clone of that host, run \
@@ -83,6 +91,11 @@ impl Show for AgentStatus {
             ..SILENT_SECONDS => {
                 "This host is an agent. Run `mainstay status` on the first host for all clusters, backups and alerts.".into()
             }
+            seconds if self.has_database => format!(
+                "No control plane has called for {seconds} s, so there are no backups and no WAL archiving. A standby takes over within a \
+                 minute if two hosts with Mainstay's database run. If you cannot bring a second one back, run `mainstay control-plane \
+                 rescue` here."
+            ),
             seconds => format!(
                 "The first host has been silent for {seconds} s. Until it is back, there are no backups and no WAL archiving; if it is lost, \
                  see `mainstay recover --help`."

@@ -7,5 +7,6 @@ pub mod control_plane;
 pub mod engines;
 mod new_machine;
 pub mod rehearsal;
+pub mod rescue;
 mod staging;
 pub mod storages;

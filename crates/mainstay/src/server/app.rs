@@ -21,7 +21,7 @@ use std::{
 
 /// Builds the control plane on `store` and this process's agent. It starts neither operations nor
 /// background tasks. `listen` is the address that the API has bound, `certificate` is `None` for
-/// plain HTTP, and `control_plane` is set if the store is in PostgreSQL.
+/// plain HTTP, and `control_plane` is set if the store is or was in PostgreSQL.
 pub(super) async fn open_app(
     config: &Config,
     data_dir: &Path,
@@ -60,7 +60,9 @@ pub(super) async fn open_app(
             .machine_timeout
             .unwrap_or(ControlOptions::default().machine_timeout),
         external_etcd: config.etcd.clone(),
-        standby_secret: control_plane.map(|control_plane| control_plane.own.shared.clone()),
+        standby_secret: control_plane
+            .filter(|control_plane| control_plane.shared.url.is_some())
+            .map(|control_plane| control_plane.own.shared.clone()),
         ..ControlOptions::default()
     };
     let agent = mainstay_rpc::AgentClient::local(served_agent.socket.clone())?;

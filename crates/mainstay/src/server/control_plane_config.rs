@@ -1,16 +1,20 @@
 //! The settings and secrets that a host needs to run the control plane when Mainstay's database is
 //! in PostgreSQL. The first host creates them and gives them to its standbys.
 //!
-//! The *origin* is the host on which `mainstay up --store-file` created them. Its flags also apply
-//! while a standby leads.
+//! The *origin* is the host on which `mainstay up --store-file` or `control-plane ha on` created
+//! them. Its flags also apply while a standby leads. If the database returns to a file on another
+//! host, that host keeps the settings, as it has neither the flags nor the key.
 
 use super::{config::Config, data_dir, membership, now, tls};
 use mainstay_agent::{DATABASE_FILE, STANDBY_FILE};
+use mainstay_cli::data_dir::membership_file;
 use mainstay_control::requests::hosts::become_first;
 use mainstay_gateway::Authority;
 use mainstay_model::{
-    Error, ErrorCode, HostId, Result, Secret, SecretCipher, fleet::StandbyConfig,
-    leader::EtcdLogin, text,
+    ClusterId, Error, ErrorCode, HostId, Result, Secret, SecretCipher,
+    fleet::{Host, StandbyConfig},
+    leader::EtcdLogin,
+    text,
 };
 use mainstay_rpc::verbs::peers::RepositoryTicket;
 use mainstay_store::{
@@ -33,7 +37,15 @@ pub struct ControlPlaneConfig {
 /// The part of the configuration that is the same on all hosts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SharedConfig {
-    pub url: Secret,
+    /// The URL of the database in PostgreSQL, or `None` if it is in this host's file.
+    pub url: Option<Secret>,
+    /// The system cluster, if the database is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterId>,
+    /// The host that has the storage `local` in place of the origin, with its data directory and
+    /// its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    home: Option<(HostId, (PathBuf, String))>,
     /// The key of the store's secrets, in hexadecimal.
     key: Secret,
     /// The CA's certificate and its key, in PEM.
@@ -55,6 +67,12 @@ pub struct SharedConfig {
     copy_again_after: u32,
     storage_roots: Vec<PathBuf>,
     etcd: Option<(Vec<String>, EtcdLogin)>,
+}
+
+/// The file with the term that this host began last. A clone of the machine has it too, so every
+/// start begins a new term.
+pub(super) fn term_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent/term")
 }
 
 fn ca_files(data_dir: &Path) -> [PathBuf; 2] {
@@ -86,9 +104,14 @@ impl ControlPlaneConfig {
     /// a configuration.
     pub async fn prepare(config: &Config, data_dir: &Path) -> Result<Option<ControlPlaneConfig>> {
         let mut given = config.store_file.as_deref().map(read_url).transpose()?;
-        let saved = ControlPlaneConfig::read(data_dir)?;
+        let mut saved = ControlPlaneConfig::read(data_dir)?;
+        if saved.take_if(|saved| saved.is_redundant(config)).is_some() {
+            // In this order, an interruption does not leave a mere agent.
+            let _ = std::fs::remove_file(membership_file(data_dir));
+            std::fs::remove_file(data_dir.join(STANDBY_FILE))?;
+        }
         if let (Some(control_plane), Some(url)) = (&saved, &given)
-            && control_plane.shared.url != *url
+            && control_plane.shared.url.as_ref().is_some_and(|current| current != url)
             && let Err(e) = require_status(url, DatabaseStatus::InUse).await
         {
             // This is not fatal, because the host's nodes need their agent.
@@ -105,49 +128,107 @@ impl ControlPlaneConfig {
                 );
                 return Ok(None);
             }
-            (None, Some(url)) => move_to_postgres(config, data_dir, url).await?,
+            (None, Some(url)) => {
+                let first = copy_to_postgres(config, data_dir, &url, None).await?;
+                ControlPlaneConfig::for_first_host(config, data_dir, first)?
+                    .with_database(Some(url), None)?
+            }
+            (Some(saved), Some(url)) if saved.shared.url.is_none() => {
+                copy_to_postgres(config, data_dir, &url, Some(&saved)).await?;
+                saved.with_database(Some(url), None)?
+            }
             // A standby keeps the origin's settings. Its own flags can change only the URL.
             (Some(control_plane), None) if !control_plane.is_set_by(config) => {
+                control_plane.put_file_aside(data_dir)?;
                 return Ok(Some(control_plane));
             }
-            (Some(mut control_plane), Some(url)) if !control_plane.is_set_by(config) => {
-                control_plane.shared.url = url;
-                control_plane.own.shared = Secret::new(
-                    serde_json::to_string(&control_plane.shared).map_err(Error::internal)?,
-                );
-                control_plane
+            (Some(control_plane), Some(url)) if !control_plane.is_set_by(config) => {
+                let cluster = control_plane.shared.cluster.clone();
+                control_plane.with_database(Some(url), cluster)?
             }
             // The origin replaces the settings with its current flags.
             (Some(ControlPlaneConfig { own, shared }), url) => {
                 let own =
                     StandbyConfig { address: config.host_address.unwrap_or(own.address), ..own };
-                ControlPlaneConfig::from_flags(
-                    config,
-                    own,
-                    url.unwrap_or(shared.url),
-                    shared.key,
-                    shared.ca,
-                )?
+                let mut current =
+                    ControlPlaneConfig::from_flags(config, own, shared.key, shared.ca)?;
+                current.shared.home = shared.home;
+                current.with_database(url.or(shared.url), shared.cluster)?
             }
         };
-        data_dir::write_secret(
-            &data_dir.join(STANDBY_FILE),
-            &serde_json::to_vec(&control_plane.own).map_err(Error::internal)?,
-        )?;
-        if data_dir.join(DATABASE_FILE).exists() {
-            std::fs::rename(
-                data_dir.join(DATABASE_FILE),
-                data_dir.join(format!("{DATABASE_FILE}.moved")),
-            )?;
-        }
+        control_plane.save(data_dir)?;
+        control_plane.put_file_aside(data_dir)?;
         Ok(Some(control_plane))
     }
 
-    /// Builds the configuration with this host as the origin. `own.shared` is replaced.
+    pub fn save(&self, data_dir: &Path) -> Result<()> {
+        let json = serde_json::to_vec(&self.own).map_err(Error::internal)?;
+        data_dir::write_secret(&data_dir.join(STANDBY_FILE), &json)
+    }
+
+    /// Renames the file of a database that has moved to PostgreSQL.
+    fn put_file_aside(&self, data_dir: &Path) -> Result<()> {
+        if self.shared.url.is_none() || !data_dir.join(DATABASE_FILE).exists() {
+            return Ok(());
+        }
+        for suffix in data_dir::SQLITE_SUFFIXES {
+            let file = data_dir.join(format!("{DATABASE_FILE}{suffix}"));
+            if file.exists() {
+                std::fs::rename(file, data_dir.join(format!("{DATABASE_FILE}.moved{suffix}")))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the database is back in the origin's file, which needs no such configuration.
+    fn is_redundant(&self, config: &Config) -> bool {
+        self.shared.url.is_none() && self.is_set_by(config)
+    }
+
+    pub fn with_database(
+        mut self,
+        url: Option<Secret>,
+        cluster: Option<ClusterId>,
+    ) -> Result<ControlPlaneConfig> {
+        self.shared.url = url;
+        self.shared.cluster = cluster;
+        self.own.shared =
+            Secret::new(serde_json::to_string(&self.shared).map_err(Error::internal)?);
+        Ok(self)
+    }
+
+    /// This host has the database in its file, and the storage `local`.
+    pub fn with_database_in_file(mut self, data_dir: &Path) -> Result<ControlPlaneConfig> {
+        self.shared.home = Some((self.own.host.clone(), (data_dir.into(), self.own.name.clone())));
+        self.with_database(None, None)
+    }
+
+    /// Builds the first configuration of an installation, whose database is still in its file.
+    pub fn for_first_host(
+        config: &Config,
+        data_dir: &Path,
+        first: Host,
+    ) -> Result<ControlPlaneConfig> {
+        let key = Secret::new(hex::encode(data_dir::sealer(data_dir)?.reveal_key()));
+        Authority::open(&tls::authority_dir(data_dir), now())?;
+        let [certificate, private_key] =
+            ca_files(data_dir).map(|file| std::fs::read_to_string(file).map(Secret::new));
+        let name = if first.name.is_empty() {
+            rustix::system::uname().nodename().to_string_lossy().into_owned()
+        } else {
+            first.name
+        };
+        let address =
+            first.address.ok_or_else(|| Error::internal("the first host has no address"))?;
+        let own = StandbyConfig { host: first.id, name, address, shared: Secret::new("") };
+        ControlPlaneConfig::from_flags(config, own, key, [certificate?, private_key?])
+    }
+
+    /// Builds the configuration with this host as the origin, and the database in its file.
+    /// `own.shared` is replaced.
     fn from_flags(
         config: &Config,
         own: StandbyConfig,
-        url: Secret,
         key: Secret,
         ca: [Secret; 2],
     ) -> Result<ControlPlaneConfig> {
@@ -164,7 +245,9 @@ impl ControlPlaneConfig {
         let has_endpoint_address = config.endpoint_address.is_some();
         let origin_dir = (data_dir::resolve(&config.data_dir)?, own.name.clone());
         let shared = SharedConfig {
-            url,
+            url: None,
+            cluster: None,
+            home: None,
             key,
             ca,
             origin,
@@ -179,18 +262,15 @@ impl ControlPlaneConfig {
             storage_roots,
             etcd,
         };
-        Ok(ControlPlaneConfig {
-            own: StandbyConfig {
-                shared: Secret::new(serde_json::to_string(&shared).map_err(Error::internal)?),
-                ..own
-            },
-            shared,
-        })
+        ControlPlaneConfig { own, shared }.with_database(None, None)
     }
 
-    /// Returns the data directory and the name of the origin, if that is another host.
+    /// Returns the data directory and the name of the host with the storage `local`, if that is
+    /// another one.
     pub fn remote_origin(&self) -> Option<(PathBuf, String)> {
-        (self.shared.origin != self.own.host).then(|| self.shared.origin_dir.clone())
+        let origin = (self.shared.origin.clone(), self.shared.origin_dir.clone());
+        let (host, dir) = self.shared.home.clone().unwrap_or(origin);
+        (host != self.own.host).then_some(dir)
     }
 
     /// Whether this process's flags apply in place of the shared ones.
@@ -272,39 +352,25 @@ async fn require_status(url: &Secret, expected: DatabaseStatus) -> Result<()> {
     Err(Error::conflict(ErrorCode::StoreUnusable, format!("the database in --store-file {reason}")))
 }
 
-/// Copies Mainstay's database to PostgreSQL. It can be repeated until the configuration is saved.
-async fn move_to_postgres(
+/// Copies Mainstay's database to PostgreSQL, and returns its first host. It can be repeated until
+/// the configuration is saved.
+async fn copy_to_postgres(
     config: &Config,
     data_dir: &Path,
-    url: Secret,
-) -> Result<ControlPlaneConfig> {
-    require_status(&url, DatabaseStatus::Free).await?;
-    let sealer = data_dir::sealer(data_dir)?;
-    let key = Secret::new(hex::encode(sealer.reveal_key()));
-    let postgres = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
+    url: &Secret,
+    saved: Option<&ControlPlaneConfig>,
+) -> Result<Host> {
+    require_status(url, DatabaseStatus::Free).await?;
+    let sealer = || saved.map_or_else(|| data_dir::sealer(data_dir), ControlPlaneConfig::sealer);
+    let postgres = Store::open(url.reveal(), sealer()?).await?;
     let sqlite =
-        Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE_FILE))?, sealer).await?;
+        Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE_FILE))?, sealer()?).await?;
     let first =
         become_first::copy_to_shared_store(&sqlite, &postgres, config.host_address, now()).await;
     tokio::join!(sqlite.close(), postgres.close());
-    let first = first?;
-    Authority::open(&tls::authority_dir(data_dir), now())?;
-    let [certificate, private_key] =
-        ca_files(data_dir).map(|file| std::fs::read_to_string(file).map(Secret::new));
-    let name = if first.name.is_empty() {
-        rustix::system::uname().nodename().to_string_lossy().into_owned()
-    } else {
-        first.name
-    };
-    let address = first.address.ok_or_else(|| Error::internal("the first host has no address"))?;
-    tracing::info!("Mainstay's database was copied to PostgreSQL");
-    ControlPlaneConfig::from_flags(
-        config,
-        StandbyConfig { host: first.id, name, address, shared: Secret::new("") },
-        url,
-        key,
-        [certificate?, private_key?],
-    )
+    // No term of a system cluster counts in this database.
+    let _ = std::fs::remove_file(term_file(data_dir));
+    first.inspect(|_| tracing::info!("Mainstay's database was copied to PostgreSQL"))
 }
 
 /// Uses the agent's own key for its files, and the store's key for the tickets that the control

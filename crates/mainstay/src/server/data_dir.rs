@@ -55,6 +55,9 @@ fn set_mode(path: &Path, mode: u32) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
+/// What SQLite adds to the name of a database for each of its files.
+pub const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", ""];
+
 /// The exclusive lock on a data directory. The kernel releases it however the process ends.
 pub struct Lock(File);
 

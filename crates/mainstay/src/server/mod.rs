@@ -19,6 +19,7 @@ pub mod late_address;
 mod listeners;
 pub mod member;
 pub mod membership;
+pub mod move_database;
 pub mod network;
 pub mod orphans;
 mod pause_points;

@@ -6,11 +6,12 @@
 //! that a host takes the lease, a new *term* with a higher number begins.
 
 use super::{
-    config::Config, control_plane_config::ControlPlaneConfig, data_dir, data_disk, ignore_hangups,
-    member, membership, shutdown_on_signals, up,
+    config::Config,
+    control_plane_config::{ControlPlaneConfig, term_file},
+    data_dir, data_disk, ignore_hangups, member, membership, shutdown_on_signals, up,
 };
 use mainstay_gateway::boot_time;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorKind, Result};
 use mainstay_store::lease::{Lease, LeaseHeartbeat};
 use std::{
     os::unix::process::CommandExt,
@@ -23,10 +24,25 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The variable that passes a term and its start time to this process across its restart.
 const TERM_VARIABLE: &str = "MAINSTAY_TERM_BEGUN";
-/// The leader steps down this many milliseconds after it sent the last renewal that succeeded.
+/// The lease in a database that is not in the system cluster.
 const LEASE_MS: u64 = 8_000;
-/// A standby takes over when it has seen no renewal for this many milliseconds.
-const TAKEOVER_AFTER_MS: u64 = 12_000;
+/// How long a failover of the system cluster may take beyond twice the lease of its primary.
+const FAILOVER_MARGIN_MS: u64 = 6_000;
+/// A standby takes over when it has seen no renewal for the lease and this many milliseconds.
+const TAKEOVER_MARGIN_MS: u64 = 4_000;
+const DATABASE_DOWN: &str =
+    "Mainstay's database does not answer; this host goes on as an agent until it does";
+
+/// The leader steps down this long after it sent the last renewal that succeeded. The lease
+/// outlasts a failover of the system cluster, so that this does not restart the leader.
+pub(crate) fn lease_duration(control_plane: &ControlPlaneConfig, data_dir: &Path) -> Duration {
+    let failover_ms = || 2 * mainstay_agent::primary_lease_ms(data_dir) + FAILOVER_MARGIN_MS;
+    Duration::from_millis(control_plane.shared.cluster.as_ref().map_or(LEASE_MS, |_| failover_ms()))
+}
+
+fn lease_ms(control_plane: &ControlPlaneConfig, data_dir: &Path) -> u64 {
+    lease_duration(control_plane, data_dir).as_millis() as u64
+}
 
 /// Serves in the right role until a signal arrives. Engines and the gateway keep running
 /// afterwards. If the role changes, this executes the program again in place of this process.
@@ -56,16 +72,31 @@ pub(crate) async fn run(config: Config) -> Result<()> {
                 up::UpOutcome::ToRestart(reason) => (reason, String::new()),
             }
         }
+        // A former standby, to whose file the database has returned.
+        (Some(control_plane), _) if control_plane.shared.url.is_none() => {
+            let config = control_plane.lead(config, &dir)?;
+            match up::run(config, Some((control_plane, None)), shutdown).await? {
+                up::UpOutcome::Stopped => return Ok(()),
+                up::UpOutcome::ToRestart(reason) => (reason, String::new()),
+            }
+        }
         // The host that holds the lease.
-        (Some(control_plane), Some(TermStart { term, at })) => {
-            let lost =
-                tokio::spawn(renew_lease(Lease::at(control_plane.shared.url.reveal())?, term, at));
+        (Some(control_plane), Some(start)) => {
+            let term = Some(start.term);
+            let lost = tokio::spawn(renew_lease(control_plane.clone(), dir.clone(), start));
+            let has_cluster = control_plane.shared.cluster.is_some();
             tokio::select! {
-                // After an error the term is forgotten, so that another host gets its turn.
                 served = up::run(control_plane.lead(config, &dir)?, Some((control_plane, term)), shutdown) => {
-                    match served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))))? {
-                        up::UpOutcome::Stopped => return Ok(()),
-                        up::UpOutcome::ToRestart(reason) => (reason, String::new()),
+                    // After an error the term is forgotten, so that another host gets its turn.
+                    match served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir)))) {
+                        Ok(up::UpOutcome::Stopped) => return Ok(()),
+                        Ok(up::UpOutcome::ToRestart(reason)) => (reason, String::new()),
+                        // The system cluster needs this host's agent to fail over.
+                        Err(e) if has_cluster && e.kind == ErrorKind::Unavailable => {
+                            tracing::warn!(inside = e.internal_detail, "this host cannot lead: {e}");
+                            (DATABASE_DOWN, String::new())
+                        }
+                        Err(e) => return Err(e),
                     }
                 }
                 lost = lost => (lost.map_err(Error::internal)?, String::new()),
@@ -78,7 +109,10 @@ pub(crate) async fn run(config: Config) -> Result<()> {
             })?;
             tokio::select! {
                 served = member::run(&dir, &config, shutdown) => return served,
-                TermStart { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
+                start = stand_by(&dir) => {
+                    let passed = start.map(|TermStart { term, at }| format!("{term} {at}"));
+                    ("this host takes over the control plane", passed.unwrap_or_default())
+                }
             }
         }
     };
@@ -89,12 +123,6 @@ pub(crate) async fn run(config: Config) -> Result<()> {
         .env(TERM_VARIABLE, term_start)
         .exec()
         .into())
-}
-
-/// The file with the term that this host began last. A clone of the machine has it too, so every
-/// start begins a new term.
-fn term_file(data_dir: &Path) -> PathBuf {
-    data_dir.join("agent/term")
 }
 
 /// A term of this host, and the boot time in milliseconds at which it was requested.
@@ -135,7 +163,8 @@ async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<T
     let Some(control_plane) = ControlPlaneConfig::prepare(config, &dir).await? else {
         return Ok((None, None));
     };
-    let lease = Lease::at(control_plane.shared.url.reveal())?;
+    let Some(url) = &control_plane.shared.url else { return Ok((Some(control_plane), None)) };
+    let lease = Lease::at(url.reveal())?;
     let last_term = std::fs::read_to_string(term_file(&dir))
         .ok()
         .and_then(|term| term.parse().ok())
@@ -156,14 +185,21 @@ async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<T
 
 /// Renews the lease until that fails, and returns why this host no longer leads. `confirmed` is the
 /// boot time at which the last successful request was sent.
-async fn renew_lease(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
+async fn renew_lease(
+    control_plane: ControlPlaneConfig,
+    data_dir: PathBuf,
+    TermStart { term, at: mut confirmed }: TermStart,
+) -> &'static str {
+    let lease = control_plane.shared.url.as_ref().and_then(|url| Lease::at(url.reveal()).ok());
+    let Some(lease) = lease else { return DATABASE_DOWN };
     let mut is_connected = false;
     loop {
         let sent = boot_time();
-        if sent > confirmed + LEASE_MS {
-            return "Mainstay's database does not answer; this host goes on as an agent until it does";
+        let end = confirmed + lease_ms(&control_plane, &data_dir);
+        if sent > end {
+            return DATABASE_DOWN;
         }
-        let remaining = Duration::from_millis(confirmed + LEASE_MS - sent);
+        let remaining = Duration::from_millis(end - sent);
         let renewed =
             timeout(call_timeout(is_connected).min(remaining), lease.renew(term, sent)).await;
         is_connected = matches!(renewed, Ok(Ok(_)));
@@ -176,9 +212,10 @@ async fn renew_lease(lease: Lease, term: i64, mut confirmed: u64) -> &'static st
     }
 }
 
-/// Watches the lease as a standby, and returns when this host has begun a term. The configuration
-/// is read each time, as a running host can become a standby or stop being one.
-async fn stand_by(data_dir: &Path) -> TermStart {
+/// Watches the lease as a standby, and returns when this host has begun a term, or with `None` when
+/// a rescue has put the database into its file. The configuration is read each time, as a running
+/// host can become a standby or stop being one.
+async fn stand_by(data_dir: &Path) -> Option<TermStart> {
     // The database's URL and the lease there, kept for as long as the URL stays the same.
     let mut connected = None;
     // The lease's last value, and the boot time at which that value was first seen.
@@ -186,13 +223,11 @@ async fn stand_by(data_dir: &Path) -> TermStart {
     let mut last_error = None;
     loop {
         sleep(POLL_INTERVAL).await;
-        let Ok(Some(ControlPlaneConfig { own, shared })) = ControlPlaneConfig::read(data_dir)
-        else {
-            continue;
-        };
-        let known = connected.take().filter(|(url, _)| *url == shared.url);
-        connected =
-            known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
+        let Ok(Some(control_plane)) = ControlPlaneConfig::read(data_dir) else { continue };
+        let own = &control_plane.own;
+        let url = control_plane.shared.url.as_ref()?;
+        let known = connected.take().filter(|(known, _)| known == url);
+        connected = known.or_else(|| Some((url.clone(), Lease::at(url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
         let heartbeat = timeout(call_timeout(last_heartbeat.is_some()), async {
             lease.report_standby(&own.host).await.and(lease.read().await)
@@ -217,14 +252,20 @@ async fn stand_by(data_dir: &Path) -> TermStart {
         });
         let last_term = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
         // A term that this host began itself can be replaced at once. That of another host must
-        // have gone without renewal for `TAKEOVER_AFTER_MS`.
+        // have gone without renewal for longer than the lease, unless that host hands over.
+        let takeover_ms = lease_ms(&control_plane, data_dir) + TAKEOVER_MARGIN_MS;
         if let Some((beat, since)) = &last_heartbeat
-            && (beat.term().to_string() == last_term || boot_time() > since + TAKEOVER_AFTER_MS)
+            && (beat.term().to_string() == last_term
+                || boot_time() > since + takeover_ms
+                || matches!(
+                    timeout(CALL_TIMEOUT, lease.is_successor(&own.host)).await,
+                    Ok(Ok(true))
+                ))
             && !mainstay_agent::lacks_address(own.address)
             && matches!(timeout(CALL_TIMEOUT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
             && let Some(term_start) = take_lease(lease, beat, data_dir).await
         {
-            return term_start;
+            return Some(term_start);
         }
     }
 }

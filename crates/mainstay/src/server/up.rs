@@ -8,7 +8,7 @@ use super::{
     config::Config,
     control_plane_config::ControlPlaneConfig,
     data_dir::{self, token_path},
-    data_disk, finish, hand_over, listeners, network, now, orphans, scratch_dir,
+    data_disk, finish, hand_over, listeners, move_database, network, now, orphans, scratch_dir,
     serving::{ServedAgent, serve_agent},
     tls,
 };
@@ -41,6 +41,9 @@ pub(super) enum UpOutcome {
     ToRestart(&'static str),
 }
 
+/// This host's configuration, and its term if the database is in PostgreSQL.
+type Leading = (ControlPlaneConfig, Option<i64>);
+
 const RESTARTS: UpOutcome = UpOutcome::ToRestart(
     "Mainstay restarts, because it was replaced or takes over again; databases keep their data",
 );
@@ -48,7 +51,7 @@ const RESTARTS: UpOutcome = UpOutcome::ToRestart(
 /// Serves until a signal arrives. Engines and the gateway keep running afterwards.
 pub(super) async fn run(
     config: Config,
-    leading: Option<(ControlPlaneConfig, i64)>,
+    leading: Option<Leading>,
     shutdown: CancellationToken,
 ) -> Result<UpOutcome> {
     let data_dir = config.data_dir.clone();
@@ -95,16 +98,16 @@ pub(crate) async fn serve(
 
 /// Opens Mainstay's database: SQLite, or PostgreSQL if `leading` has a configuration and a term. In
 /// PostgreSQL it also records this host as the first one.
-async fn open_store(data_dir: &Path, leading: Option<&(ControlPlaneConfig, i64)>) -> Result<Store> {
+async fn open_store(data_dir: &Path, leading: Option<&Leading>) -> Result<Store> {
+    let file = mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?;
     let Some((control_plane, term)) = leading else {
-        return Store::open(
-            &mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?,
-            data_dir::sealer(data_dir)?,
-        )
-        .await;
+        return Store::open(&file, data_dir::sealer(data_dir)?).await;
     };
-    let store = Store::open(control_plane.shared.url.reveal(), control_plane.sealer()?).await?;
-    store.lead_in(*term);
+    let Some((url, term)) = control_plane.shared.url.as_ref().zip(*term) else {
+        return Store::open(&file, control_plane.sealer()?).await;
+    };
+    let store = Store::open(url.reveal(), control_plane.sealer()?).await?;
+    store.lead_in(term);
     let public_key = mainstay_gateway::Identity::of(data_dir).public_key()?;
     hosts::become_first::become_first(
         &store,
@@ -116,11 +119,10 @@ async fn open_store(data_dir: &Path, leading: Option<&(ControlPlaneConfig, i64)>
     .map(|()| store)
 }
 
-/// Runs the server. If the store is in PostgreSQL, `leading` has this host's configuration and its
-/// term.
+/// Runs the server.
 async fn run_server(
     config: Config,
-    leading: Option<(ControlPlaneConfig, i64)>,
+    leading: Option<Leading>,
     shutdown: CancellationToken,
     ready: impl FnOnce(ReadyBanner<'_>) + Send,
 ) -> Result<UpOutcome> {
@@ -204,7 +206,13 @@ async fn run_server(
         tls: tls.map(|https| https.config),
     };
     // Serve the API until the shutdown, then stop everything.
-    let served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()).await;
+    let served = tokio::select! {
+        served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()) => served,
+        // Nothing is shut down, as the agent has to be back before a lease ends.
+        reason = move_database::run(&app, &config, &data_dir), if leads && !config.is_recovering => {
+            return Ok(UpOutcome::ToRestart(reason));
+        }
+    };
     shutdown.cancel();
     let _ = tokio::time::timeout(
         SHUTDOWN_GRACE,

@@ -16,6 +16,9 @@ verbs! {
     /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent
     /// by this host's command line.
     StartNodeLocally as "OpenNode" { name: String } -> OpenedNode;
+    /// Takes this host's node of the cluster out of failover, closes the cluster's endpoint here,
+    /// and starts the node, so that it can be read without a lease. Sent by this host's command line.
+    DetachNodeLocally { cluster: ClusterId } -> OpenedNode;
     /// Stops the node with this name or ID. Sent by this host's command line. A control plane that
     /// wants the node running restarts it.
     StopNodeLocally as "CloseNode" { name: String } -> Done;

@@ -13,7 +13,7 @@ use mainstay_model::{
     size_plan::SizePlan,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 /// How a host is set up. A field is `None` if the host could not determine it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -82,6 +82,8 @@ verbs! {
     /// Stores the data with which this host can take over from the first host, or with `None`
     /// deletes it.
     SetStandby { standby: Option<StandbyConfig> } -> Done;
+    /// Fails unless this host can connect to a storage's server, or finds files in its directory.
+    CheckStorageReach { server: Option<(String, u16)>, directory: Option<PathBuf> } -> Done;
     /// Stores the channels that this host alerts when the first host is unreachable, or with `None`
     /// deletes them.
     SetFirstHostWatch as "SetWatch" { watch: Option<FirstHostWatch> } -> Done;

@@ -87,7 +87,8 @@ impl AddressAssignment {
                 .is_none_or(|facts| facts.clients == ClientRouting::ByRole);
         for endpoint in endpoints.iter().filter(|endpoint| by_role || **endpoint == "rw") {
             let number = assign_host_number(tx, &endpoint_owner(cluster, endpoint)).await?;
-            let host = match app.options.endpoint_address {
+            // Each host reaches the system cluster through its own gateway.
+            let host = match app.options.endpoint_address.filter(|_| !row.is_system()) {
                 Some(a) => a.to_string(),
                 None => in_block(description.block, number)?,
             };

@@ -4,7 +4,7 @@
 //! The first host is the one that runs the control plane. It has no `member` identity, and where a
 //! host is an `Option`, `None` means the first host.
 
-use crate::services::journal;
+use crate::services::{hosts::system_cluster, journal};
 use mainstay_model::{
     Error, HostId, Result, Time,
     audit::AuditEntry,
@@ -43,8 +43,10 @@ pub async fn copy_to_shared_store(
         standby: true,
         ..first_row
     };
+    journal::create_tables(file).await?;
     journal::transfer(file, shared).await?;
     let mut tx = shared.begin_write().await?;
+    system_cluster::give_up(&mut tx).await?;
     store::hosts::put(&mut tx, &first).await?;
     store::commit(tx).await.map(|()| first)
 }
@@ -96,6 +98,7 @@ pub async fn become_first(
     let name = if new.name.is_empty() { name.into() } else { new.name.clone() };
     store::hosts::put(&mut tx, &Host { member: None, name, ..new }).await?;
     store::kv::put(&mut tx, FIRST_HOST_KEY_ENTRY, public_key).await?;
+    store::lease::set_successor(&mut tx, None).await?;
     store::commit(tx).await
 }
 

@@ -66,6 +66,9 @@ fn loss_warning((cluster, node): &(Cluster, Node)) -> Message {
     if cluster.desired_state == DesiredState::Deleted {
         return format!("{name} loses its data").into();
     }
+    if cluster.is_system() {
+        return "its copy of Mainstay's database is rebuilt as soon as another host is free".into();
+    }
     let role = match cluster.is_sole_primary(&node.id) {
         true => format!(", the primary of {},", cluster.name),
         false => String::new(),
@@ -173,6 +176,7 @@ pub async fn replace(
     for cluster_nodes in nodes
         .chunk_by(|a, b| a.0.id == b.0.id)
         .filter(|cluster_nodes| cluster_nodes[0].0.desired_state != DesiredState::Deleted)
+        .filter(|cluster_nodes| !cluster_nodes[0].0.is_system())
     {
         let cluster = &cluster_nodes[0].0;
         let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();

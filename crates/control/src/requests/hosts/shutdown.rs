@@ -89,7 +89,8 @@ impl HostShutdown<'_> {
         for topology in cache.not_deleting() {
             // The operations of all clusters stop with the first host.
             let is_concerned = self.host.id_unless_first().is_none() || self.has_node(topology);
-            if is_concerned && !topology.cluster.setup.attached {
+            // The system cluster cannot be paused for a promotion, and fails over afterwards.
+            if is_concerned && !topology.cluster.setup.attached && !topology.cluster.is_system() {
                 handovers.push(Box::pin(async move {
                     let result = self.hand_over_cluster(&topology.cluster.id).await;
                     result.unwrap_or_else(|e| {

@@ -28,7 +28,7 @@ use crate::{
             Gaps, ReconcileReport, RepositoriesByStorage, RepositorySet,
         },
     },
-    services::{backups::histories, journal::StoreDatabase, storages},
+    services::{backups::histories, hosts::system_cluster, journal::StoreDatabase, storages},
 };
 use mainstay_drivers::storage::{STORAGE_EMPTY, StorageLocation, StorageSpec, Storages};
 use mainstay_model::{
@@ -86,7 +86,9 @@ pub async fn reconcile_database(
     fail_running_backups(&mut tx, now).await?;
     fail_running_restores(&mut tx, now).await?;
     histories::infer_once(&mut tx).await?;
-    for cluster in store::clusters::all_alive(&mut tx).await? {
+    system_cluster::give_up(&mut tx).await?;
+    let clusters = store::clusters::all_alive(&mut tx).await?;
+    for cluster in clusters.into_iter().filter(|cluster| !cluster.is_system()) {
         let lineage = histories::lineage(&mut tx, &cluster.id).await?;
         histories::set_recovered(&mut tx, &cluster.id, lineage).await?;
         report.clusters.push(cluster.name.to_string());

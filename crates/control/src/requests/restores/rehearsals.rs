@@ -167,6 +167,7 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
             && cluster.created_at < report.started_at
             && cluster.setup.copy.is_none()
             && !cluster.setup.attached
+            && !cluster.is_system()
         {
             let back_up = ActionKind::BackUpControlPlane.action();
             let why = format!("Mainstay's own off-site backup does not know it yet; run {back_up}");

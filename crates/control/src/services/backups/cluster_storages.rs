@@ -3,7 +3,10 @@
 //! Schedules and the WAL archive store their storages themselves. Those that have the same ones as
 //! the list follow its changes.
 
-use crate::{plan::storages::location, services::storages};
+use crate::{
+    plan::storages::location,
+    services::{hosts::system_cluster, storages},
+};
 use mainstay_model::{
     Error, OptionalExtension, ProjectId, Result, StorageId, cluster::Cluster, schedule::Schedule,
 };
@@ -49,7 +52,8 @@ pub(crate) async fn load_offsite_ids(conn: &mut Tx, cluster: &Cluster) -> Result
 }
 
 /// The list of a new cluster: `local`, and the project's oldest off-site storage. If its schedule
-/// names storages, the off-site ones among them take the place of the project's.
+/// names storages, the off-site ones among them take the place of the project's. While the
+/// control plane is highly available, `local` is left out, as only one host reaches it.
 pub(crate) async fn defaults_for_new_cluster(
     conn: &mut Tx,
     project: &ProjectId,
@@ -67,7 +71,11 @@ pub(crate) async fn defaults_for_new_cluster(
             .collect(),
         None => offsite.take(1).collect(),
     };
-    Ok(all.iter().filter(|row| is_local(row)).chain(offsite).map(|row| row.id.clone()).collect())
+    let is_highly_available =
+        system_cluster::read(conn).await?.is_some_and(|record| record.has_database());
+    let has_local = offsite.is_empty() || !is_highly_available;
+    let local = all.iter().filter(|row| has_local && is_local(row));
+    Ok(local.chain(offsite).map(|row| row.id.clone()).collect())
 }
 
 /// The storages that all of these clusters use, or `local` if there are none.

@@ -6,7 +6,7 @@
 
 use crate::{App, plan::monitoring::notices::Draft, services::monitoring::notices};
 use mainstay_model::{
-    AlertId, HostId, NodeId, NotifierId, OptionalExtension, Result, Time,
+    AlertId, HostId, NodeId, NotifierId, OptionalExtension, ProjectId, Result, Time,
     alert::{Alert, AlertCondition, AlertKind},
     notification::NotificationKind,
 };
@@ -39,8 +39,16 @@ pub(crate) fn title(kind: AlertKind) -> String {
     }
 }
 
+/// Whether users would see the alert. For the system cluster, they get `control_plane_at_risk`.
+fn is_visible(condition: &AlertCondition) -> bool {
+    condition.project != ProjectId::SYSTEM
+}
+
 /// Raises an alert for the condition, unless it is open already.
 pub async fn raise(tx: &mut Tx, now: Time, condition: &AlertCondition) -> Result<()> {
+    if !is_visible(condition) {
+        return Ok(());
+    }
     match store::alerts::open(tx, condition.kind, &condition.object).await? {
         Some(alert) if alert.condition == *condition => Ok(()),
         // Only the sentence has changed, so no notification is sent.
@@ -191,7 +199,7 @@ pub async fn settle_where(
     let is_unchanged = |c: &AlertCondition| active.get(&key(c)) == Some(&c);
     let has_ended =
         |a: &&Alert| is_in_scope(&a.condition) && !current_keys.contains(&key(&a.condition));
-    let to_raise: Vec<_> = current.iter().filter(|c| !is_unchanged(c)).collect();
+    let to_raise: Vec<_> = current.iter().filter(|c| is_visible(c) && !is_unchanged(c)).collect();
     let to_clear: Vec<_> = open.iter().filter(has_ended).collect();
     if to_raise.is_empty() && to_clear.is_empty() {
         return Ok(());

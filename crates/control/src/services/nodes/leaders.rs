@@ -9,7 +9,7 @@ pub use crate::app::failover_state::{ReplacedNodeData, StoredFailover};
 use crate::{
     App,
     plan::nodes::leader::{self, FailoverForecast, LeaderFacts, Takeover},
-    services::clusters::topology::Topology,
+    services::{clusters::topology::Topology, hosts::system_cluster},
 };
 use mainstay_model::{
     ActionKind, ClusterId, Error, ErrorCode, Result, Time,
@@ -143,6 +143,7 @@ pub(crate) async fn pause_failover(
     topology: &Topology,
     may_be_lost: bool,
 ) -> Result<()> {
+    system_cluster::require_unused(app, &topology.cluster).await?;
     let id = &topology.cluster.id;
     let _lock = app.failover.locks.acquire(id).await;
     let stored = load_state(app).await?;
@@ -286,9 +287,13 @@ pub(crate) async fn record_failovers(
     let update_state = |stored: &mut StoredFailover| {
         stored.failed_over_during.retain(|(cluster, _)| cluster != id);
         stored.failed_over_during.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
+        stored.takeovers.extend(takeover);
+        // The system cluster has no backups, and its own task rebuilds its nodes.
+        if cluster.is_system() {
+            return;
+        }
         stored.to_back_up.insert(id.clone());
         stored.handed_over.remove(id);
-        stored.takeovers.extend(takeover);
         stored.to_rejoin.extend(
             leader_record
                 .replaced

@@ -55,11 +55,17 @@ pub(crate) async fn build_members(
         false => ReplicationMode::Async,
     };
     let unverified = topology.nodes.iter().filter(|node| !node.is_verified());
+    let mut leaving = shutdowns::nodes_shutting_down(app, topology);
+    if topology.cluster.is_system() {
+        // Its replicas are marked as fenced while they run, and then have to leave the record.
+        leaving.extend(topology.nodes.iter().filter(|node| node.is_fenced()).map(|n| n.id.clone()));
+    }
     Ok(ClusterMembers {
         cluster: topology.cluster.id.clone(),
         nodes,
         replication,
-        leaving: shutdowns::nodes_shutting_down(app, topology),
+        leaving,
+        starts_alone: topology.cluster.is_system(),
         fenced: topology.nodes.iter().filter(|node| node.is_fenced()).filter_map(member).collect(),
         unverified: unverified.map(|node| node.id.clone()).collect(),
     })

@@ -59,11 +59,13 @@ impl Outages {
     }
 }
 
-/// The primary, if the cluster should serve and no operation is working on it.
+/// The primary, if the cluster should serve and no operation is working on it. Only the agents
+/// replace that of the system cluster.
 fn expected_primary(cluster: &Cluster) -> Option<&NodeId> {
     cluster
         .primary
         .as_ref()
+        .filter(|_| !cluster.is_system())
         .filter(|_| cluster.desired_state == DesiredState::Running && cluster.phase.is_none())
 }
 

@@ -271,11 +271,12 @@ async fn sync_cluster(
         failover_obstacle(cluster, &nodes, stored.coordination.has_etcd()).is_none();
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
-    // An active record is paused if it has the wrong mode or failover is no longer possible.
-    // Without an active record, the agents get control as soon as they can take it.
+    // An active record is paused if it has the wrong mode or failover is no longer possible,
+    // except that of the system cluster. Without an active record, the agents get control as soon as they can take it.
     match leader_record {
         Some(leader_record)
-            if leader_record.replication != replication || !is_failover_possible =>
+            if !cluster.is_system()
+                && (leader_record.replication != replication || !is_failover_possible) =>
         {
             drop(cluster_lock);
             leaders::pause_failover_via_primary(app, &topology).await.map(|()| false)

@@ -5,6 +5,7 @@ mod failover;
 mod first_host;
 mod floating_address;
 pub mod gateway_upgrade;
+mod high_availability;
 mod killed_at_each_step;
 mod maintenance;
 mod providers;

@@ -32,13 +32,18 @@ fn elements(xml: &str, name: &str) -> Vec<String> {
 
 impl Minio {
     pub fn start() -> Option<Minio> {
+        Minio::start_at("127.0.0.1")
+    }
+
+    /// Starts the server at an address of the test's network.
+    pub fn start_at(ip: &str) -> Option<Minio> {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/minio/usr/bin/minio");
         if !program.exists() {
             missing("MinIO; scripts/fetch.sh minio .deps/minio installs it");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
-        let address = format!("127.0.0.1:{}", reserve_port([127, 0, 0, 1]));
+        let address = format!("{ip}:{}", reserve_port([127, 0, 0, 1]));
         let mut command = Command::new(program);
         command
             .args(["server", "--quiet", "--address", &address])

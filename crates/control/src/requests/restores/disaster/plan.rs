@@ -143,7 +143,8 @@ pub async fn plan(
     });
     // Decide for each cluster by itself, before consent and groups are considered.
     let mut plans = vec![];
-    for cluster in store::clusters::all_alive(conn).await? {
+    let clusters = store::clusters::all_alive(conn).await?;
+    for cluster in clusters.into_iter().filter(|cluster| !cluster.is_system()) {
         let nodes = store::nodes::of_cluster(conn, &cluster.id).await?;
         let everything = offsite::load_inventory(conn, &cluster.id).await?;
         let unread = context.find_unread_storage(conn, &cluster, &everything).await?;

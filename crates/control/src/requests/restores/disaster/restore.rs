@@ -115,7 +115,8 @@ pub async fn recover_all(
             watcher.note(&format!("warning: host {} is not removed: {e}", host.name));
         }
     }
-    let clusters = app.live_clusters().await?;
+    let mut clusters = app.live_clusters().await?;
+    clusters.retain(|cluster| !cluster.is_system());
     for cluster in &clusters {
         unfinished::assign_addresses(app, cluster, watcher).await?;
         recovery.continue_restore(cluster).await?;

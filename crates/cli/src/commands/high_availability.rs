@@ -1,0 +1,104 @@
+//! `mainstay control-plane ha …`
+
+use crate::{
+    args::high_availability::{HaVerb, Verb},
+    exit::{Exit, Failure, Outcome},
+    output::{Show, clean, grid, note, or_dash, variant_name, yes_no},
+    session::Session,
+};
+use mainstay_api_types::{ChangeHighAvailability, HighAvailability, routes};
+use mainstay_drivers::wait::Wait;
+use mainstay_model::{Error, fleet::HighAvailabilityState as State};
+use std::time::Duration;
+
+/// How long the state may stay the same, or the server be away.
+const TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
+    match verb {
+        Verb::Ha(HaVerb::Show) => {
+            session.show(&session.get(routes::show_high_availability()).await?)?;
+        }
+        Verb::Ha(HaVerb::On) => change(session, true).await?,
+        Verb::Ha(HaVerb::Off) => change(session, false).await?,
+        Verb::Rescue => return Err(Error::internal("the binary runs a rescue itself").into()),
+    }
+    Ok(Exit::Done)
+}
+
+async fn change(session: &Session, enabled: bool) -> Outcome<()> {
+    let request = routes::change_high_availability(&ChangeHighAvailability { enabled });
+    let action = match enabled {
+        true => "move Mainstay's database to a PostgreSQL cluster on three hosts",
+        false => "move Mainstay's database back to a file",
+    };
+    let Some(begun) = session.send_or_plan(request, action).await? else { return Ok(()) };
+    if let Some(host) = &begun.moves_to {
+        note(format!(
+            "the control plane moves to host {}; follow it there with `mainstay control-plane ha show`",
+            clean(host)
+        ));
+    }
+    if session.common.no_wait || begun.moves_to.is_some() {
+        return session.show(&begun);
+    }
+    session.show(&wait_for_change(session, begun, enabled).await?)
+}
+
+/// Prints the steps until the change has ended. The server restarts on the way.
+async fn wait_for_change(
+    session: &Session,
+    mut current: HighAvailability,
+    enabled: bool,
+) -> Outcome<HighAvailability> {
+    let mut wait = Wait::new(TIMEOUT, POLL_INTERVAL);
+    let mut printed = String::new();
+    // A cluster that is in use already is not waited for, whatever its state.
+    let was_on = current.state.known() == Some(State::On);
+    loop {
+        if let Some(failure) = current.failure {
+            return Err(Failure::new(Exit::Failed, clean(&failure)));
+        }
+        let is_done = match enabled {
+            true => was_on || current.ready,
+            false => current.state.known() == Some(State::Off),
+        };
+        if is_done {
+            return Ok(current);
+        }
+        let step = match current.state.known() {
+            Some(State::On) => "waiting for the standbys",
+            _ => &current.sentence,
+        };
+        if step != printed {
+            note(clean(step));
+            printed = step.into();
+            wait.reset();
+        }
+        if !wait.tick().await {
+            let why = format!(
+                "the change has not ended yet, and continues: {}. Follow it with `mainstay \
+                 control-plane ha show`",
+                clean(&current.sentence)
+            );
+            return Err(Failure::new(Exit::TimedOut, why));
+        }
+        current = session.client.send(&routes::show_high_availability()).await.unwrap_or(current);
+    }
+}
+
+impl Show for HighAvailability {
+    fn to_text(&self) -> String {
+        let host_cells = |host: &mainstay_api_types::HighAvailabilityHost| {
+            let problem = or_dash(host.problem.clone(), |problem| problem);
+            vec![host.host.clone(), yes_no(host.leads), variant_name(&host.role), problem]
+        };
+        let header = ["host", "leads", "database", "problem"];
+        let hosts =
+            (!self.hosts.is_empty()).then(|| grid(&header, self.hosts.iter().map(host_cells)));
+        let failure = self.failure.as_ref().map(|failure| format!("last change: {failure}"));
+        let parts = [Some(clean(&self.sentence)), failure.as_deref().map(clean), hosts];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
+    }
+}
