@@ -1,7 +1,8 @@
 //! `GET /doctor`: who sees which finding, and who may accept it.
 
 use crate::support::{Served, serve, serve_world};
-use mainstay_model::{Secret, cluster::Cluster, role::Role};
+use mainstay_control::requests::restores::rehearsals;
+use mainstay_model::{RehearsalId, Secret, cluster::Cluster, role::Role};
 use mainstay_store as store;
 use serde_json::{Value, json};
 
@@ -158,6 +159,23 @@ async fn only_a_channel_that_gets_alerts_counts() {
             open,
             "{event}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_passed_in_a_rehearsal_needs_no_restore_test() {
+    let s = serve_world().await;
+    for name in ["shop", "blog"] {
+        s.does("POST", "/clusters", json!({ "name": name, "engine": "memo" })).await;
+    }
+    let row = |cluster: &str, result: &str| json!({ "project": "default", "cluster": cluster, "engine": "memo", "result": result, "checks": [], "notes": [] });
+    for (days, untested) in [(-1, vec!["blog", "shop"]), (1, vec!["blog"])] {
+        let rehearsal = json!({
+            "id": RehearsalId::new(), "started_at": s.app.now().plus_days(days), "seconds": 1.0, "passed": false,
+            "host": "here", "version": "1", "warnings": [], "clusters": [row("shop", "passed"), row("blog", "failed")],
+        });
+        rehearsals::record(&s.app, serde_json::from_value(rehearsal).unwrap()).await.unwrap();
+        assert_eq!(open(&s, "restore_not_tested").await, untested);
     }
 }
 

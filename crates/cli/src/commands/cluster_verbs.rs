@@ -213,13 +213,27 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
         session.announce(&request, true).await?;
     }
     let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
-    show_cluster(session, &get(session, result.cluster.as_str()).await?)?;
+    let cluster = get(session, result.cluster.as_str()).await?;
+    show_cluster(session, &cluster)?;
     note(format!(
         "automatic backups are enabled; to see the schedule: mainstay schedule show {}",
         args.name
     ));
+    if !args.pitr && can_have_pitr(session, &cluster).await {
+        note(format!(
+            "point-in-time recovery is off, so a restore loses all writes since the last backup; to turn it on: mainstay cluster pitr on {}",
+            args.name
+        ));
+    }
     note(format!("next: mainstay cluster credentials {}", args.name));
     Ok(Exit::Done)
+}
+
+/// False if the server does not answer: the cluster is created, so the command must not fail.
+async fn can_have_pitr(session: &Session, cluster: &Cluster) -> bool {
+    let Ok(engine) = session.get(routes::show_engine(&cluster.engine)).await else { return false };
+    cluster.mode != ClusterMode::MultiPrimary
+        && engine.capabilities.iter().any(|name| name == "point_in_time")
 }
 
 /// Runs an operation, and shows its cluster.

@@ -26,6 +26,10 @@ pub(crate) async fn run(session: &Session, verb: Option<Verb>) -> Outcome {
             });
             if session.send_or_plan(request, &format!("accept {subject}")).await?.is_some() {
                 note(format!("{subject} is accepted"));
+                // The finding is accepted, so a report that fails must not fail the command.
+                if let Ok(left) = session.get(routes::run_doctor()).await {
+                    note(counts(&left));
+                }
             }
             Ok(Exit::Done)
         }
@@ -143,18 +147,22 @@ fn details(finding: &Finding, server: &str) -> String {
     lines.join("\n")
 }
 
-fn summary(report: &DoctorReport) -> String {
+fn counts(report: &DoctorReport) -> String {
     let count_in = |state: FindingState| {
         report.findings.iter().filter(|finding| finding.state == state).count()
     };
     // A state of a later version counts as open.
     let not_open = count_in(FindingState::Unknown) + count_in(FindingState::Accepted);
     let open = pluralize(report.findings.len() - not_open, "open finding");
-    let mut lines = vec![format!(
+    format!(
         "{open}, {} not checked, {} accepted",
         count_in(FindingState::Unknown),
         count_in(FindingState::Accepted)
-    )];
+    )
+}
+
+fn summary(report: &DoctorReport) -> String {
+    let mut lines = vec![counts(report)];
     if !report.ready {
         lines.push(
             "to leave a finding as it is: mainstay doctor accept CODE [NAME] --reason TEXT".into(),

@@ -52,6 +52,7 @@ fn the_printed_remedies_end_their_findings() {
         "no_schedule",
         "no_maintenance_window",
         "no_notification_channel",
+        "no_heartbeat",
     ]) {
         mend(&m, code);
     }

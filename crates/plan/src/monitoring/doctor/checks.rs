@@ -61,9 +61,15 @@ pub const CHECKS: &[Check] = &[
         test: Test::Cluster(clusters::no_schedule),
     },
     Check {
+        code: "no_pitr",
+        title: "Point-in-time recovery is off",
+        remedy: "Turn on point-in-time recovery, so that you can restore to any moment.",
+        test: Test::Cluster(clusters::no_pitr),
+    },
+    Check {
         code: "restore_not_tested",
         title: "Restore not tested yet",
-        remedy: "Make a backup, and run a restore test on it.",
+        remedy: "Run a restore test on a backup, or a rehearsal, which tests all clusters.",
         test: Test::Cluster(clusters::restore_not_tested),
     },
     Check {
@@ -83,6 +89,12 @@ pub const CHECKS: &[Check] = &[
         title: "No one is notified of alerts",
         remedy: "Add a notification channel.",
         test: Test::Project(installation::no_notification_channel),
+    },
+    Check {
+        code: "no_heartbeat",
+        title: "No one is notified if Mainstay is down",
+        remedy: "Send a heartbeat to a monitoring service that warns you when it stops.",
+        test: Test::Installation(installation::no_heartbeat),
     },
     Check {
         code: "notification_channel_invalid",
@@ -239,5 +251,12 @@ pub const CHECKS: &[Check] = &[
         title: "Mainstay does not run as a service",
         remedy: "Install Mainstay's package on the host, and run it as a service, so that it starts after a reboot.",
         test: Test::Host(installation::not_a_service),
+    },
+    // A rehearsal proves the steps above, so it comes last.
+    Check {
+        code: "no_rehearsal",
+        title: "Disaster recovery not rehearsed yet",
+        remedy: "Run a rehearsal. It restores everything from the off-site storage into a temporary directory.",
+        test: Test::Installation(installation::no_rehearsal),
     },
 ];

@@ -121,6 +121,18 @@ pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
     )
 }
 
+pub fn no_pitr(facts: &ClusterFacts) -> Option<Gap> {
+    let cluster = facts.cluster;
+    let can_have_pitr = facts.engine_has_pitr && !cluster.is_multi_primary();
+    if cluster.pitr.is_some() || !can_have_pitr || !needs_backups(facts) || !is_running(facts) {
+        return None;
+    }
+    Some(
+        Gap::new("a restore loses all writes since the last backup")
+            .advise_in(facts.project, ActionKind::EnablePitr.on(&cluster.name)),
+    )
+}
+
 pub fn restore_not_tested(facts: &ClusterFacts) -> Option<Gap> {
     if facts.is_restore_tested || !needs_backups(facts) || !is_managed(facts) {
         return None;

@@ -27,7 +27,10 @@ pub struct ClusterFacts<'a> {
     pub offsite: Option<Assessment>,
     /// The ID of its latest good backup.
     pub last_backup: Option<String>,
+    /// Whether a restore test has passed, or the cluster has passed in a rehearsal.
     pub is_restore_tested: bool,
+    /// Whether its engine has point-in-time recovery.
+    pub engine_has_pitr: bool,
     pub host_loss: HostLoss,
     /// The error says why the address of the endpoint could not be checked.
     pub lost_endpoint: Result<Option<LostEndpoint>, String>,
@@ -144,6 +147,10 @@ pub struct HostFacts {
 pub struct InstallationFacts {
     /// `None` if Mainstay does not back itself up.
     pub kit: Option<KitFacts>,
+    /// Whether an enabled channel of any project gets heartbeats.
+    pub has_heartbeat: bool,
+    /// Whether each rehearsal that still has a report has passed.
+    pub rehearsals_passed: Vec<bool>,
     pub is_on_network: bool,
     /// The administrators who can sign in with a password alone.
     pub password_only: Vec<String>,

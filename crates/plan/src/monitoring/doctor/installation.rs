@@ -109,6 +109,26 @@ pub fn control_plane_kit_not_saved(facts: &InstallationFacts) -> Option<Gap> {
     )
 }
 
+pub fn no_heartbeat(facts: &InstallationFacts) -> Option<Gap> {
+    (!facts.has_heartbeat).then(|| {
+        Gap::new("no enabled channel gets heartbeats")
+            .run("mainstay notifier add ping --kind webhook --url URL --events heartbeat")
+    })
+}
+
+/// A rehearsal begins with Mainstay's own backup, so there can be none without those.
+pub fn no_rehearsal(facts: &InstallationFacts) -> Option<Gap> {
+    if facts.kit.is_none() || facts.rehearsals_passed.contains(&true) {
+        return None;
+    }
+    let detail = if facts.rehearsals_passed.is_empty() {
+        "no rehearsal has run"
+    } else {
+        "all recorded rehearsals have failed"
+    };
+    Some(Gap::new(detail).run("mainstay rehearsal run"))
+}
+
 pub fn build_not_stored(facts: &InstallationFacts) -> Option<Gap> {
     let (storage, reason) = facts.build_not_stored.as_ref()?;
     Some(Gap::new(format!("the storage {storage} lacks the build of an engine in use: {reason}")))

@@ -11,7 +11,7 @@ use crate::monitoring::doctor::{
 };
 use mainstay_model::{
     ClusterId, ProjectId, Time,
-    cluster::{Cluster, CopyConfig, DesiredState},
+    cluster::{Cluster, ClusterMode, CopyConfig, DesiredState},
     gateway::{DrainingGateway, GatewayState},
     timing::RecurringWindow,
 };
@@ -45,6 +45,7 @@ fn ready(cluster: &Cluster) -> ClusterFacts<'_> {
         offsite: Some(offsite(NOW.plus_days(-1))),
         last_backup: Some("bk_1".into()),
         is_restore_tested: true,
+        engine_has_pitr: false,
         host_loss: HostLoss::Survives,
         lost_endpoint: Ok(None),
         has_unchecked_limits: false,
@@ -200,6 +201,24 @@ fn backups() {
             "no_schedule: schedule set shop --project lab | restore_not_tested: backup create shop --project lab",
         ),
         (make_copy, no_backups, ""),
+    ]);
+}
+
+#[test]
+fn pitr_is_asked_for_only_where_it_can_be_turned_on() {
+    fn with_pitr(cluster: &mut Cluster) {
+        cluster.pitr = Some(mainstay_model::wal::PitrConfig { storages: vec![], keep_days: 7 });
+    }
+    fn capable(facts: &mut ClusterFacts) {
+        facts.engine_has_pitr = true;
+        facts.offsite = None;
+    }
+    check_clusters(&[
+        (|_| {}, capable, "no_pitr: cluster pitr on shop"),
+        (with_pitr, capable, ""),
+        (make_copy, capable, ""),
+        (|c| c.mode = ClusterMode::MultiPrimary, capable, ""),
+        (|c| c.desired_state = DesiredState::Stopped, capable, ""),
     ]);
 }
 
@@ -533,8 +552,14 @@ fn hosts() {
 
 #[test]
 fn the_installation() {
-    let cases: [Case<InstallationFacts>; 10] = [
+    let cases: [Case<InstallationFacts>; 13] = [
         (|_| {}, ""),
+        (
+            |f| f.has_heartbeat = false,
+            "no_heartbeat: notifier add ping --kind webhook --url URL --events heartbeat",
+        ),
+        (|f| f.rehearsals_passed.clear(), "no_rehearsal: rehearsal run"),
+        (|f| f.rehearsals_passed = vec![false], "no_rehearsal: rehearsal run"),
         (|f| f.build_not_stored = Some(("cloud".into(), "full".into())), "build_not_stored"),
         (
             |f| f.has_earlier_backups = true,
@@ -570,6 +595,8 @@ fn the_installation() {
     for (change, expected) in cases {
         let mut facts = InstallationFacts {
             kit: Some(saved_kit()),
+            has_heartbeat: true,
+            rehearsals_passed: vec![false, true],
             password_only: vec!["ada".into()],
             ..InstallationFacts::default()
         };

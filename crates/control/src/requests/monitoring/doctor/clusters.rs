@@ -14,7 +14,7 @@ use crate::{
         },
         nodes::{leader::spans_hosts, survival},
     },
-    requests::monitoring::doctor::upgrade,
+    requests::{monitoring::doctor::upgrade, restores::rehearsals},
     services::{
         backups::offsite,
         clusters::{lost_endpoint, updates},
@@ -24,6 +24,7 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, ProjectId, Result, Time,
     cluster::ClusterStatus,
+    rehearsal::{Rehearsal, RehearsalResult},
     restore_test::RestoreTestOutcome,
     schedule::{Schedule, ScheduleOwner},
 };
@@ -48,6 +49,8 @@ pub(super) async fn gather<'a>(
     )
     .await?;
     let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
+    let reports = rehearsals::list(app).await?.items;
+    let rehearsed = last_passed_rehearsals(&reports);
     let stored = leaders::load_state(app).await?;
     let topologies: Vec<&Topology> = cache.not_deleting().map(|topology| &**topology).collect();
     let visible = topologies
@@ -72,6 +75,10 @@ pub(super) async fn gather<'a>(
             topology.nodes.iter().any(|node| cluster.setup.plan_for_node(&node.id).is_some());
         let upgrade = upgrade::gather(app, cache, topology, sharing.contains(&cluster.id)).await;
         let lost_endpoint = lost_endpoint::find(app, cluster, &project.name).await;
+        // An earlier rehearsal was of another cluster with the same name.
+        let is_rehearsed = rehearsed
+            .get(&(project.name.clone(), cluster.name.to_string()))
+            .is_some_and(|at| *at > cluster.created_at);
         facts.push(ClusterFacts {
             cluster,
             project: &project.name,
@@ -79,7 +86,8 @@ pub(super) async fn gather<'a>(
             schedules: schedules.remove(&cluster.id).unwrap_or_default(),
             offsite: offsite.remove(&cluster.id),
             last_backup: backups.get(&cluster.id).map(ToString::to_string),
-            is_restore_tested: tested.contains_key(&cluster.id),
+            is_restore_tested: is_rehearsed || tested.contains_key(&cluster.id),
+            engine_has_pitr: has_pitr(description, &cluster.engine),
             host_loss,
             lost_endpoint: lost_endpoint.map_err(|e| e.message),
             has_unchecked_limits: has_plan && limits.is_none(),
@@ -92,6 +100,23 @@ pub(super) async fn gather<'a>(
         });
     }
     Ok(facts)
+}
+
+/// When each cluster last passed in a rehearsal, by the names of its project and of itself.
+/// `reports` has the newest first.
+fn last_passed_rehearsals(reports: &[Rehearsal]) -> HashMap<(String, String), Time> {
+    let mut all = HashMap::new();
+    for report in reports.iter().rev() {
+        for row in report.clusters.iter().filter(|row| row.result == RehearsalResult::Passed) {
+            all.insert((row.project.clone(), row.cluster.clone()), report.started_at);
+        }
+    }
+    all
+}
+
+fn has_pitr(description: &AgentDescription, engine: &str) -> bool {
+    let entry = description.engines.iter().find(|entry| entry.name == engine);
+    entry.is_some_and(|entry| entry.capabilities.iter().any(|name| name == "point_in_time"))
 }
 
 /// The schedules that back up each cluster of these projects.

@@ -9,7 +9,11 @@ use crate::{
         monitoring::doctor::facts::{HostFacts, InstallationFacts, KitFacts},
         storages::location,
     },
-    requests::{monitoring::doctor::projects, people::second_factors},
+    requests::{
+        monitoring::{doctor::projects, notifiers},
+        people::second_factors,
+        restores::rehearsals,
+    },
     services::{
         self,
         backups::{control_plane_key, self_backup},
@@ -18,7 +22,9 @@ use crate::{
     },
 };
 use futures::future::{join_all, join3};
-use mainstay_model::{Result, build, cluster::SocketAddress, fleet::Host, host_name};
+use mainstay_model::{
+    Result, build, cluster::SocketAddress, fleet::Host, host_name, notification::NotificationKind,
+};
 use mainstay_rpc::verbs::{AgentDescription, DescribeAgent, ExamineHost};
 use mainstay_store as store;
 use std::{cmp::Ordering, time::Duration};
@@ -82,8 +88,13 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
     let earlier_repository = app.stored_value(self_backup::LEGACY_REPOSITORY_KEY).await?;
     let is_from_first_release = store::is_from_first_release(&mut *app.store.read().await?).await?;
+    let heartbeats = notifiers::subscribed_to(app, NotificationKind::Heartbeat).await?;
+    let reports = rehearsals::list(app).await?.items;
+    let rehearsals_passed = reports.iter().map(|report| report.passed).collect();
     Ok(InstallationFacts {
         kit: control_plane_kit_facts(app).await?,
+        has_heartbeat: !heartbeats.is_empty(),
+        rehearsals_passed,
         is_on_network: is_on_network(app),
         password_only,
         sso_failure,
