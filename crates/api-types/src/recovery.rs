@@ -196,14 +196,14 @@ pub struct ControlPlaneBackup {
 pub struct ControlPlaneBackups {
     /// One entry for each backup storage.
     pub items: Vec<ControlPlaneBackup>,
-    /// When an administrator saved the control-plane kit, whose key opens these backups. `null` if
+    /// When an administrator saved the recovery kit, whose key opens these backups. `null` if
     /// nobody has saved the current key.
     #[serde(default)]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub key_saved_at: Option<Time>,
 }
 
-/// Confirmation that the control-plane kit is saved.
+/// Confirmation that the recovery kit is saved.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfirmControlPlaneKit {
@@ -269,22 +269,22 @@ pub struct RecoveryCheck {
 /// Format of a recovery kit. The number changes with the structure.
 pub const KIT_FORMAT: &str = "mainstay-recovery-kit/1";
 
-/// Everything that is needed to recover a project after losing Mainstay. It opens every backup of
-/// the project and contains the credentials of every backup storage: keep it secret. The
-/// control-plane kit has the same form, and opens Mainstay's own backups instead.
+/// A key and the credentials of backup storages: keep it secret. The recovery kit opens Mainstay's
+/// own backups, and so recovers everything. A project kit has the same form, and opens the backups
+/// of that project's clusters.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryKit {
-    /// Format of the recovery kit: `mainstay-recovery-kit/1`.
+    /// Format of the kit: `mainstay-recovery-kit/1`.
     pub format: String,
-    /// Version of Mainstay that created the recovery kit. Kits from before 0.4.0 do not have it.
+    /// Version of Mainstay that created the kit. Kits from before 0.4.0 do not have it.
     #[serde(default)]
     pub version: Option<String>,
     /// Name of the project.
     pub project: String,
-    /// When the recovery kit was created. Later changes are not included.
+    /// When the kit was created. Later changes are not included.
     #[schema(value_type = String, format = DateTime)]
     pub made_at: Time,
-    /// Instructions for using the recovery kit.
+    /// Instructions for using the kit.
     pub read_me: Vec<String>,
     /// Recovery key: a restic password.
     pub key: String,

@@ -1,8 +1,8 @@
 //! Creates the document of a recovery kit.
 //!
-//! A recovery kit is a file with the recovery key and the storages' credentials, which restores
-//! backups on another machine. A project's kit opens its clusters' backups, and the control-plane
-//! kit opens the backups of Mainstay's own data.
+//! A kit is a file with a key and the storages' credentials, which restores backups on another
+//! machine. A project kit opens the backups of its clusters. The control plane's kit, which users
+//! know as the recovery kit, opens Mainstay's own backups, and through them everything.
 
 use mainstay_api_types as dto;
 use mainstay_control::{
@@ -33,9 +33,9 @@ pub fn control_plane_kit(project: &Project, kit: recovery_kit::Kit) -> dto::Reco
     let read_me = [
         "Keep this file secret and away from the database hosts: it opens Mainstay's own backups, which hold the secrets of all projects.",
         "List the backups:                   mainstay recover --key THIS-FILE",
-        "Restore Mainstay and its clusters:  mainstay recover --key THIS-FILE --control-plane --data-dir DIR, then mainstay up --data-dir DIR",
+        "Restore Mainstay and its clusters:  mainstay recover --key THIS-FILE --all --data-dir DIR, then mainstay up --data-dir DIR",
         "Use only one of the storages:       add --from STORAGE",
-        "To restore one cluster alone, or without Mainstay, use the recovery kit of its project.",
+        "To restore one cluster alone, or without Mainstay, use the kit of its project: mainstay project recovery-key --help",
         "Created at \"made_at\": storages and keys that were added or changed later are not included.",
     ];
     dto::RecoveryKit { read_me: read_me.map(String::from).to_vec(), ..project_kit(project, kit) }
@@ -46,7 +46,7 @@ fn read_me() -> Vec<String> {
         "Keep this file secret and away from the database hosts: it opens every backup of the project and has the credentials of its storages.",
         "List the backups:                   mainstay recover --key THIS-FILE",
         "Restore a cluster on any machine:   mainstay recover --key THIS-FILE --cluster NAME --as NEW-NAME",
-        "Mainstay itself is restored with another file: the control-plane kit, which administrators have.",
+        "Mainstay itself is restored with another file: the recovery kit, which administrators have.",
         "Use only one of the storages:       add --from STORAGE",
         "Without Mainstay: save the text of \"key\" to a file, and run the commands in \"by_hand\" with that file as RECOVERY-KEY-FILE.",
         "SSH_KEY_FILE is a file with the text of the storage's \"ssh_key\", including line breaks, that only you can read (chmod 600).",

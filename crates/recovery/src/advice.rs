@@ -3,12 +3,12 @@
 use mainstay_drivers::storage::DiscoveredRepository;
 use mainstay_model::{Secret, control_plane_key};
 
-const CONTROL_PLANE_KIT: &str = "the control-plane kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
+const CONTROL_PLANE_KIT: &str = "the recovery kit, which an administrator has saved with `mainstay backup control-plane --save-kit`";
 
 /// What to do if the key does not open Mainstay's own backups.
 pub fn for_control_plane(key: &Secret) -> String {
     if control_plane_key::is_key(key) {
-        return "the control-plane key may have been replaced since, or belong to another installation: use the newest kit. Backups of \
+        return "the key of this kit may have been replaced since, or belong to another installation: use the newest kit. Backups of \
                 earlier versions of Mainstay need the recovery key of the project default"
             .into();
     }
@@ -19,7 +19,7 @@ pub fn for_control_plane(key: &Secret) -> String {
 }
 
 /// What to do if somebody wants a cluster with the control-plane key.
-pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of clusters: use --all, which brings back Mainstay and all \
+pub const FOR_CLUSTERS: &str = "the recovery kit does not restore single clusters: use --all, which brings back Mainstay and all \
                                 clusters, or use the recovery key of a cluster's project";
 
 /// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as

@@ -20,7 +20,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         create_project() with CreateProject -> created<Project>: Post "/projects", "Create a project", ADMINISTRATOR checked => create;
         show_project(id) -> reply<Project>: Get "/projects/{id}", "Show a project", VIEWER => show;
         export_recovery_key(id) -> reply<RecoveryKey>: Post "/projects/{id}/recovery-key", "Export the recovery key", OWNER => recovery_key;
-        export_recovery_kit(id) -> reply<RecoveryKit>: Post "/projects/{id}/recovery-kit", "Export the recovery kit", OWNER => export_kit;
+        export_recovery_kit(id) -> reply<RecoveryKit>: Post "/projects/{id}/recovery-kit", "Export the project kit", OWNER => export_kit;
         list_recovery_keys(id) -> reply<RecoveryKeys>: Get "/projects/{id}/recovery-keys", "List recovery keys", ADMIN => keys;
         add_recovery_key(id) with AddRecoveryKey -> reply<RecoveryKeyMade>: Post "/projects/{id}/recovery-keys",
             "Add a recovery key", OWNER checked => add_key;
@@ -408,13 +408,13 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         back_up_control_plane() -> reply<ControlPlaneBackups>: Post "/system/backups",
             "Back up Mainstay's own data", ADMINISTRATOR => copy_now;
         delete_earlier_control_plane_backups() -> reply<ControlPlaneBackups>: Delete "/system/earlier-backups",
-            "Delete Mainstay's own backups from before the control-plane kit", ADMINISTRATOR => delete_earlier;
+            "Delete Mainstay's own backups from before the recovery kit", ADMINISTRATOR => delete_earlier;
         export_control_plane_kit() -> reply<RecoveryKit>: Post "/system/recovery-kit",
-            "Export the control-plane kit", ADMINISTRATOR => export_kit;
+            "Export the recovery kit", ADMINISTRATOR => export_kit;
         confirm_control_plane_kit() with ConfirmControlPlaneKit -> reply<ControlPlaneBackups>: Post "/system/recovery-kit/confirm",
-            "Confirm that the control-plane kit is saved", ADMINISTRATOR discreet => confirm_kit;
+            "Confirm that the recovery kit is saved", ADMINISTRATOR discreet => confirm_kit;
         rotate_control_plane_key() -> operation(RecoveryKeysSet): Post "/system/recovery-key/rotate",
-            "Replace the control-plane key", ADMINISTRATOR checked => rotate_key;
+            "Replace the key of the recovery kit", ADMINISTRATOR checked => rotate_key;
     }
     "system" in rehearsals {
         list_rehearsals() -> reply<Rehearsals>: Get "/system/rehearsals", "List rehearsals of the disaster recovery", ADMINISTRATOR => list;

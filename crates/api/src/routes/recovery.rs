@@ -187,7 +187,7 @@ pub(crate) async fn copies(State(shared): State<ApiState>) -> Answer {
     Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
 }
 
-/// Deletes Mainstay's own backups from before the control-plane kit.
+/// Deletes Mainstay's own backups from before the recovery kit.
 pub(crate) async fn delete_earlier(State(shared): State<ApiState>) -> Answer {
     control_plane_kit::delete_earlier_backups(&shared.app).await?;
     copies(State(shared)).await

@@ -71,28 +71,28 @@ Example:
     /// Unpin a backup, so that it can expire
     #[command(after_help = "Example:\n  mainstay backup unpin bk_…")]
     Unpin(BackupArgs),
-    /// List the backups of Mainstay itself, make one, or save their key
+    /// Save the recovery kit, or list or make the backups of Mainstay itself
     #[command(after_help = "\
 Mainstay backs up its own data (clusters, schedules, users) after every change and once a day. To restore
-this data, use `mainstay recover --all` with the control-plane kit, which only administrators can save.
+this data, use `mainstay recover --all` with the recovery kit, which only administrators can save.
 Recovery keys of projects do not open these backups. Exits with 1 if the last backup to a storage failed.
 
 Examples:
   mainstay backup control-plane
   mainstay backup control-plane --now
-  mainstay backup control-plane --save-kit control-plane.kit")]
+  mainstay backup control-plane --save-kit recovery.kit")]
     ControlPlane {
         /// Make a backup now and wait until it is finished
         #[arg(long, conflicts_with = "save_kit")]
         now: bool,
-        /// Write the control-plane kit to this new file: the key of these backups, and their
-        /// storages with credentials
+        /// Write the recovery kit to this new file; with it, `mainstay recover --all` recovers
+        /// Mainstay and all clusters
         #[arg(long, value_name = "FILE")]
         save_kit: Option<std::path::PathBuf>,
-        /// Replace the key first, so that older control-plane kits no longer open the backups
+        /// Replace the key first, so that older recovery kits no longer open the backups
         #[arg(long, requires = "save_kit")]
         rotate_key: bool,
-        /// Delete the backups from before the control-plane kit, which the owners of the project
+        /// Delete the backups from before the recovery kit, which the owners of the project
         /// default can read
         #[arg(long, conflicts_with_all = ["save_kit", "now"])]
         delete_earlier: bool,

@@ -186,8 +186,7 @@ Example:
     Token(token::Token),
     /// Show, export or check the audit log
     Audit(audit::Audit),
-    /// Disaster recovery: restore clusters or Mainstay itself from a backup storage, using a
-    /// recovery key
+    /// Recover Mainstay and its clusters after the loss of a machine, with the recovery kit
     Recover(Box<recover::Recover>),
     Rehearsal(rehearsal::Rehearsal),
     /// Print the OpenAPI document of the REST API

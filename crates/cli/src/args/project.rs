@@ -32,11 +32,11 @@ pub enum ProjectVerb {
 /// Export, list or change the recovery keys of a project
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A recovery key decrypts all backups of the project, with `mainstay recover` or restic. Keep the key file away from the
-Mainstay server: if the server is lost, backups cannot be restored without a key. The backups of Mainstay itself need
-the control-plane kit; see `mainstay backup control-plane --help`.
+A recovery key decrypts all backups of one project, with `mainstay recover` or restic. Keep the key file away from the
+Mainstay server. To recover everything, an administrator needs only the recovery kit; see
+`mainstay backup control-plane --help`. A project's key does not open the backups of Mainstay itself.
 
-With --with-storages, the file is a recovery kit: it also contains the address and the password of each storage,
+With --with-storages, the file is a project kit: it also contains the address and the password of each storage,
 so that `mainstay recover --key KIT` needs nothing else. Protect the kit as carefully as the databases.
 
 After --remove or --rotate, the old key no longer opens any repository. Existing backups are not uploaded again.
@@ -45,7 +45,7 @@ the project's keys removes those keys.
 
 Examples:
   mainstay project recovery-key default --file recovery.key
-  mainstay project recovery-key default --file recovery.kit --with-storages
+  mainstay project recovery-key default --file project.kit --with-storages
   mainstay project recovery-key default --add safe --file safe.key
   mainstay project recovery-key default --list
   mainstay project recovery-key default --rotate --file recovery.key")]
@@ -68,7 +68,7 @@ pub struct RecoveryKey {
     /// Replace the key named "default" and write the new key to --file
     #[arg(long)]
     pub rotate: bool,
-    /// Write a recovery kit: the key, all storages with their credentials, Borg keys, and restore
+    /// Write a project kit: the key, all storages with their credentials, Borg keys, and restore
     /// commands
     #[arg(long)]
     pub with_storages: bool,

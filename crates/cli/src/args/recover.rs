@@ -7,18 +7,18 @@ use std::{net::IpAddr, path::PathBuf};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 After the loss of a machine, --all brings back Mainstay and every lost cluster, each at its newest archived moment. It needs
-the control-plane kit, written by `mainstay backup control-plane --save-kit`. It shows a plan first; then run `mainstay up`.
+the recovery kit, written by `mainstay backup control-plane --save-kit`. It shows a plan first; then run `mainstay up`.
 If it fails or is interrupted, the same command continues. It exits with 0 only if nothing is missing or older than
 what was off-site, other than what you chose. It replaces a Mainstay that still runs, so try it with --rehearse.
 
 --all --rehearse proves that this works, and changes nothing: it reads only the off-site storages, restores one cluster at a
 time in a new directory below --data-dir (default: a temporary directory), checks it, and deletes it.
 
-With only --from and --key, the backups in the storage are listed. If --key is a recovery kit, --from is optional
+With only --from and --key, the backups in the storage are listed. If --key is a kit, --from is optional
 and selects one of the storages in the kit.
 
---cluster needs the recovery key or kit of the cluster's project. --control-plane needs the control-plane kit, and restores
-no cluster.
+--cluster needs the key or kit of the cluster's project, written by `mainstay project recovery-key`. --control-plane needs
+the recovery kit, and restores no cluster.
 
 With --server, or if a Mainstay server is running on --data-dir, that server does the recovery, and paths refer to
 the server's host. Otherwise the recovery runs on the machine where you run this command.
@@ -30,23 +30,22 @@ If somebody deleted or overwrote backups in a bucket with versioning or object l
 suggests a time for --as-of.
 
 Examples:
-  mainstay recover --key control-plane.kit --all --data-dir /srv/mainstay
-  mainstay recover --key control-plane.kit --all --data-dir /srv/mainstay --until \"yesterday 14:05\"
-  mainstay recover --key control-plane.kit --all --rehearse --report rehearsal.md
+  mainstay recover --key recovery.kit --all --data-dir /srv/mainstay
+  mainstay recover --key recovery.kit --all --data-dir /srv/mainstay --until \"yesterday 14:05\"
+  mainstay recover --key recovery.kit --all --rehearse --report rehearsal.md
   mainstay recover --from /mnt/backups --key recovery.key
   mainstay recover --from /mnt/backups --key recovery.key --cluster shop --as shop-again
-  mainstay recover --from /mnt/backups --key control-plane.kit --control-plane --data-dir /srv/mainstay
-  mainstay recover --key recovery.kit --from cloud --as-of \"yesterday 14:05\" --cluster shop
+  mainstay recover --from /mnt/backups --key recovery.kit --control-plane --data-dir /srv/mainstay
+  mainstay recover --key project.kit --from cloud --as-of \"yesterday 14:05\" --cluster shop
   mainstay recover --kind s3 --endpoint https://s3.example.com --bucket backups --access-key AKIAEXAMPLE \\
            --secret-key-file ./secret --key recovery.key")]
 #[command(mut_arg("kind", |kind| kind.required(false)))]
 pub struct Recover {
-    /// Location of the backups: a directory, or the name of a storage in the recovery kit or on the
+    /// Location of the backups: a directory, or the name of a storage in the kit or on the
     /// Mainstay server
     #[arg(long, value_name = "STORAGE", conflicts_with = "kind")]
     pub from: Option<String>,
-    /// File with the recovery key or recovery kit, written by `mainstay project recovery-key`, or
-    /// with the control-plane kit
+    /// File with the recovery kit; for --cluster, with the key or kit of the cluster's project
     #[arg(long, value_name = "FILE")]
     pub key: PathBuf,
     #[command(flatten)]

@@ -32,7 +32,7 @@ pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
     session.show(&items)?;
     if key_saved_at.is_none() {
         note(
-            "warning: nobody has saved the key of these backups; to save it: mainstay backup control-plane --save-kit FILE",
+            "warning: nobody has saved the recovery kit, which opens these backups; to save it: mainstay backup control-plane --save-kit FILE",
         );
     }
     match items.iter().find_map(|backup| Some((backup, backup.error.as_ref()?))) {
@@ -50,7 +50,7 @@ pub(crate) async fn delete_earlier(session: &Session) -> Outcome {
         session.send_or_describe(routes::delete_earlier_control_plane_backups(), action).await?
     {
         session.show(&remaining.items)?;
-        note("only backups that need the control-plane kit are left");
+        note("only backups that need the recovery kit are left");
     }
     Ok(Exit::Done)
 }
@@ -92,18 +92,18 @@ struct KitWritten {
     storages: Vec<String>,
 }
 
-/// Writes the control-plane kit to a new file, and tells the server that its key is saved. With
+/// Writes the recovery kit to a new file, and tells the server that its key is saved. With
 /// `rotates_key`, the key is replaced first, and the kit is saved before the wait for that
 /// operation.
 pub(crate) async fn save_kit(session: &Session, file: PathBuf, rotates_key: bool) -> Outcome {
     refuse_existing(&file)?;
-    let action = format!("write the control-plane kit to {}", file.display());
+    let action = format!("write the recovery kit to {}", file.display());
     let mut rotation = None;
     if rotates_key {
         rotation = session
             .send_or_plan(
                 routes::rotate_control_plane_key(),
-                &format!("replace the control-plane key, and {action}"),
+                &format!("replace the key of the recovery kit, and {action}"),
             )
             .await?;
         if rotation.is_none() {

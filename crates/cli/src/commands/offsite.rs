@@ -117,7 +117,7 @@ pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome 
     };
     if has_obstacle("kit_not_saved") {
         note(
-            "the backups are stored, and count as off-site when a kit names this storage. Keep the kit on another machine",
+            "the backups are stored, and count as off-site when the recovery kit is saved. Keep it on another machine",
         );
         note("next: mainstay backup control-plane --save-kit FILE");
     } else if has_obstacle("own_backup_missing") {

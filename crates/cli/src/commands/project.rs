@@ -3,7 +3,7 @@
 use crate::{
     args::project::ProjectVerb,
     exit::{Exit, Outcome},
-    output::{Row, Show, card, local_time, note, yes_no},
+    output::{Row, Show, card, local_time, yes_no},
     session::Session,
 };
 use mainstay_api_types::{CreateProject, Project, routes};
@@ -26,10 +26,6 @@ async fn create(session: &Session, name: String) -> Outcome<()> {
         session.send_or_plan(routes::create_project(&CreateProject { name }), &action).await?
     {
         session.show(&project)?;
-        note(format!(
-            "next, save a recovery key and keep it on another machine: mainstay project recovery-key {} --file FILE",
-            project.name
-        ));
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ async fn export(session: &Session, name: &str, file: PathBuf) -> Outcome {
 async fn export_kit(session: &Session, name: &str, file: PathBuf) -> Outcome {
     let request = routes::export_recovery_kit(name);
     let action = format!(
-        "write a recovery kit of project {name}, with the credentials of its storages, to {}",
+        "write the kit of project {name}, with the credentials of its storages, to {}",
         file.display()
     );
     let Some(kit) = session.send_or_describe(request, &action).await? else {
@@ -106,14 +106,14 @@ async fn export_kit(session: &Session, name: &str, file: PathBuf) -> Outcome {
     for key in kit.borg.iter().filter(|key| key.key_export.is_none()) {
         let reason = key.error.as_deref().unwrap_or("unknown reason");
         note(format!(
-            "the recovery kit does not contain the Borg key of {}: {}",
+            "the project kit does not contain the Borg key of {}: {}",
             clean(&key.repository),
             clean(reason)
         ));
     }
     let names: Vec<&str> = kit.storages.iter().map(|storage| storage.name.as_str()).collect();
     note(format!(
-        "the recovery kit contains the credentials of {}; to restore with it: mainstay recover --key {}",
+        "the project kit contains the credentials of {}; to restore with it: mainstay recover --key {}",
         names.join(", "),
         file.display()
     ));
@@ -140,9 +140,7 @@ async fn create_key(
 fn report_written(session: &Session, key: KeyWritten) -> Outcome {
     session.show(&key)?;
     warn_if_in_data_dir(session, &key.file);
-    note(
-        "keep the file on another machine: it opens every backup of the project. If this machine is lost, no backup can be opened without it",
-    );
+    note("keep the file on another machine: it opens every backup of the project");
     Ok(Exit::Done)
 }
 

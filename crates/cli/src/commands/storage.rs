@@ -150,17 +150,7 @@ async fn set(session: &Session, args: SetStorage) -> Outcome<()> {
     {
         session.show(&storage)?;
         if changes_login {
-            let project = session.common.project.as_deref().unwrap_or("default");
-            note(format!(
-                "existing recovery kits contain the old credentials of {}; to create a new one: \
-                 mainstay project recovery-key {project} --file recovery.kit --with-storages",
-                args.storage
-            ));
-            if project == "default" {
-                note(
-                    "so does the control-plane kit; an administrator creates a new one with: mainstay backup control-plane --save-kit FILE",
-                );
-            }
+            note_outdated_kits(session, &format!("have the old credentials of {}", args.storage));
         }
     }
     Ok(())
@@ -232,10 +222,7 @@ async fn note_next_steps(session: &Session, storage: &Storage) {
     if !storage.offsite {
         return note(format!("next: mainstay backup create CLUSTER --storage {name}"));
     }
-    note(format!(
-        "existing recovery kits cannot reach {name}, so save them again: {}",
-        kit_commands(session)
-    ));
+    note_outdated_kits(session, &format!("cannot reach {name}"));
     // The storage was added, so a list that cannot be read must not fail the command.
     if session.list(routes::list_clusters()).await.is_ok_and(|clusters| clusters.is_empty()) {
         return note(format!("new clusters store their backups in {name} too"));
@@ -244,18 +231,19 @@ async fn note_next_steps(session: &Session, storage: &Storage) {
     note(format!("next: mainstay storage use {name}"));
 }
 
-/// Names the commands that save new kits. The storages of the project `default` also hold
-/// Mainstay's own backups, which have their own kit.
-fn kit_commands(session: &Session) -> String {
-    let project = session.common.project.as_deref().unwrap_or("default");
-    let project_kit =
-        format!("`mainstay project recovery-key {project} --file recovery.kit --with-storages`");
-    match project {
+/// Says which kit to save again. The recovery kit names only the storages of the project `default`:
+/// Mainstay's own backups there have the logins of all others.
+fn note_outdated_kits(session: &Session, problem: &str) {
+    note(match session.common.project.as_deref().unwrap_or("default") {
         "default" => format!(
-            "{project_kit}, and as an administrator `mainstay backup control-plane --save-kit FILE`"
+            "kits that were saved earlier {problem}; to save the recovery kit, as an administrator: \
+             mainstay backup control-plane --save-kit recovery.kit"
         ),
-        _ => project_kit,
-    }
+        project => format!(
+            "project kits that were saved earlier {problem}; if you keep one, save it again: \
+             mainstay project recovery-key {project} --with-storages --file project.kit"
+        ),
+    });
 }
 
 async fn check(session: &Session, name: &str) -> Outcome {

@@ -270,7 +270,7 @@ fn every_verb_has_help_with_an_example() {
 #[test]
 fn help_says_who_can_read_data_and_where_it_is_stored() {
     for (line, fact) in [
-        ("project recovery-key --help", "Mainstay itself need the control-plane kit"),
+        ("project recovery-key --help", "does not open the backups of Mainstay itself"),
         ("schedule set --help", "in the cluster's storages"),
         ("db-user create --help", "a replication user can also read the hashes"),
     ] {

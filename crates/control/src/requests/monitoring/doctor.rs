@@ -62,7 +62,7 @@ async fn with_facts<T>(
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
     visible.retain(|project| by.can_see(&project.id) && only.is_none_or(|id| *id == project.id));
     let cache = cached_clusters(app).await?;
-    let projects = projects::gather(app, &cache, visible).await?;
+    let projects = projects::gather(app, by, &cache, visible).await?;
     let description = app.first_host_description().await?;
     let mut facts = DoctorFacts {
         clusters: clusters::gather(app, &cache, &projects, &description).await?,

@@ -1,4 +1,4 @@
-//! The control-plane kit: the key of Mainstay's own backups, and the storages that have them. It is
+//! The recovery kit: the key of Mainstay's own backups, and the storages that have them. It is
 //! for administrators only.
 
 use crate::{
@@ -37,7 +37,7 @@ pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
     if control_plane_key::load_or_generate_in(app, &mut tx).await?.key != *key {
         return Err(Error::invalid(
             "key",
-            "this is not the current control-plane key; export the kit again",
+            "this is not the key of the current recovery kit; export the kit again",
         ));
     }
     control_plane_key::note_saved(&mut tx, app.now()).await?;

@@ -134,7 +134,7 @@ pub async fn reconcile_after_recovery(
             .await?
             .is_some_and(|key| key != *used.key);
     let warning = if differs_from_stored && used.kit_made_at.is_some_and(|at| at < backup_at) {
-        Some("the control-plane key was replaced after this kit was made; the newer key stays in force, so keep its kit".into())
+        Some("the key was replaced after this kit was made; the newer key stays in force, so keep its kit".into())
     } else if used.is_refused_elsewhere {
         store::secrets::put(&mut tx, sealer, SECRET_OWNER, CONTROL_PLANE_KEY_SECRET, &new_key())
             .await?;

@@ -2,7 +2,7 @@
 //! that a saved kit can access.
 //!
 //! A *kit* is a file with the keys and storage logins that a user saves for disaster recovery. The
-//! control-plane kit opens the backups of Mainstay's own database (*own backups*), and a project's
+//! recovery kit opens the backups of Mainstay's own database (*own backups*), and a project's
 //! kit opens those of the project's clusters. A restore point counts only if a recovery with the
 //! kit would find it.
 
@@ -206,7 +206,7 @@ impl RecoveryScope {
     }
 }
 
-/// Returns the control-plane kit if it is saved and reaches an off-site storage, and otherwise the
+/// Returns the recovery kit if it is saved and reaches an off-site storage, and otherwise the
 /// project's kit.
 async fn find_usable_kit(app: &App) -> Result<Kit> {
     let saved_at = control_plane_key::saved_at(app).await?;
@@ -239,7 +239,7 @@ fn is_unreachable(row: &StorageRow) -> bool {
     row.last_check.as_ref().is_some_and(|check| health::is_content_unknown(&check.rows))
 }
 
-/// Whether a control-plane kit was saved that reaches an off-site storage as it is now.
+/// Whether a recovery kit was saved that reaches an off-site storage as it is now.
 pub(crate) async fn is_kit_current(app: &App) -> Result<bool> {
     find_usable_kit(app).await.map(|kit| matches!(kit, Kit::ControlPlane { .. }))
 }

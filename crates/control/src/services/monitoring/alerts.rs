@@ -28,7 +28,7 @@ pub(crate) fn title(kind: AlertKind) -> String {
         AlertKind::LogBehind => "WAL archiving behind".into(),
         AlertKind::NotifierUnwell => "notification channel unhealthy".into(),
         AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
-        AlertKind::ControlPlaneKeyUnsaved => "control-plane kit not saved".into(),
+        AlertKind::ControlPlaneKeyUnsaved => "recovery kit not saved".into(),
         AlertKind::NodeSlow => "node responds slowly".into(),
         AlertKind::SlotBehind => "replication slot behind".into(),
         AlertKind::SlotLost => "replication slot lost".into(),

@@ -415,9 +415,8 @@ pub(crate) async fn unsaved_key_condition(app: &App) -> Result<Option<AlertCondi
     }
     let save = ActionKind::SaveControlPlaneKit.action().with_args("FILE");
     let message = format!(
-        "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits \
-         of projects do not open new ones. If this machine is lost, Mainstay cannot be recovered \
-         from them. Run {save}, and keep the file on another machine"
+        "no administrator has saved the recovery kit, so Mainstay cannot be recovered if this \
+         machine is lost. Run {save}, and keep the file on another machine"
     );
     for row in self_backup::all_storages(app).await? {
         if self_backup::load_status(app, &row).await?.last.is_some() {

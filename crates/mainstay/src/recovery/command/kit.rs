@@ -23,9 +23,8 @@ pub struct Key {
 pub fn read(file: &Path) -> Outcome<Key> {
     let text = input::read(file)?;
     if text.trim_start().starts_with('{') {
-        return parse_kit(&text).map_err(|reason| {
-            Failure::usage(format!("the recovery kit {} {reason}", file.display()))
-        });
+        return parse_kit(&text)
+            .map_err(|reason| Failure::usage(format!("the kit {} {reason}", file.display())));
     }
     let key = secret::parse_recovery_key(&text).map_err(|e| input::file_error(file, &e))?;
     Ok(Key { key, made_at: None, storages: vec![], engines: vec![] })
@@ -147,9 +146,7 @@ pub fn choose_newest(
         }
         Failure::new(
             Exit::NotFound,
-            format!(
-                "no reachable storage of the recovery kit has {description} that this key opens"
-            ),
+            format!("no reachable storage of the kit has {description} that this key opens"),
         )
     })
 }

@@ -204,7 +204,7 @@ pub(super) fn resolve_sources(
     }
     if kit.is_empty() {
         return Err(Failure::usage(
-            "the location of the backups is missing: use --from or --kind, or a recovery kit as --key",
+            "the location of the backups is missing: use --from or --kind, or a kit as --key",
         ));
     }
     Ok(kit.into_iter().map(|storage| Source::Place(Box::new(storage))).collect())

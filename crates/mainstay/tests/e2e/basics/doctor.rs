@@ -46,14 +46,16 @@ fn the_printed_remedies_end_their_findings() {
     m.cli(&["schedule", "pause", "cache"]);
     m.redis("cache", &["SET", "a", "1"]);
     m.cli(&["backup", "create", "cache"]);
-    let kits = ["recovery_kit_not_saved", "control_plane_kit_not_saved"];
-    for code in kits.into_iter().chain([
+    assert_eq!(open_finding(&m, "recovery_kit_not_saved"), None, "an administrator needs one kit");
+    let kit = "control_plane_kit_not_saved";
+    for code in [
+        kit,
         "restore_not_tested",
         "no_schedule",
         "no_maintenance_window",
         "no_notification_channel",
         "no_heartbeat",
-    ]) {
+    ] {
         mend(&m, code);
     }
 
@@ -67,12 +69,9 @@ fn the_printed_remedies_end_their_findings() {
         m.dir.join("second").to_str().unwrap(),
     ]);
     assert!(open_finding(&m, "no_offsite_storage").is_some(), "a directory is on this machine");
-    for code in kits {
-        let finding = open_finding(&m, code)
-            .unwrap_or_else(|| panic!("{code}: the kit does not name the new storage"));
-        assert!(finding["objects"][0]["detail"].as_str().unwrap().ends_with("second"), "{finding}");
-        mend(&m, code);
-    }
+    let finding = open_finding(&m, kit).expect("the kit does not name the new storage");
+    assert!(finding["objects"][0]["detail"].as_str().unwrap().ends_with("second"), "{finding}");
+    mend(&m, kit);
 
     // What is left needs a second machine, or depends on the one of this test.
     for finding in findings(&m) {

@@ -51,7 +51,7 @@ pub const CHECKS: &[Check] = &[
     Check {
         code: "backups_only_local",
         title: "Data would be lost with this machine",
-        remedy: "Send the backups and the WAL archive to an off-site storage, and save a kit that names it.",
+        remedy: "Send the backups and the WAL archive to an off-site storage, and save the recovery kit.",
         test: Test::Cluster(clusters::backups_only_local),
     },
     Check {
@@ -74,14 +74,14 @@ pub const CHECKS: &[Check] = &[
     },
     Check {
         code: "recovery_kit_not_saved",
-        title: "Recovery kit not saved, or out of date",
-        remedy: "Export the recovery key, including storage addresses and credentials, and keep the file on another machine.",
+        title: "Project kit not saved, or out of date",
+        remedy: "Ask an administrator to save the recovery kit, or export the project kit and keep it on another machine.",
         test: Test::Project(installation::recovery_kit_not_saved),
     },
     Check {
         code: "control_plane_kit_not_saved",
-        title: "Control-plane kit not saved, or out of date",
-        remedy: "Save the control-plane kit, and keep the file on another machine.",
+        title: "Recovery kit not saved, or out of date",
+        remedy: "Save the recovery kit, and keep the file on another machine.",
         test: Test::Installation(installation::control_plane_kit_not_saved),
     },
     Check {
@@ -110,8 +110,8 @@ pub const CHECKS: &[Check] = &[
     },
     Check {
         code: "earlier_control_plane_backups",
-        title: "Mainstay's earlier backups open without the control-plane kit",
-        remedy: "Save the control-plane kit, and then delete the backups that earlier versions made of Mainstay.",
+        title: "Mainstay's earlier backups open without the recovery kit",
+        remedy: "Save the recovery kit, and then delete the backups that earlier versions made of Mainstay.",
         test: Test::Installation(upgrade::earlier_control_plane_backups),
     },
     Check {

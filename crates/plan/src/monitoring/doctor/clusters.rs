@@ -92,9 +92,9 @@ pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
                 Obstacle::NoStorage | Obstacle::NoBackup => {
                     gap.advise_in(facts.project, use_storage)
                 }
-                Obstacle::KitNotSaved => gap.advise(
-                    ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit"),
-                ),
+                Obstacle::KitNotSaved => {
+                    gap.advise(ActionKind::SaveControlPlaneKit.action().with_args("recovery.kit"))
+                }
                 Obstacle::OwnBackupMissing => gap.advise(ActionKind::BackUpControlPlane.action()),
                 Obstacle::StorageUnreachable => gap
                     .advise_in(facts.project, ActionKind::CheckStorage.target(&assessment.storage)),

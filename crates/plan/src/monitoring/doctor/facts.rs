@@ -107,7 +107,8 @@ pub struct ProjectFacts {
     /// Whether an enabled channel gets alerts.
     pub has_notifier: bool,
     pub invalid_notifier: Option<InvalidNotifier>,
-    pub kit: KitFacts,
+    /// `None` if the recovery kit makes a kit of the project unnecessary.
+    pub kit: Option<KitFacts>,
 }
 
 /// An enabled channel whose address this version refuses.

@@ -47,7 +47,7 @@ pub fn recovery_kit_not_saved(facts: &ProjectFacts) -> Option<Gap> {
     let save = ActionKind::SaveRecoveryKit
         .target(&facts.name)
         .with_args(format!("--file {}.kit", facts.name));
-    Some(kit_gap(&facts.kit)?.advise(save))
+    Some(kit_gap(facts.kit.as_ref()?)?.advise(save))
 }
 
 pub fn no_notification_channel(facts: &ProjectFacts) -> Option<Gap> {
@@ -105,7 +105,7 @@ pub fn gateway_outdated(facts: &HostFacts) -> Option<Gap> {
 pub fn control_plane_kit_not_saved(facts: &InstallationFacts) -> Option<Gap> {
     Some(
         kit_gap(facts.kit.as_ref()?)?
-            .advise(ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit")),
+            .advise(ActionKind::SaveControlPlaneKit.action().with_args("recovery.kit")),
     )
 }
 

@@ -180,7 +180,7 @@ fn backups() {
         (
             |_| {},
             |f| f.offsite = blocked(Obstacle::KitNotSaved),
-            "backups_only_local: backup control-plane --save-kit control-plane.kit",
+            "backups_only_local: backup control-plane --save-kit recovery.kit",
         ),
         (
             |_| {},
@@ -459,7 +459,7 @@ fn retired(has_secret: bool) -> InvalidNotifier {
 #[test]
 fn projects() {
     let kit = "recovery_kit_not_saved: project recovery-key lab --with-storages --file lab.kit";
-    let cases: [Case<ProjectFacts>; 7] = [
+    let cases: [Case<ProjectFacts>; 8] = [
         (|_| {}, ""),
         (
             |f| f.invalid_notifier = Some(retired(true)),
@@ -469,8 +469,9 @@ fn projects() {
             |f| f.invalid_notifier = Some(retired(false)),
             "notification_channel_invalid: notifier set team --url-file FILE --project lab",
         ),
-        (|f| f.kit.saved_at = None, kit),
-        (|f| f.kit.storages.push(("cloud".into(), NOW.plus_seconds(1))), kit),
+        (|f| f.kit = None, ""),
+        (|f| f.kit = Some(KitFacts::default()), kit),
+        (|f| f.kit.as_mut().unwrap().storages.push(("cloud".into(), NOW.plus_seconds(1))), kit),
         (
             |f| f.has_notifier = false,
             "no_notification_channel: notifier add ops --kind webhook --url URL --project lab",
@@ -488,7 +489,7 @@ fn projects() {
             has_off_site_storage: true,
             has_notifier: true,
             invalid_notifier: None,
-            kit: saved_kit(),
+            kit: Some(saved_kit()),
         };
         change(&mut facts);
         assert_eq!(
@@ -577,8 +578,8 @@ fn the_installation() {
                 f.has_earlier_backups = true;
                 f.kit = Some(KitFacts::default());
             },
-            "control_plane_kit_not_saved: backup control-plane --save-kit control-plane.kit | \
-             earlier_control_plane_backups: backup control-plane --save-kit control-plane.kit",
+            "control_plane_kit_not_saved: backup control-plane --save-kit recovery.kit | \
+             earlier_control_plane_backups: backup control-plane --save-kit recovery.kit",
         ),
         (
             |f| f.is_from_first_release = true,
@@ -587,7 +588,7 @@ fn the_installation() {
         (|f| f.kit = None, ""),
         (
             |f| f.kit = Some(KitFacts::default()),
-            "control_plane_kit_not_saved: backup control-plane --save-kit control-plane.kit",
+            "control_plane_kit_not_saved: backup control-plane --save-kit recovery.kit",
         ),
         (|f| f.is_on_network = true, "no_second_factor: second-factor require on"),
         (|f| f.sso_failure = Some("no answer".into()), "identity_provider_unreachable: sso show"),

@@ -117,8 +117,8 @@ pub fn earlier_control_plane_backups(facts: &InstallationFacts) -> Option<Gap> {
             Gap::new(format!("{detail}; the storage {storage} needs a newer backup first"))
                 .advise(ActionKind::BackUpControlPlane.action())
         }
-        (None, _) => Gap::new(format!("{detail}; save the control-plane kit first"))
-            .advise(ActionKind::SaveControlPlaneKit.action().with_args("control-plane.kit")),
+        (None, _) => Gap::new(format!("{detail}; save the recovery kit first"))
+            .advise(ActionKind::SaveControlPlaneKit.action().with_args("recovery.kit")),
     })
 }
 

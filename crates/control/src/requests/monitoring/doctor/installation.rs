@@ -119,7 +119,7 @@ async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     Ok(None)
 }
 
-/// Returns the facts of the control-plane kit, or `None` if Mainstay makes no backups of itself.
+/// Returns the facts of the recovery kit, or `None` if Mainstay makes no backups of itself.
 async fn control_plane_kit_facts(app: &App) -> Result<Option<KitFacts>> {
     if app.options.self_backup_dir.is_none() {
         return Ok(None);

@@ -4,14 +4,17 @@
 //! themselves do no I/O.
 
 use crate::{
-    App,
+    Actor, App,
     app::cluster_cache::ClusterCache,
     plan::{
         monitoring::doctor::facts::{InvalidNotifier, KitFacts, ProjectFacts},
         storages::location,
     },
     requests::monitoring::notifiers::decrypt_spec,
-    services::restores::{kits, recovery_keys},
+    services::{
+        backups::offsite,
+        restores::{kits, recovery_keys},
+    },
 };
 use mainstay_drivers::notifier::NotificationChannel;
 use mainstay_model::{
@@ -27,11 +30,16 @@ use std::collections::{HashMap, HashSet};
 /// out. The default project is not: it holds Mainstay's own backups.
 pub(super) async fn gather(
     app: &App,
+    by: &Actor,
     cache: &ClusterCache,
     projects: Vec<Project>,
 ) -> Result<HashMap<ProjectId, ProjectFacts>> {
     let in_use: HashSet<&ProjectId> =
         cache.not_deleting().map(|topology| &topology.cluster.project).collect();
+    // The recovery kit recovers all projects. Administrators are asked for that one alone, and
+    // members for the kit of their project only while it is missing.
+    let is_asked_for_recovery_kit = by.administrator && app.options.self_backup_dir.is_some();
+    let needs_project_kits = !is_asked_for_recovery_kit && !offsite::is_kit_current(app).await?;
     let mut conn = app.store.read().await?;
     let mut all = HashMap::new();
     let mut enabled_notifiers = Vec::new();
@@ -42,6 +50,7 @@ pub(super) async fn gather(
         let storages = store::storages::list(&mut conn, &project.id).await?;
         let notifiers = store::notifiers::list(&mut conn, &project.id).await?;
         let saved_at = recovery_keys::kit_exported_at(&mut conn, &project.id).await?;
+        let kit = kit_facts(&mut conn, saved_at, &storages).await?;
         let facts = ProjectFacts {
             id: project.id.to_string(),
             name: project.name.to_string(),
@@ -52,7 +61,7 @@ pub(super) async fn gather(
                 notifier.enabled && notifier.events.includes_kind(NotificationKind::AlertRaised)
             }),
             invalid_notifier: None,
-            kit: kit_facts(&mut conn, saved_at, &storages).await?,
+            kit: needs_project_kits.then_some(kit),
         };
         all.insert(project.id, facts);
         enabled_notifiers.extend(notifiers.into_iter().filter(|notifier| notifier.enabled));
