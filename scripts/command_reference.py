@@ -20,6 +20,8 @@ INTRODUCTION = """# Commands
 the object's ID, or its name if it has one. Sizes, times and lists have [common formats](input-formats.md).
 """
 TABLE = ["| command or option | meaning |", "|---|---|"]
+# The heading of a list of commands, also of a group such as `Host commands`.
+COMMANDS = "(?:C|[A-Z][a-z ]+ c)ommands"
 # Descriptions of arguments that the introduction gives once.
 OBVIOUS = re.compile(r"\w+ (name or )?ID")
 
@@ -30,11 +32,11 @@ def read_help(command: list[str]) -> str:
 
 
 def entries(help_text: str, title: str) -> list[tuple[str, str]]:
-    """Name and description of each entry of a section, such as `Options`. A description may begin on the next line."""
-    section = re.search(rf"^{title}:\n((?: .*\n|\n)*)", help_text, re.MULTILINE)
+    """Name and description of each entry of the sections whose heading matches `title`. A description may begin on the next line."""
+    sections = "".join(re.findall(rf"^{title}:\n((?: .*\n|\n)*)", help_text, re.MULTILINE))
     # A name is indented by 2 to 6 spaces, and ends at two spaces in a row. Its description continues on lines that are indented further.
-    found = re.findall(r"^ {2,6}(\S+(?: \S+)*)(.*(?:\n(?: {7}.*)?$)*)", section[1] if section else "", re.MULTILINE)
-    return [(name, description) for name, description in found if name not in ("help", "-h, --help")]
+    found = re.findall(r"^ {2,6}(\S+(?: \S+)*)(.*(?:\n(?: {7}.*)?$)*)", sections, re.MULTILINE)
+    return [(name, description) for name, description in found if name not in ("help", "-h, --help", "-V, --version")]
 
 
 def one_line(description: str) -> str:
@@ -75,7 +77,7 @@ def option_rows(command: str, options: list[tuple[str, str]], first_use: dict[tu
 def rows(command: list[str], first_use: dict[tuple[str, str], str]) -> Iterator[str]:
     """Yields the rows of a command with its arguments and options, and then those of its subcommands."""
     help_text = read_help(command)
-    subcommands, arguments, options = (entries(help_text, title) for title in ("Commands", "Arguments", "Options"))
+    subcommands, arguments, options = (entries(help_text, title) for title in (COMMANDS, "Arguments", "Options"))
     description, usage = re.split(r"^Usage: mainstay ", help_text, maxsplit=1, flags=re.MULTILINE)
     if arguments or options or not subcommands:
         yield row(f"**{code(usage.splitlines()[0])}**", description.split("\n\n")[0])
@@ -87,7 +89,7 @@ def rows(command: list[str], first_use: dict[tuple[str, str], str]) -> Iterator[
 
 def render() -> str:
     help_text = read_help([])
-    commands = [name for name, _ in entries(help_text, "Commands")]
+    commands = [name for name, _ in entries(help_text, COMMANDS)]
     lines = [INTRODUCTION, ", ".join(f"[{name}](#{name})" for name in commands), "", "## Common options", ""]
     lines += [*TABLE, *(row(code(name), text) for name, text in entries(help_text, "Common options"))]
     # The last two paragraphs of the help explain how the server is chosen, and the exit codes.

@@ -20,3 +20,7 @@ class CommandReference(unittest.TestCase):
             entries = command_reference.entries(f"{text}\nExamples:\n  mainstay up\n", "Options")
             found = [(name, command_reference.one_line(description)) for name, description in entries]
             self.assertEqual(found, [("-a, --all", "All of them"), ("--dir <DIR>", "A \\<folder> [env: DIR]")])
+
+    def test_commands_are_read_from_all_groups(self) -> None:
+        text = "Common commands:\n  status  Show it\n\nHost commands:\n  up  Start it\n\nCommon options:\n  -y, --yes  Agree\n"
+        self.assertEqual([name for name, _ in command_reference.entries(text, command_reference.COMMANDS)], ["status", "up"])

@@ -15,6 +15,7 @@ pub(crate) mod doctor;
 pub mod engine;
 pub(crate) mod extensions;
 pub(crate) mod group;
+mod help;
 pub mod high_availability;
 pub mod host;
 pub(crate) mod inspect;
@@ -58,10 +59,7 @@ pub fn parse_names(text: &str) -> Result<List, String> {
     if names.is_empty() { Err("the name is missing".into()) } else { Ok(names) }
 }
 
-/// Managed database clusters on your own machines.
-///
-/// Mainstay creates, monitors and backs up database clusters. It tests that the backups can be
-/// restored, and restores a cluster when data is lost.
+/// Managed database clusters on your own machines
 #[derive(Debug, Parser)]
 #[command(
     name = "mainstay",
@@ -69,12 +67,10 @@ pub fn parse_names(text: &str) -> Result<List, String> {
     arg_required_else_help = true,
     after_help = "\
 First steps:
-  mainstay up                                   start Mainstay on this machine
+  mainstay up                                   start Mainstay, unless it runs as a service
   mainstay engine list                          list the database engines
   mainstay cluster create NAME --engine ENGINE  create a cluster
-  mainstay backup create NAME                   back up the cluster
-  mainstay restore run BACKUP --new OTHER       restore the backup to a new cluster
-  mainstay status                               show clusters, alerts and operations
+  mainstay cluster credentials NAME             print the URL for your application
   mainstay doctor                               show what is missing for production
 
 The server is chosen in this order: --server and --token; MAINSTAY_SERVER and MAINSTAY_TOKEN; the Mainstay server on
@@ -110,7 +106,7 @@ pub enum Command {
         after_help = "On a host that runs only an agent, it shows what that host knows by itself.\n\nExample:\n  mainstay status"
     )]
     Status,
-    /// Show what stands between this installation and production, and what to do
+    /// Show what is missing for production, and what to do
     #[command(after_help = "\
 Checks backups, recovery kits, notifications, access from the network, updates and hosts. Without --project, it checks all
 projects that you can see. Exits with 9 if a finding is open or a check could not be made.
@@ -208,8 +204,8 @@ Example:
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Common options")]
 pub struct Common {
-    /// Output format
-    #[arg(long, short, value_enum, value_name = "FORMAT")]
+    /// Output format: table (local times), json or yaml (times in UTC)
+    #[arg(long, short, value_enum, value_name = "FORMAT", hide_possible_values = true)]
     pub output: Option<Format>,
     /// URL of the Mainstay server, such as http://127.0.0.1:8420
     #[arg(long, value_name = "URL")]
@@ -332,11 +328,11 @@ impl Args {
             true => Common::augment_args(noun).mut_args(|arg| arg.global(true)),
             false => Common::augment_args(noun),
         };
-        case::ignore_case(
-            NOUNS
-                .into_iter()
-                .fold(Args::command(), |command, noun| command.mut_subcommand(noun, add_common)),
-        )
+        let root = NOUNS.into_iter().fold(Args::command(), |root, name| {
+            root.mut_subcommand(name, |noun| help::hide_unused_options(add_common(noun)))
+        });
+        let root = root.mut_subcommand("cluster", |noun| help::group(noun, help::CLUSTER_GROUPS));
+        case::ignore_case(help::group(root, help::NOUN_GROUPS))
     }
 
     /// Parses a command line. The binary passes the `version`, as only it knows the commit.

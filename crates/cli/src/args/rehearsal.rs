@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-/// Rehearse the disaster recovery on the Mainstay server, once or on a schedule (administrators
-/// only)
+/// Rehearse the disaster recovery, once or on a schedule (administrators only)
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A rehearsal restores Mainstay and each cluster from the off-site storages into a scratch directory, checks the data, and

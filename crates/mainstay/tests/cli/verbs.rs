@@ -282,15 +282,11 @@ fn help_says_who_can_read_data_and_where_it_is_stored() {
 #[test]
 fn the_list_of_verbs_is_whole() {
     let commands = |help: &str| -> Vec<String> {
-        let section = help
-            .split("Commands:\n")
-            .nth(1)
-            .unwrap_or_default()
-            .split("\n\n")
-            .next()
-            .unwrap_or_default();
-        section
-            .lines()
+        // The heading of a list is `Commands`, or that of a group, such as `Host commands`.
+        help.split("\n\n")
+            .filter_map(|section| section.split_once(":\n"))
+            .filter(|(heading, _)| heading.to_lowercase().ends_with("commands"))
+            .flat_map(|(_, rows)| rows.lines())
             .filter_map(|l| l.split_whitespace().next())
             .filter(|v| *v != "help")
             .map(String::from)
