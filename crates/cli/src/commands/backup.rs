@@ -350,8 +350,13 @@ fn manual_restore_text(copy: &CopyCommands) -> String {
     } else {
         ""
     };
-    format!("To restore without Mainstay from storage {}:\n{lines}\n{restic_note}", copy.storage)
+    let needs_key = copy.commands.iter().any(|command| command.contains("RECOVERY-KEY-FILE"));
+    let key_note = if needs_key { KEY_NOTE } else { "" };
+    let storage = &copy.storage;
+    format!("To restore without Mainstay from storage {storage}:\n{lines}\n{key_note}{restic_note}")
 }
+
+const KEY_NOTE: &str = "  RECOVERY-KEY-FILE is not a kit. To write it: mainstay project recovery-key PROJECT --file FILE\n";
 
 /// Says which restic commands are safe while Mainstay uses the repository.
 const RESTIC_NOTE: &str = "  Reading with restic is always safe; if it misses a file that Mainstay has just replaced, repeat the command.\n  \
