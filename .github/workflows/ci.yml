@@ -81,7 +81,14 @@ jobs:
   package:
     if: github.event_name == 'push' || github.event_name == 'workflow_dispatch'
     needs: [test, audit, audit-go]
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { architecture: amd64, runner: ubuntu-24.04 }
+          - { architecture: arm64, runner: ubuntu-24.04-arm }
+    name: package (${{ matrix.architecture }})
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     # A program that is built on a newer system needs a newer C library.
     container: rust:1.95-bookworm
@@ -94,11 +101,38 @@ jobs:
           node-version: 22
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make package
-      - name: Check that the tag names the packages' version
-        if: github.ref_type == 'tag'
-        run: test "v$(dpkg-deb --field dist/*.deb Version)" = "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
+          name: packages-${{ matrix.architecture }}
           path: dist
           if-no-files-found: error
+
+  # Only this job can write and sign, so it runs no code of dependencies.
+  release:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    needs: package
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: packages-*
+          path: artifacts
+      - run: scripts/collect_release.sh "$GITHUB_REF_NAME" artifacts release
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-path: release/*
+      - name: Publish the release
+        run: |
+          source="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME"
+          gh release create "$GITHUB_REF_NAME" release/* --verify-tag --title "Mainstay ${GITHUB_REF_NAME#v}" \
+            --notes "See the [changelog]($source/CHANGELOG.md), and how to [check and install a package]($source/docs/run/running-as-a-service.md). The packages for arm64 are experimental."
+        env:
+          GH_TOKEN: ${{ github.token }}
