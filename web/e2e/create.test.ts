@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
+import { advanced } from './tour/guide';
 import { ownWorld, SHOTS } from './world';
 
 const world = ownWorld();
@@ -17,9 +18,13 @@ it('creates a cluster with its backups as they were chosen, although their stora
 
   const page = await world.newPage();
   await page.goto('/p/default/clusters/new?step=3&engine=valkey');
-  await page.getByRole('textbox', { name: 'Name' }).waitFor();
+  await advanced(page);
+  await page.getByRole('switch', { name: 'Require TLS' }).waitFor();
   expect(await page.getByRole('switch', { name: /Point-in-time/ }).count(), 'Valkey has none').toBe(0);
   await page.goto('/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single');
+  await page.getByRole('textbox', { name: 'Name' }).waitFor();
+  expect(await page.getByRole('switch').count(), 'the options are under Advanced').toBe(0);
+  await advanced(page);
   const pitr = page.getByRole('switch', { name: 'Point-in-time recovery (PITR)' });
   expect(await pitr.isChecked()).toBe(true);
   await page.getByRole('textbox', { name: 'Name' }).fill('orders');

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import type { BrowserContext, Page } from 'playwright-core';
+import { advanced } from './tour/guide';
 import { expectComplaints, seededWorld } from './world';
 
 const world = seededWorld();
@@ -144,7 +145,7 @@ const FORMS: [string, ((page: Page) => Promise<void>)?][] = [
   ['/sign-in'],
   ['/p/default/clusters'],
   ['/p/default/clusters', (page) => page.keyboard.press('Control+k')],
-  ['/p/default/clusters/new?step=3'],
+  ['/p/default/clusters/new?step=3', advanced],
   ['/p/default/clusters/kept', press('Back up now')],
   ['/p/default/clusters/kept', press(/^Delete cluster/)],
   ['/p/default/clusters/kept/nodes?node=kept-1'],
@@ -155,7 +156,7 @@ const FORMS: [string, ((page: Page) => Promise<void>)?][] = [
   ['/p/default/clusters/kept/backups', press('Add checks…')],
   ['/p/default/clusters/kept/access'],
   ['/p/default/clusters/kept/settings', press(/^Memory/)],
-  ['/p/default/storages', press('Add storage')],
+  ['/p/default/storages?open=true', (page) => press('Other S3')(page).then(() => advanced(page))],
   ['/p/default/groups', press('Create group')],
   ['/p/default/audit'],
   ['/p/default/alerts', press(/^Add/)],

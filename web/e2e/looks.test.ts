@@ -1,6 +1,7 @@
 import type { Page } from 'playwright-core';
 import { expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
+import { advanced } from './tour/guide';
 import { quiet, seededWorld } from './world';
 
 const world = seededWorld();
@@ -11,6 +12,7 @@ const words = async (page: Page, region: string) => (await page.getByRole('regio
 it('says the same of automatic failover before and after a cluster is created', async () => {
   const page = await world.newPage();
   await page.goto('/p/default/clusters/new?step=3&name=shop');
+  await advanced(page);
   await quiet(page);
   const wizard = await page.getByRole('main').innerText();
   await new Clusters(page).open('kept');

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster } from '../src/api/schema';
+import { advanced } from './tour/guide';
 import { expectComplaints, ownWorld } from './world';
 
 const world = ownWorld();
@@ -9,6 +10,8 @@ const saved = () => (JSON.parse(world.cli('cluster', 'show', 'shop', '--output',
 it('preselects patches in the wizard, and changes the window in the settings', async () => {
   const page = await world.newPage();
   await page.goto('/p/default/clusters/new?engine=postgres&version=15&mode=single&step=3&name=shop');
+  await page.getByText(/^Updates may restart the nodes during sun 03:00-05:00/).waitFor();
+  await advanced(page);
   expect(await page.getByRole('switch', { name: 'Auto-upgrade' }).isChecked()).toBe(true);
   await page.getByRole('button', { name: 'Create cluster' }).click();
   await page.waitForURL(/\/clusters\/shop/);

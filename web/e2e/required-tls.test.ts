@@ -2,6 +2,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { afterAll, expect, it } from 'vitest';
 import type { Credentials, Host } from '../src/api/schema';
 import { Asking } from './pages/clusters';
+import { advanced } from './tour/guide';
 import { ownWorld } from './world';
 
 const world = ownWorld();
@@ -36,6 +37,7 @@ it('preselects TLS in the wizard only if other machines can connect', async () =
   const page = await world.newPage();
   const requireTls = page.getByRole('switch', { name: 'Require TLS' });
   await page.goto('/p/default/clusters/new?engine=postgres&step=3');
+  await advanced(page);
   expect(await requireTls.isChecked()).toBe(false);
 
   await page.route('**/api/v1/hosts?*', async (route) => {
@@ -43,6 +45,8 @@ it('preselects TLS in the wizard only if other machines can connect', async () =
     await route.fulfill({ json: { ...list, items: list.items.map((host) => ({ ...host, has_network_endpoints: true })) } });
   });
   await page.reload();
+  await page.getByText(/^Other machines can connect, with TLS only/).waitFor();
+  await advanced(page);
   await expect.poll(() => requireTls.isChecked(), { timeout: 15_000 }).toBe(true);
   await world.close(page);
 });

@@ -70,6 +70,8 @@ it('shows why a storage was not added in view, at its field', async () => {
   await page.goto('/p/default/storages');
   await page.getByRole('button', { name: 'Add storage' }).click();
   const ask = new Asking(page, 'Add storage');
+  await ask.button('Other S3').click();
+  await ask.dialog.getByText('Advanced', { exact: true }).click();
   const submitFromTheEnd = async () => {
     await ask.dialog.getByText('The connection is tested').evaluate((end) => end.scrollIntoView());
     await ask.button('Check and add storage').click();
@@ -93,11 +95,35 @@ it('shows why a storage was not added in view, at its field', async () => {
   await page.screenshot({ path: 'e2e/out/storage-add-error.png' });
 
   await page.setViewportSize({ width: 390, height: 600 });
-  await ask.dialog.getByRole('group', { name: 'Storage type' }).evaluate((start) => start.scrollIntoView({ block: 'end' }));
+  await ask.dialog.getByRole('group', { name: 'Provider' }).evaluate((start) => start.scrollIntoView({ block: 'end' }));
   const repeated = ask.dialog.locator('[data-repeated]');
   expect(await repeated.getAttribute('data-repeated')).toMatch(/^Secret key: .*SignatureDoesNotMatch/);
   await ask.button('Go to error').click();
   await expect.poll(isInView).toBe(true);
   await repeated.waitFor({ state: 'detached' });
+  await world.close(page);
+});
+
+it('asks only for what a provider needs, and opens the advanced fields for an error', async () => {
+  const page = await world.newPage();
+  expectComplaints(page, /status of 422 .*\/storages/);
+  // The request never reaches Mainstay, so no provider is contacted.
+  let sent: unknown;
+  await page.route('**/api/v1/storages?*', (route) => {
+    if (route.request().method() !== 'POST') return route.fallback();
+    sent = route.request().postDataJSON();
+    const problem = { type: 'about:blank', title: 'Invalid', status: 422, code: 'invalid', detail: 'this folder is in use', field: 'prefix' };
+    return route.fulfill({ status: 422, contentType: 'application/problem+json', body: JSON.stringify(problem) });
+  });
+  await page.goto('/p/default/storages?open=true');
+  const ask = new Asking(page, 'Add storage');
+  await ask.button('Hetzner').click();
+  await ask.dialog.getByRole('combobox', { name: 'Location', exact: true }).selectOption('hel1');
+  expect(await ask.dialog.locator('input:visible, select:visible, textarea:visible').count()).toBe(5);
+  for (const [name, text] of Object.entries({ Name: 'cloud', Bucket: 'backups', 'Access key': 'id' })) await ask.dialog.getByRole('textbox', { name, exact: true }).fill(text);
+  await ask.dialog.getByLabel(/^Secret key/).fill(SECRET);
+  await ask.button('Check and add storage').click();
+  await ask.dialog.getByText('this folder is in use').waitFor();
+  expect(sent).toEqual({ kind: 's3', name: 'cloud', endpoint: 'https://hel1.your-objectstorage.com', s3_region: 'hel1', bucket: 'backups', access_key: 'id', secret_key: SECRET });
   await world.close(page);
 });

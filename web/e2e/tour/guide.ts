@@ -16,6 +16,7 @@ export const fill = (label: string | RegExp, text: string): Step => (page) => pa
 export const press = (keys: string): Step => (page) => page.keyboard.press(keys);
 export const see = (text: string | RegExp): Step => (page) => page.getByText(text).first().waitFor();
 export const select = (label: string, value: string): Step => (page) => page.locator(LAYER).getByLabel(label, { exact: true }).selectOption(value);
+export const advanced = (page: Page) => page.getByText('Advanced', { exact: true }).click();
 export const menu = (of: string): RegExp => new RegExp(`^More actions for ${of}$`);
 
 /** Chooses the first option of a list that is not a native one. */

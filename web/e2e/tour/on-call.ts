@@ -1,5 +1,5 @@
 import type { Alert, Cluster, Remedy } from '../../src/api/schema';
-import { menu, PHONE, see, type Step, type Stop } from './guide';
+import { advanced, menu, PHONE, see, type Step, type Stop } from './guide';
 import { earlier, now, stage } from './responses';
 
 // What the person on call sees during a made-up outage. The tour visits these stops as operator and as administrator.
@@ -34,7 +34,7 @@ const scrollToEnd: Step = (page) => page.getByText('The connection is tested').e
 export const ADMINISTRATOR_DIALOGS: Stop[] = [
   ['promote', 'clusters/kept', 'Promote…', see('to confirm')],
   ['row-schedules', 'clusters', menu('kept'), 'Schedule backups…', see('Add schedule')],
-  ['error-scrolled-away', 'storages', 'Add storage', 'Check and add storage', see('Bucket is required.'), (page) => page.getByRole('textbox', { name: 'Endpoint' }).fill('https://s3.example.com'), scrollToEnd],
+  ['error-scrolled-away', 'storages', 'Add storage', 'Other S3', advanced, 'Check and add storage', see('Bucket is required.'), (page) => page.getByRole('textbox', { name: 'Endpoint' }).fill('https://s3.example.com'), scrollToEnd],
 ];
 
 export const withPrefix = (prefix: string, stops: Stop[]): Stop[] => stops.map(([name, ...rest]): Stop => [`${prefix}-${name}`, ...rest]);

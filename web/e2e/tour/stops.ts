@@ -1,5 +1,5 @@
 import { PERSON } from '../world';
-import { chooseFirst, fill, menu, press, see, select, type Step, type Stop } from './guide';
+import { advanced, chooseFirst, fill, menu, press, see, select, type Step, type Stop } from './guide';
 
 const KEPT = 'clusters/kept';
 const BACKUPS = `${KEPT}/backups`;
@@ -18,6 +18,7 @@ export const PAGES: Stop[] = [
   ...['clusters', 'backups', 'groups', 'storages', 'hosts', 'alerts', 'bin', 'audit', 'members', 'tokens', 'recovery'].map((path): Stop => [path, path]),
   ['operations', 'operations?show=all'],
   ...[1, 2, 3].map((step): Stop => [`create-${step}`, `clusters/new?step=${step}&name=orders`]),
+  ['create-advanced', 'clusters/new?step=3&name=orders', advanced],
   ['overview', KEPT],
   ['clusters-with-copy', 'clusters?q=staging', see('Staging copy, expires')],
   ['overview-of-copy', 'clusters/staging', see('This staging copy has no backup')],
@@ -93,7 +94,8 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['group-schedule', 'groups', 'Edit the schedule weekly of shop'],
   ...each('group', 'groups', ['Edit members…', 'Delete group…'], menu('shop')),
   ['storage-add', 'storages', 'Add storage'],
-  ...['SFTP', 'Borg', 'Local'].map((kind): Stop => [`storage-add-${slug(kind)}`, 'storages', 'Add storage', new RegExp(`^${kind}`)]),
+  ...each('storage-add', 'storages', ['Cloudflare R2', 'Backblaze B2', 'Hetzner', 'Other S3', 'SFTP', 'Borg', 'Local'], 'Add storage'),
+  ['storage-add-advanced', 'storages', 'Add storage', 'Other S3', advanced],
   ['storage-repair', 'storages', 'Repair, local'],
   ...each('storage', 'storages', ['Set limits…', 'Change encryption key…', 'Remove…'], menu('local')),
   ...each('hosts', 'hosts', ['Add host', 'Add provider']),

@@ -26,15 +26,18 @@ export interface Field {
   /** The field has several lines, such as a key or a certificate. */
   long?: boolean;
   number?: boolean;
+  /** The field is shown under “Advanced”. */
+  advanced?: boolean;
   /** The choices of a select. If an option has `sends`, the request gets that in place of its `value`. */
   options?: readonly { value: string; label: string; sends?: boolean | number | null }[];
 }
 
-const region: Field = { name: 'region', label: 'Region label', help: 'Location of the storage. Backups with copies in two regions need two different labels', placeholder: 'eu-central' };
+const region: Field = { name: 'region', label: 'Region label', help: 'Location of the storage. Backups with copies in two regions need two different labels', placeholder: 'eu-central', advanced: true };
 
 const offsite: Field = {
   name: 'offsite',
   label: 'Off-site',
+  advanced: true,
   help: 'Whether the storage survives the loss of the machine that runs Mainstay',
   options: [
     { value: '', label: 'Automatic: yes for S3, SFTP and Borg over SSH' },
@@ -46,6 +49,7 @@ const offsite: Field = {
 const readBudget: Field = {
   name: 'read_budget',
   label: 'Read budget',
+  advanced: true,
   help: `${READ_BUDGET_HELP} Many providers charge for downloads`,
   options: [
     { value: '', label: 'Automatic: 1 if off-site, otherwise no limit' },
@@ -54,29 +58,37 @@ const readBudget: Field = {
   ],
 };
 
+export interface StorageForm {
+  kind: AddStorage['kind'];
+  title: string;
+  says: string;
+  fields: readonly Field[];
+}
+
 /** The kinds of storage that can be added, each with its fields. They match the options of `mainstay storage add`. */
-export const addable: readonly { kind: AddStorage['kind']; title: string; says: string; fields: readonly Field[] }[] = [
+export const addable: readonly StorageForm[] = [
   {
     kind: 's3',
     ...(kinds['s3'] as { title: string; says: string }),
     fields: [
-      { name: 'endpoint', label: 'Endpoint', placeholder: 'https://s3.eu-central-1.amazonaws.com', help: 'URL without the bucket name', required: true },
+      { name: 'endpoint', label: 'Endpoint', placeholder: 'https://s3.example.com', help: 'URL without the bucket name', required: true },
       { name: 'bucket', label: 'Bucket', help: 'The bucket must already exist', required: true },
-      { name: 'prefix', label: 'Prefix', help: 'Folder in the bucket' },
+      { name: 'prefix', label: 'Prefix', help: 'Folder in the bucket', advanced: true },
       { name: 'access_key', label: 'Access key', required: true },
       { name: 'secret_key', label: 'Secret key', help: 'Stored encrypted', required: true, secret: true },
-      { name: 'session_token', label: 'Session token', help: 'Only for temporary credentials. Stored encrypted', secret: true },
-      { name: 's3_region', label: 'Region for signing', help: 'Leave empty to detect', placeholder: 'us-east-1' },
+      { name: 'session_token', label: 'Session token', help: 'Only for temporary credentials. Stored encrypted', secret: true, advanced: true },
+      { name: 's3_region', label: 'Region for signing', help: 'Leave empty to detect', placeholder: 'us-east-1', advanced: true },
       {
         name: 'path_style',
         label: 'Addressing style',
+        advanced: true,
         options: [
           { value: 'auto', label: 'Automatic' },
           { value: 'on', label: 'Path' },
           { value: 'off', label: 'Virtual host' },
         ],
       },
-      { name: 'ca', label: 'Certificates to trust', help: 'In PEM format. Trusted in addition to the system certificates', long: true },
+      { name: 'ca', label: 'Certificates to trust', help: 'In PEM format. Trusted in addition to the system certificates', long: true, advanced: true },
       region,
       offsite,
       readBudget,
@@ -87,7 +99,7 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
     ...(kinds['sftp'] as { title: string; says: string }),
     fields: [
       { name: 'host', label: 'Host', placeholder: 'backup.example.org', required: true },
-      { name: 'port', label: 'Port', placeholder: '22', number: true },
+      { name: 'port', label: 'Port', placeholder: '22', number: true, advanced: true },
       { name: 'user', label: 'User', required: true },
       { name: 'path', label: 'Directory', placeholder: '/srv/mainstay', required: true },
       { name: 'host_key', label: 'Host key', help: 'Public key of the server, as in known_hosts. A server with another key is refused', placeholder: 'ssh-ed25519 AAAA…', required: true, long: true },

@@ -7,6 +7,7 @@ import { isProblem } from '~/api/problem';
 import { suggestedWindow, timeZone, windowBody, WindowFields, type WindowChoice } from '~/features/maintenance';
 import { useFreshPrices } from '~/features/providers';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
+import { Advanced } from '~/shared/ui/Advanced';
 import { CountSelect } from '~/shared/ui/CountSelect';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton, useBlocked } from '~/shared/ui/RoleGate';
@@ -17,7 +18,7 @@ import { bodyOf, isSpread, keptOf, modeNotes, nameFault, peersWord, rentBlocked 
 import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { modeTitle } from '../model';
 import { clustersQuery, offsiteStoragesQuery, useCreateCluster } from '../queries';
-import { CreateBackups } from './CreateBackups';
+import { CreateBackups, StorageWarnings } from './CreateBackups';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
 
@@ -32,6 +33,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
   const [key] = useState(newKey);
   const [showsNameFault, setShowsNameFault] = useState(false);
   const [failover, setFailover] = useState(true);
+  const hasFailover = !['single', 'multi-primary', 'sharded'].includes(choice.mode);
   const [tlsChoice, setTlsChoice] = useState<boolean>();
   const requireTls = tlsChoice ?? isReachable;
   const canUpgrade = choice.engine.capabilities.includes('auto_upgrade');
@@ -95,23 +97,22 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
         ) : (
           <NumberInput label={choice.mode === 'multi-primary' ? `Other ${peersWord(choice)}` : 'Replicas'} value={choice.replicas} onChange={(n) => change({ replicas: Number(n) || 1 })} min={1} max={20} clampBehavior="strict" maw={160} />
         )}
-        {choice.mode === 'single' ? null : choice.mode === 'multi-primary' ? (
-          <Sentence tone="idle">{SENT_PAST}</Sentence>
-        ) : choice.mode === 'sharded' ? (
-          <Sentence tone="idle">{shardFailoverText(choice.shards, choice.replicas === 0 ? choice.shards : 0)}</Sentence>
-        ) : (
-          <Switch
-            label="Automatic failover"
-            description={failoverText(failover, choice.replicas, isSpread(choice))}
-            checked={failover}
-            onChange={(e) => setFailover(e.currentTarget.checked)}
-          />
-        )}
-        <CreateBackups project={project} kept={backupChoice} choice={choice} change={change} />
-        <WindowFields value={maintenance} onChange={setWindowChoice} canUpgrade={canUpgrade} isSingle={choice.mode === 'single'} />
-        <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Security." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
+        {choice.mode === 'multi-primary' ? <Sentence tone="idle">{SENT_PAST}</Sentence> : null}
+        {choice.mode === 'sharded' ? <Sentence tone="idle">{shardFailoverText(choice.shards, choice.replicas === 0 ? choice.shards : 0)}</Sentence> : null}
+        <Advanced about={`${hasFailover ? 'failover, ' : ''}backups, maintenance and TLS`}>
+          {hasFailover ? <Switch label="Automatic failover" description={failoverText(failover, choice.replicas, isSpread(choice))} checked={failover} onChange={(e) => setFailover(e.currentTarget.checked)} /> : null}
+          <CreateBackups project={project} kept={backupChoice} choice={choice} change={change} />
+          <WindowFields value={maintenance} onChange={setWindowChoice} canUpgrade={canUpgrade} isSingle={choice.mode === 'single'} />
+          <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Security." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
+        </Advanced>
+        <StorageWarnings project={project} storages={backupChoice.storages} />
+        {maintenance.on ? (
+          <Sentence tone="idle">
+            Updates may restart the nodes during {maintenance.window} ({maintenance.zone}).
+          </Sentence>
+        ) : null}
         {isReachable ? (
-          <Sentence tone="idle">Other machines can connect. You can restrict the addresses later under Security.</Sentence>
+          <Sentence tone="idle">Other machines can connect{requireTls ? ', with TLS only' : ''}. You can restrict the addresses later under Security.</Sentence>
         ) : (
           <Sentence tone="idle">Only this server can connect. You can allow network access later.</Sentence>
         )}

@@ -1,25 +1,25 @@
-import type { AddStorage, Storage } from '~/api/schema';
+import type { Storage } from '~/api/schema';
 import { useState } from 'react';
-import { Stack, TextInput, UnstyledButton } from '@mantine/core';
+import { Stack, Text, TextInput, UnstyledButton } from '@mantine/core';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
+import { Advanced } from '~/shared/ui/Advanced';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Sentence } from '~/shared/ui/Sentence';
-import { addable, bodyOf, faults, type Draft } from '../model';
+import type { Draft, Field } from '../model';
+import { providerBody, providerFaults, providers, type Provider } from '../providers';
 import { useAddStorage } from '../queries';
 import { FieldInput } from './FieldInput';
 import classes from './Storages.module.css';
 
-/** The kind first, then that kind's fields alone. The server looks at the place before it takes it. */
+/** Asks for the provider, and then for what that provider needs. The server checks the storage before it adds it. */
 export function AddStorageDialog({ project, onClose, onAdded }: { project: string; onClose: () => void; onAdded: (storage: Storage) => void }) {
-  const [kind, setKind] = useState<AddStorage['kind']>('s3');
+  const [chosen, setChosen] = useState(providers[0]);
   const [draft, setDraft] = useState<Draft>({});
   const [tried, setTried] = useState(false);
   const [key, setKey] = useState(newKey);
   const add = useAddStorage(project);
-  const chosen = addable.find((k) => k.kind === kind) ?? addable[0];
-  if (!chosen) return null;
-  const wrong = tried ? faults(chosen.fields, draft) : {};
+  const wrong = tried ? providerFaults(chosen, draft) : {};
   const problem = isProblem(add.error) ? add.error : undefined;
   const named = problem?.field && ['name', ...chosen.fields.map((f) => f.name)].includes(problem.field) ? problem.field : undefined;
   const faultOf = (name: string) => wrong[name] ?? (named === name ? problem?.detail : undefined);
@@ -29,25 +29,32 @@ export function AddStorageDialog({ project, onClose, onAdded }: { project: strin
     // What is sent next is another order.
     setKey(newKey());
   };
+  const choose = (provider: Provider) => {
+    if (provider === chosen) return;
+    setChosen(provider);
+    setTried(false);
+    // Each provider asks for its address in another form.
+    change('endpoint', '');
+  };
+  const input = (f: Field) => <FieldInput key={f.name} field={f} value={draft[f.name] ?? ''} fault={faultOf(f.name)} onChange={(value) => change(f.name, value)} />;
   const send = () => {
     setTried(true);
-    if (Object.keys(faults(chosen.fields, draft)).length === 0) add.mutate({ key, body: bodyOf(kind, chosen.fields, draft) }, { onSuccess: (s) => onAdded(s) });
+    if (Object.keys(providerFaults(chosen, draft)).length === 0) add.mutate({ key, body: providerBody(chosen, draft) }, { onSuccess: (s) => onAdded(s) });
   };
   return (
     <ConfirmDialog opened onClose={onClose} title="Add storage" action="Check and add storage" size={640} busy={add.isPending} error={named ? undefined : add.error} focus="action" onConfirm={send}>
       <Stack gap="md">
-        <div role="group" aria-label="Storage type" className={classes.kinds}>
-          {addable.map((k) => (
-            <UnstyledButton key={k.kind} className={classes.kindCard} aria-pressed={k.kind === kind} onClick={() => setKind(k.kind)}>
-              <span className={classes.kindTitle}>{k.title}</span>
-              <span className={classes.kindSays}>{k.says}</span>
+        <div role="group" aria-label="Provider" className={classes.providers}>
+          {providers.map((p) => (
+            <UnstyledButton key={p.title} className={classes.provider} aria-pressed={p === chosen} onClick={() => choose(p)}>
+              {p.title}
             </UnstyledButton>
           ))}
         </div>
-        <TextInput label="Name" placeholder={`${kind}-frankfurt`} value={draft['name'] ?? ''} onChange={(e) => change('name', e.currentTarget.value)} error={faultOf('name')} autoComplete="off" spellCheck={false} withAsterisk />
-        {chosen.fields.map((f) => (
-          <FieldInput key={f.name} field={f} value={draft[f.name] ?? ''} fault={faultOf(f.name)} onChange={(value) => change(f.name, value)} />
-        ))}
+        <Text size="sm">{chosen.says}</Text>
+        <TextInput label="Name" placeholder="offsite" value={draft['name'] ?? ''} onChange={(e) => change('name', e.currentTarget.value)} error={faultOf('name')} autoComplete="off" spellCheck={false} withAsterisk />
+        {chosen.fields.filter((f) => !f.advanced).map(input)}
+        <Advanced>{chosen.fields.filter((f) => f.advanced).map(input)}</Advanced>
         <Sentence tone="idle">The connection is tested with a write and a read before saving.</Sentence>
       </Stack>
     </ConfirmDialog>
