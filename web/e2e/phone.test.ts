@@ -39,7 +39,7 @@ async function openAlert(page: Page): Promise<Locator> {
   await new Clusters(page).list();
   await mouse.press('Menu');
   await mouse.go('Alerts');
-  const alert = page.getByRole('list', { name: 'Active alerts' }).getByRole('listitem').filter({ hasText: 'Primary lost' });
+  const alert = page.getByRole('list', { name: 'Active alerts' }).getByRole('listitem').filter({ has: page.getByRole('heading', { name: 'Primary lost' }) });
   await mouse.press('Next steps', alert);
   await alert.getByText('Promote shop-2', { exact: true }).waitFor();
   return alert;
@@ -134,6 +134,7 @@ it('shows the cluster that has a problem before any advice', async () => {
 it('lets an admin promote the replica from the alert', async () => {
   const page = phones.admin;
   const alert = await openAlert(page);
+  expect(await alert.locator('ol').count(), 'alternatives have no numbers').toBe(0);
   await expectToFit(page, 'alerts-admin');
   await new Mouse(page).press('Promote…', alert);
   const ask = new Asking(page, 'Promote shop-2');

@@ -1,5 +1,6 @@
 import { IconAlertTriangle, IconCircleCheck, IconEyeCheck, IconPlayerPause, IconSend2, IconCircleX } from '@tabler/icons-react';
 import type { AddNotifier, Alert, Notifier } from '~/api/schema';
+import { alertKind } from '~/shared/lib/alertKind';
 import { nameWrong } from '~/shared/lib/name';
 import { OUTAGES } from '~/shared/lib/outages';
 import { unknownLook, type Look } from '~/shared/lib/statuses';
@@ -16,57 +17,6 @@ export function alertLook(a: Pick<Alert, 'kind' | 'state' | 'acknowledged_at'>):
 export function byUrgency<A extends Pick<Alert, 'kind'>>(alerts: readonly A[]): A[] {
   const rank = (a: A) => (OUTAGES.includes(a.kind) ? OUTAGES.indexOf(a.kind) : OUTAGES.length);
   return alerts.toSorted((a, b) => rank(a) - rank(b));
-}
-
-const kinds: Record<string, string> = {
-  backup_overdue: 'Backup overdue',
-  backup_failed: 'Backup failed',
-  backup_partial: 'Backup partial',
-  drill_failed: 'Restore test failed',
-  drill_overdue: 'Restore test overdue',
-  run_missed: 'Scheduled backup missed',
-  copy_unreadable: 'Stored data unreadable',
-  storage_unwell: 'Storage unhealthy',
-  host_unreachable: 'Host unreachable',
-  etcd_unwell: 'etcd unhealthy',
-  writes_blocked: 'Writes blocked',
-  collation_changed: 'Collation changed',
-  task_crashed: 'Background task crashed',
-  single_copy: 'No second copy of writes',
-  node_slow: 'Node responds slowly',
-  backups_on_first_host: 'Backups depend on the first host',
-  unknown_nodes: 'Unknown nodes',
-  slot_behind: 'Replication slot behind',
-  slot_lost: 'Replication slot lost',
-  maintenance_refused: 'Planned maintenance could not start',
-  maintenance_skipped: 'Maintenance skipped',
-  maintenance_failed: 'Maintenance failed',
-  primaries_on_one_host: 'Most primaries on one host',
-  keys_in_doubt: 'Keys in doubt after a move of slots',
-  machine_unused: 'Rented machine unused',
-  unknown_machines: 'Unknown machines at a provider',
-  provider_unreachable: 'Provider unreachable',
-  firewall_outdated: 'Provider firewall outdated',
-  notifier_unwell: 'Notification channel unhealthy',
-  control_plane_late: 'Mainstay’s own backup overdue',
-  control_plane_key_unsaved: 'Control-plane kit not saved',
-  offsite_behind: 'Off-site restore point behind',
-  rehearsal_failed: 'Recovery rehearsal failed',
-  object_lock_failed: 'Object lock failed',
-  control_plane_replaced: 'Control plane replaced',
-  host_cloned: 'Host cloned',
-  data_kept_aside: 'Old data kept aside',
-  data_unverified: 'Data not verified',
-  too_few_copies: 'Too few copies of some data',
-  login_refused: 'Cluster’s login refused',
-  known_password: 'Publicly known password',
-};
-
-/** Returns the title of a kind of alert. A kind that is not listed above gets its name with spaces. */
-export function alertKind(kind: string): string {
-  if (Object.hasOwn(kinds, kind)) return kinds[kind] ?? kind;
-  const words = kind.replaceAll('_', ' ');
-  return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
 /** The events that a notification channel can send, in the order in which they are offered. */

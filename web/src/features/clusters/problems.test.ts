@@ -13,7 +13,7 @@ const buttons = (part: object) => problemsOf(cluster(part), false).map((p) => p.
 it('passes on the text and the actions of an alert and of the status', () => {
   const [release, logs] = [{ kind: 'release_disk_reserve', command: 'mainstay disk release' }, { kind: 'show_logs', command: 'mainstay node logs' }];
   const shown = problemsOf(cluster({ status_reason: 'frob', status_reason_actions: [logs], alerts: [{ ...alert('disk_full'), sentence: 'zork', actions: [release] }] }), false);
-  expect(shown.find((p) => p.key === 'disk_full')).toMatchObject({ text: 'zork', actions: [release] });
+  expect(shown.find((p) => p.key === 'disk_full')).toMatchObject({ title: 'Disk full', text: 'zork', actions: [release] });
   expect(shown.find((p) => p.key === 'status')).toMatchObject({ text: 'frob', actions: [logs] });
 });
 

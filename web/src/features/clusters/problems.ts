@@ -1,5 +1,6 @@
 import { entryOf } from '~/api/enums';
 import type { Alert, Cluster, Remedy, Role } from '~/api/schema';
+import { alertKind } from '~/shared/lib/alertKind';
 import type { ServerText } from '~/shared/lib/messages';
 import { OUTAGES, REPAIRABLE } from '~/shared/lib/outages';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
@@ -11,6 +12,8 @@ export type ProblemButton = { label: string; dialog: Dialog; needs: Role } | { l
 /** A banner on a cluster's page, for an alert or for the reason of the cluster's status. */
 export interface Problem extends ServerText {
   key: string;
+  /** Only an alert has one. */
+  title?: string;
   tone: Tone;
   buttons: ProblemButton[];
   manualPath?: string | null;
@@ -96,7 +99,7 @@ export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
     const buttons = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || ATTACHED_BUTTONS.has(r));
     return { key, tone: shade, ...message, buttons };
   };
-  const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, { text: a.sentence, actions: a.actions }, buttonsOf(a, c)), manualPath: a.manual_path });
+  const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, { text: a.sentence, actions: a.actions }, buttonsOf(a, c)), title: alertKind(a.kind), manualPath: a.manual_path });
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
   const needsNoReason = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn);

@@ -5,6 +5,7 @@ import { Link, useParams } from '@tanstack/react-router';
 import type { Alert } from '~/api/schema';
 import { clusterRemediesQuery, Remedies } from '~/features/operations';
 import { actorName } from '~/shared/lib/actor';
+import { alertKind } from '~/shared/lib/alertKind';
 import { asSentence } from '~/shared/lib/messages';
 import { REPAIRABLE } from '~/shared/lib/outages';
 import { useTitle } from '~/shared/lib/title';
@@ -19,7 +20,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
 import type { Field } from '~/shared/ui/table';
-import { alertKind, alertLook, byUrgency } from '../model';
+import { alertLook, byUrgency } from '../model';
 import { alertsQuery, resolvedAlertsQuery, useAcknowledge } from '../queries';
 import { Notifiers } from './Notifiers';
 import { ThresholdsDialog } from './ThresholdsDialog';
@@ -162,9 +163,10 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         <Badge look={alertLook(a)} />
       </span>
       <div className={classes.text}>
-        <Message text={a.sentence} actions={a.actions} cluster={a.cluster} /> <ManualLink path={a.manual_path} />
+        <h2 className={classes.title}>{alertKind(a.kind)}</h2>
+        <Message text={a.sentence} actions={a.actions} cluster={a.cluster} />
         <span className={classes.detail}>
-          {alertKind(a.kind)} · <About project={project} alert={a} /> · since <Time at={a.raised_at} />
+          <About project={project} alert={a} /> · since <Time at={a.raised_at} />
           {a.cleared_at ? (
             <>
               {' '}
@@ -177,6 +179,8 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
               · seen by {actorName(a.acknowledged_by ?? '')} <Time at={a.acknowledged_at} />
             </>
           ) : null}
+          {a.manual_path ? ' · ' : null}
+          <ManualLink path={a.manual_path} />
         </span>
         <ActError error={acknowledge.error} />
       </div>

@@ -24,7 +24,7 @@ interface Props {
 /** Identifies a remedy across reloads of the list. A restore to a point in time differs from the restore of a backup. */
 const keyOf = (r: Remedy) => `${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`;
 
-/** The server's next steps for an unhealthy cluster, with the least loss first. */
+/** The server's next steps for an unhealthy cluster, with the least loss first. They are alternatives, so they have no numbers. */
 export function Remedies({ project, cluster, remedies }: Props) {
   const perform = usePerformRemedy(project, cluster);
   // The dialog keeps the remedy as it was shown, so that the server refuses a loss that has grown since.
@@ -62,7 +62,12 @@ export function Remedies({ project, cluster, remedies }: Props) {
       {remedies.length > 0 ? (
         <Card withBorder component="section" aria-label="Next steps">
           <Text fw={600}>Next steps</Text>
-          <ol className={classes.remedies}>
+          {remedies.length > 1 ? (
+            <Text size="sm" c="dimmed">
+              Choose one. The safest comes first.
+            </Text>
+          ) : null}
+          <ul className={classes.remedies}>
             {remedies.map((r) => (
               <li key={keyOf(r)}>
                 <Stack gap={4}>
@@ -82,7 +87,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
                 </Stack>
               </li>
             ))}
-          </ol>
+          </ul>
           {pressed ? null : <ActError error={error} />}
         </Card>
       ) : null}
