@@ -96,7 +96,7 @@ for (const { engine, table, sleep, skip } of engines) {
     it('finds the transaction that blocks an ALTER TABLE, and ends it', async () => {
       await connect(analyst, "begin; select 'holding' from orders;").says('holding');
       const alter = connect(owner, "alter table orders add column paid int;\nselect 'altered';");
-      await mouse.tab('Monitoring', 'Activity');
+      await mouse.tab('Monitoring', 'Sessions');
       const blocking = page.getByRole('region', { name: /^Blocked by session/ });
       await blocking.getByText(/^Session \d+ of analyst blocks 1 session\.$/).waitFor();
       await blocking.getByRole('list', { name: 'Waiting sessions' }).getByText(/alter table orders/).waitFor();
@@ -120,11 +120,11 @@ for (const { engine, table, sleep, skip } of engines) {
 
     it('finds a slow query in the top queries and in the log', async () => {
       sql(owner, `select ${sleep}(1.5) as slow_report, '${MARKUP}';`);
-      await mouse.press('Top queries');
+      await mouse.tab('Monitoring', 'Top queries');
       const top = page.getByText(/slow_report/);
       await top.waitFor();
       await shots('top-queries', top);
-      await mouse.press('Largest tables');
+      await mouse.tab('Monitoring', 'Largest tables');
       await page.getByRole('rowheader', { name: table, exact: true }).waitFor();
 
       await mouse.tab('Monitoring', 'Logs');

@@ -17,6 +17,7 @@ beforeAll(async () => {
   world.sql('shop', 'CREATE TABLE orders AS SELECT n AS id, n % 5000 AS customer, n % 97 AS total FROM generate_series(1, 100000) n');
   world.sql('shop', 'CREATE INDEX by_total ON orders (total); CREATE INDEX by_total_again ON orders (total); CREATE INDEX "<b>never read</b>" ON orders (id); ANALYZE orders');
   world.sql('shop', `${SLOW} SELECT now() - interval '1 day' AS earlier`);
+  world.sql('shop', `CREATE TABLE notes (author int); SELECT ${Array.from({ length: 12 }, (_, n) => `notes.author AS wide_${n}`).join(', ')} FROM notes WHERE author = 1`);
   await until(async () => saw(shown<IndexAdvice>('index-advice').findings).some((finding) => finding.problem === 'scanned'));
 });
 
@@ -51,13 +52,20 @@ it('asks an administrator for the values that a plan needs', async () => {
   await world.close(page);
 });
 
+it('shows the table and the condition of a query with many columns', async () => {
+  const page = await world.newPage();
+  await new Clusters(page).open('shop', 'activity?view=queries');
+  await page.getByRole('row').filter({ hasText: 'SELECT … FROM notes WHERE author = $1' }).getByRole('button', { name: 'Show whole query' }).click();
+  await page.getByText(/AS wide_11 FROM notes/).waitFor();
+  await world.close(page);
+});
+
 it('leads from a scanned table to the missing index, and shows the cure', async () => {
   const page = await world.newPage();
   const mouse = new Mouse(page);
   await new Clusters(page).open('shop');
-  await mouse.tab('Monitoring', 'Activity');
   await page.setViewportSize({ width: 390, height: 844 });
-  await mouse.press('Indexes');
+  await mouse.tab('Monitoring', 'Indexes');
   await page.getByRole('region', { name: 'Duplicate indexes' }).getByText('DROP INDEX CONCURRENTLY public.by_total_again;').waitFor();
   await page.getByRole('region', { name: 'Unused indexes' }).getByText('DROP INDEX CONCURRENTLY public."<b>never read</b>";').waitFor();
   await mouse.press('Open query 1');

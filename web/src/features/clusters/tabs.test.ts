@@ -21,3 +21,9 @@ it('has a page for the topics, queues or indices of an engine', () => {
   expect(labels(running, ['indices'])).toBe('Overview Nodes Backups Monitoring Indices Security Settings');
   expect(tabWith(tabsOf(running, ['databases', 'queues']), 'queues')?.pages.map((page) => page.label)).toEqual(['Databases', 'Queues']);
 });
+
+it('has the views of the activity as pages under Monitoring', () => {
+  const pages = (...capabilities: NonNullable<Parameters<typeof tabsOf>[1]>) => tabWith(tabsOf(running, capabilities), 'activity')?.pages.map((page) => page.label).join(', ');
+  expect(pages('workload', 'databases', 'query_plans')).toBe('Metrics, Sessions, Top queries, Indexes, Largest tables, Logs');
+  expect(pages('workload')).toBe('Metrics, Sessions, Top commands, Largest keys, Logs');
+});

@@ -7,6 +7,10 @@ export interface TabPage {
   label: string;
   /** The last part of the address. It does not name the tab, so links still work when a page moves to another tab. */
   path: string;
+  /** The query that selects this page, if several have the same `path`. */
+  search?: { view?: string };
+  /** The label for an engine that has keys in place of databases. */
+  labelWithKeys?: string;
   /** What the engine must offer. */
   needs?: Capability;
   /** Further words by which the search finds the page. */
@@ -32,7 +36,10 @@ const TABS: readonly Tab[] = [
     label: 'Monitoring',
     pages: [
       { label: 'Metrics', path: 'metrics', keywords: 'graphs cpu memory disk' },
-      { label: 'Activity', path: 'activity', needs: 'workload', keywords: 'sessions locks slow query queries' },
+      { label: 'Sessions', path: 'activity', search: {}, needs: 'workload', keywords: 'activity locks' },
+      { label: 'Top queries', labelWithKeys: 'Top commands', path: 'activity', search: { view: 'queries' }, needs: 'workload', keywords: 'activity slow query' },
+      { label: 'Indexes', path: 'activity', search: { view: 'indexes' }, needs: 'query_plans', keywords: 'unused missing' },
+      { label: 'Largest tables', labelWithKeys: 'Largest keys', path: 'activity', search: { view: 'largest' }, needs: 'workload', keywords: 'size' },
       { label: 'Logs', path: 'logs' },
     ],
   },
@@ -73,13 +80,15 @@ export function tabsOf(c: Pick<Cluster, 'attached' | 'status' | 'mode'>, capabil
     if (needs === 'browse' && isSharded(c)) return false;
     return !needs || (capabilities?.includes(needs) ?? true);
   };
+  const hasKeys = capabilities?.includes('databases') === false;
   return TABS.flatMap((tab) => {
-    const pages = tab.pages.filter(exists);
+    const pages = tab.pages.filter(exists).map((page) => (hasKeys && page.labelWithKeys ? { ...page, label: page.labelWithKeys } : page));
     return pages[0] ? { label: pages.length === 1 ? pages[0].label : tab.label, pages } : [];
   });
 }
 
-export const pageLabel = (path: string): string | undefined => TABS.flatMap((tab) => tab.pages).find((page) => page.path === path)?.label;
+/** The name of a path. That of `activity` stands for all its pages. */
+export const pageLabel = (path: string): string | undefined => (path === 'activity' ? 'Activity' : TABS.flatMap((tab) => tab.pages).find((page) => page.path === path)?.label);
 
 /** The `path` of the page in `/p/PROJECT/clusters/CLUSTER/PATH`. */
 export const pagePath = (pathname: string): string => pathname.split('/')[5] ?? '';

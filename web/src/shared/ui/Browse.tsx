@@ -1,5 +1,5 @@
 import type { ReactNode } from 'react';
-import { Text } from '@mantine/core';
+import { Anchor, Text } from '@mantine/core';
 import { ariaSort, SortButton } from './SortButton';
 import type { Sort } from './table';
 import classes from './Browse.module.css';
@@ -11,11 +11,14 @@ interface ListProps<T> {
   items: readonly T[];
   empty: string;
   detail: (item: T) => string;
-  actions: (item: T) => ReactNode;
+  /** What a click on a name shows, such as "Rows". */
+  opens: string;
+  onOpen: (item: T) => void;
+  actions?: (item: T) => ReactNode;
 }
 
 /** Tables or keys, of a backup or of live data. */
-export function ItemList<T extends { name: string }>({ label, items, empty, detail, actions }: ListProps<T>) {
+export function ItemList<T extends { name: string }>({ label, items, empty, detail, opens, onOpen, actions }: ListProps<T>) {
   return (
     <section aria-label={label}>
       {items.length === 0 ? <Text c="dimmed">{empty}</Text> : null}
@@ -24,10 +27,12 @@ export function ItemList<T extends { name: string }>({ label, items, empty, deta
           // A scan can return a key twice.
           <li key={`${n} ${item.name}`} className={classes.item}>
             <div className={classes.name}>
-              {item.name}
+              <Anchor component="button" type="button" inherit fw={500} mih={24} ta="left" aria-label={`${opens} of ${item.name}`} onClick={() => onOpen(item)}>
+                {item.name}
+              </Anchor>
               <span className={classes.detail}>{detail(item)}</span>
             </div>
-            {actions(item)}
+            {actions?.(item)}
           </li>
         ))}
       </ul>

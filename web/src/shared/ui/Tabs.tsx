@@ -3,22 +3,22 @@ import { useMediaQuery } from '@mantine/hooks';
 import { Link } from '@tanstack/react-router';
 import classes from './Tabs.module.css';
 
-const EXACT = { exact: true, includeSearch: false };
-
 interface PageTab {
   label: string;
   to: string;
+  /** Tells tabs apart that have the same `to`. */
+  search?: object;
   isCurrent: boolean;
   count?: number;
 }
 
 /** Tabs that lead to other pages. */
 export function PageTabs({ label, tabs }: { label: string; tabs: readonly PageTab[] }) {
-  const row = useCurrentInView<HTMLElement>(tabs.find((tab) => tab.isCurrent)?.to);
+  const row = useCurrentInView<HTMLElement>(tabs.find((tab) => tab.isCurrent)?.label);
   return (
     <nav ref={row} aria-label={label} className={classes.row}>
       {tabs.map((tab) => (
-        <Link key={tab.to} to={tab.to} className={classes.tab} activeOptions={EXACT} aria-current={tab.isCurrent || undefined}>
+        <Link key={tab.label} to={tab.to} search={tab.search as never} className={classes.tab} activeOptions={{ exact: true, includeSearch: tab.search !== undefined }} aria-current={tab.isCurrent || undefined}>
           {tab.label}
           {tab.count === undefined ? null : <span className={classes.count}>{tab.count}</span>}
         </Link>

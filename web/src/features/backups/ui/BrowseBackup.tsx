@@ -102,11 +102,10 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
             items={items}
             empty="No tables."
             detail={(item) => aboutRows(item.rows)}
+            opens="First rows"
+            onOpen={(item) => run(item.query)}
             actions={(item) => (
               <>
-                <Button size="xs" variant="default" onClick={() => run(item.query)} aria-label={`First rows of ${item.name}`}>
-                  First rows
-                </Button>
                 {item.exportable ? (
                   <Button size="xs" variant="default" component="a" href={exportAddress(project, id, item.name, database)} aria-label={`Download ${item.name} as CSV`}>
                     CSV

@@ -201,7 +201,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
   const tabs = useTabs(project, c);
   const navigate = useNavigate();
   const [operator, admin, owner] = [useMay('operator'), useMay('admin'), useMay('owner')];
-  const go = (page?: TabPage) => void navigate({ to: pageAddress(project, c, page) });
+  const go = (page?: TabPage) => void navigate({ to: pageAddress(project, c, page), search: page?.search as never });
   const live = c.status !== 'deleted';
   const manages = admin && !c.attached;
   const canAdd = useCanAddNodes(project, c);
@@ -229,7 +229,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     command('upgrade', `Upgrade ${c.name}…`, { what: 'upgrade' }),
     canShard(engine) && command('shards', isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`, { what: 'shards' }),
     command('delete', `Delete ${c.name}…`, { what: 'delete' }, owner),
-    ...tabs.flatMap((tab) => tab.pages.map((page): Command => ({ id: `page-${page.path}`, label: `${c.name}: ${page.label}`, keywords: `${tab.label} ${page.keywords ?? ''}`, run: () => go(page) }))),
+    ...tabs.flatMap((tab) => tab.pages.map((page): Command => ({ id: `page-${page.label}`, label: `${c.name}: ${page.label}`, keywords: `${tab.label} ${page.keywords ?? ''}`, run: () => go(page) }))),
   ];
   useCommands(offered.filter((o) => o !== false));
 }

@@ -9,7 +9,9 @@ export const useTabs = (project: string, c: Cluster): Tab[] => tabsOf(c, useEngi
 /** The row of tabs, and below it the pages of the current tab if it has several. */
 export function ClusterTabs({ project, cluster }: { project: string; cluster: Cluster }) {
   const all = useTabs(project, cluster);
-  const path = pagePath(useLocation().pathname);
+  const { pathname, search } = useLocation();
+  const path = pagePath(pathname);
+  const { view } = search as { view?: string };
   const current = tabWith(all, path);
   const tabs = all.map((tab) => ({
     label: tab.label,
@@ -17,7 +19,12 @@ export function ClusterTabs({ project, cluster }: { project: string; cluster: Cl
     isCurrent: tab === current,
     count: tab.pages[0]?.path === 'nodes' ? cluster.nodes.length : undefined,
   }));
-  const pages = (current?.pages ?? []).map((page) => ({ label: page.label, to: pageAddress(project, cluster, page), isCurrent: page.path === path }));
+  const pages = (current?.pages ?? []).map((page) => ({
+    label: page.label,
+    to: pageAddress(project, cluster, page),
+    search: page.search,
+    isCurrent: page.path === path && (!page.search || page.search.view === view),
+  }));
   return (
     <div>
       <PageTabs label={`Pages of ${cluster.name}`} tabs={tabs} />

@@ -72,11 +72,8 @@ function Items({ project, cluster, has }: TabProps) {
             items={items}
             empty={next_cursor ? `No matching ${things} on this page. The next page may have some.` : `No ${pattern ? 'matching ' : ''}${things}.`}
             detail={(item) => detail(item, hasKeys)}
-            actions={(item) => (
-              <Button size="xs" variant="default" onClick={() => setOpened(item)} aria-label={`${openLabel} of ${item.name}`}>
-                {openLabel}
-              </Button>
-            )}
+            opens={openLabel}
+            onOpen={setOpened}
           />
         )}
       </Loaded>

@@ -6,7 +6,6 @@ import { isSharded } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { ViewTabs } from '~/shared/ui/Tabs';
 import { clean } from '~/search';
 import type { ActivitySearch } from '../search';
 import { Indexes } from './Indexes';
@@ -17,7 +16,7 @@ import { TopQueries } from './TopQueries';
 /** Loaded on demand, because it needs the chart library. */
 const QueryDetail = lazy(async () => ({ default: (await import('./QueryDetail')).QueryDetail }));
 
-/** The page for finding out why a cluster is slow. Its views are sessions, top queries, index advice, and the largest tables or keys. */
+/** The pages for finding out why a cluster is slow: sessions, top queries, index advice, and the largest tables or keys. `ClusterTabs` has their tabs. */
 export function ActivityPage() {
   return <EngineTab title="Activity" needs="workload" page={Views} />;
 }
@@ -31,16 +30,8 @@ function Views({ project, cluster, has }: TabProps) {
   const seesQueries = useMay('operator');
   const hasKeys = !has('databases');
   const hasPlans = has('query_plans');
-  const allViews = [
-    [undefined, 'Sessions'],
-    ['queries', hasKeys ? 'Top commands' : 'Top queries'],
-    ['indexes', 'Indexes'],
-    ['largest', hasKeys ? 'Largest keys' : 'Largest tables'],
-  ] as const;
-  const views = allViews.filter(([view]) => hasPlans || view !== 'indexes');
   return (
     <Stack gap="md">
-      <ViewTabs label="Views" views={views} value={search.view} onChange={(view) => change({ view, query: undefined })} />
       {seesQueries ? null : <Text c="dimmed">{hasKeys ? 'Commands and key names' : 'Query texts'} can contain secrets, so they are hidden from viewers.</Text>}
       {search.view === 'queries' && search.query ? (
         <Suspense fallback={<Waiting />}>
