@@ -79,6 +79,17 @@ it('has the section for a symptom among the first three results', async () => {
   await world.close(page);
 });
 
+it('finds other products, and a title by its verb', async () => {
+  const page = await world.newPage({ fresh: true });
+  await page.goto('/docs');
+  const pages = { ElastiCache: 'Moving from', PagerDuty: 'Moving from', pg_cron: 'extensions', eviction: 'Valkey', 'move from RDS': 'Moving from' };
+  for (const [words, name] of Object.entries(pages)) {
+    const results = await search(page, words);
+    await expect.poll(async () => (await results.locator('strong').allInnerTexts()).join('\n'), { message: words, timeout: 30_000 }).toContain(name);
+  }
+  await world.close(page);
+});
+
 it('searches from the page of an unknown address', async () => {
   const page = await world.newPage({ fresh: true });
   expectComplaints(page, /status of 404 .*\/docs\/no\/such\/page$/);

@@ -17,6 +17,12 @@ const list = form.querySelector('ol');
 
 const wordsOf = (text) => text.match(/[\p{L}\p{N}_]+/gu) ?? [];
 
+/** A title such as "Leaving Mainstay" is found by "leave" too. Other verbs are the beginning of their form with "ing" anyway. */
+function termsOf(word, field) {
+  const term = word.toLowerCase();
+  return (field === 'title' || field === 'page') && /...ing$/.test(term) ? [term, term.replace(/ing$/, 'e')] : term;
+}
+
 function element(tag, properties, ...children) {
   const made = Object.assign(document.createElement(tag), properties);
   made.append(...children);
@@ -38,6 +44,7 @@ async function buildIndex() {
     fields: ['title', 'page', 'text'],
     // A name such as node_down is found whole, and by its parts.
     tokenize: (text) => wordsOf(text).flatMap((word) => (word.includes('_') ? [word, ...word.split('_')] : word)),
+    processTerm: termsOf,
     searchOptions: { tokenize: wordsOf, prefix: true, boost: { title: 4 } },
   });
   await index.addAllAsync(window.manualSections.map((section, id) => ({ ...section, id })), { chunkSize: 100 });
