@@ -39,7 +39,9 @@ export function Banners({ project, cluster: c }: Props) {
     render: (more) => (
       <Sentence tone={p.tone} banner action={p.buttons.length > 0 || more ? <Group gap="xs">{p.buttons.map(button)}{more}</Group> : undefined}>
         {p.title ? <strong style={{ display: 'block' }}>{p.title}</strong> : null}
-        <Message text={p.text} actions={p.actions} /> <ManualLink path={p.manualPath} />
+        <span>
+          <Message text={p.text} actions={p.actions} /> <ManualLink path={p.manualPath} />
+        </span>
       </Sentence>
     ),
   });
