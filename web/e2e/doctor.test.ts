@@ -9,13 +9,10 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   const clusters = new Clusters(page);
   const card = page.getByRole('region', { name: 'Production readiness' });
   const finding = (name: string) => card.getByRole('listitem', { name, exact: true });
-  const show = async () => {
-    await clusters.list();
-    await card.getByRole('button', { name: 'Show findings' }).click();
-  };
-  await show();
+  await clusters.list();
   const oneHost = finding('The loss of one host stops the cluster');
   const sessions = oneHost.getByRole('listitem', { name: 'sessions' });
+  await oneHost.locator('summary').click();
   await sessions.waitFor();
   expect(await oneHost.getByRole('listitem').count()).toBe(2);
   expect(await oneHost.getByRole('link', { name: 'Help' }).getAttribute('href')).toBe('/docs/run/doctor#no_host_failover');
@@ -26,20 +23,32 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   await ask.dialog.getByRole('textbox', { name: 'Reason' }).fill('only a cache');
   await ask.button('Accept').click();
   const accepted = finding('Accepted: The loss of one host stops the cluster');
+  await accepted.locator('summary').click();
   await accepted.getByText(/only a cache/).waitFor();
   expect(await oneHost.getByRole('listitem').count()).toBe(1);
   await accepted.getByRole('button', { name: 'Reopen' }).click();
   await sessions.waitFor();
 
-  const kit = finding('Recovery kit not saved, or out of date');
-  await kit.getByRole('link', { name: 'Export kit' }).click();
-  const exporting = new Asking(page, 'Export the recovery key');
-  expect(await exporting.dialog.getByRole('checkbox').isChecked()).toBe(true);
-  await exporting.button('Export').click();
-  await page.getByRole('button', { name: 'I have saved it' }).click();
-  await show();
-  await oneHost.waitFor();
-  expect(await kit.count()).toBe(0);
+  await card.getByRole('button', { name: 'Hide findings' }).click();
+  await page.reload();
+  await card.getByRole('button', { name: 'Show findings' }).waitFor();
+  expect(await oneHost.count()).toBe(0);
+  await world.close(page);
+});
+
+it('leads to point-in-time recovery, and shows the command of a finding that it does not know', async () => {
+  const page = await world.newPage();
+  await page.route('**/api/v1/doctor?*', async (route) => {
+    const report = (await (await route.fetch()).json()) as { findings: object[] };
+    const later = { code: 'no_teapot', state: 'open', title: 'No teapot', remedy: 'Add one.', object_kind: 'installation', count: 1, objects: [{ name: 'installation', detail: 'none', command: 'mainstay teapot add' }] };
+    await route.fulfill({ json: { ...report, findings: [later, ...report.findings] } });
+  });
+  await new Clusters(page).list();
+  expect(await page.getByRole('listitem', { name: 'No teapot' }).getByRole('textbox').inputValue()).toBe('mainstay teapot add');
+  const pitr = page.getByRole('listitem', { name: 'Point-in-time recovery is off' });
+  await pitr.locator('summary').click();
+  await pitr.getByRole('link', { name: 'Enable PITR' }).click();
+  await page.getByRole('button', { name: 'Enable PITR…' }).waitFor();
   await world.close(page);
 });
 

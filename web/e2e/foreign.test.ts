@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { BrowserContext, Page } from 'playwright-core';
-import { advanced } from './tour/guide';
+import { advanced, projectKeys } from './tour/guide';
 import { expectComplaints, seededWorld } from './world';
 
 const world = seededWorld();
@@ -162,7 +162,8 @@ const FORMS: [string, ((page: Page) => Promise<void>)?][] = [
   ['/p/default/alerts', press(/^Add/)],
   ['/p/default/members', press('Invite member')],
   ['/p/default/tokens', press('Create token')],
-  ['/p/default/recovery', press(/^Check a key|^Export/)],
+  ['/p/default/alerts?heartbeat=true'],
+  ['/p/default/recovery', projectKeys],
   ['/me'],
 ];
 

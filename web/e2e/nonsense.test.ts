@@ -41,7 +41,9 @@ it('leads from a finding to the page of its action', async () => {
   const page = await nonsensePage();
   await new Clusters(page).list();
   const card = page.getByRole('region', { name: 'Production readiness' });
-  await card.getByRole('button', { name: 'Show findings' }).click();
+  await card.getByRole('button', { name: 'Accept…' }).first().waitFor();
+  // The titles are nonsense, so all findings are opened. The first is open already.
+  for (const title of (await card.locator('summary').all()).slice(1)) await title.click();
   await link(card.getByRole('listitem', { name: 'shop', exact: true }).filter({ hasText: 'zork' }), 'Add host').click();
   await page.getByRole('heading', { level: 1, name: 'Hosts' }).waitFor();
   await world.close(page);

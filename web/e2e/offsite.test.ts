@@ -56,7 +56,7 @@ it('gives a new cluster an off-site restore point with the defaults of the wizar
   await page.goto('/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single&name=orders');
   await page.getByRole('region', { name: 'Summary' }).getByText(/ in local, far\.$/).waitFor();
   await page.getByRole('button', { name: 'Create cluster' }).click();
-  await recovery(page).getByRole('link', { name: 'Save control-plane kit' }).waitFor({ timeout: 240_000 });
+  await recovery(page).getByRole('link', { name: 'Save recovery kit' }).waitFor({ timeout: 240_000 });
   await shoot(page, 'kit');
   const { items: schedules } = await api<{ items: Schedule[] }>('GET', 'clusters/orders/schedules');
   const { point_in_time: pitr } = await api<Cluster>('GET', 'clusters/orders');
@@ -79,7 +79,12 @@ it('gives a new cluster an off-site restore point with the defaults of the wizar
 
 it('runs a rehearsal, downloads its report and schedules the next one, on a phone', async () => {
   const page = await world.newPage({ width: 390 });
-  await page.goto('/p/default/recovery#rehearsals');
+  const clusters = new Clusters(page);
+  const checklist = page.getByRole('region', { name: 'Production readiness' });
+  const step = checklist.getByRole('listitem', { name: 'Disaster recovery not rehearsed yet' });
+  await clusters.list();
+  await step.locator('summary').click();
+  await step.getByRole('link', { name: 'Go to rehearsals' }).click();
   const card = page.getByRole('region', { name: 'Recovery rehearsals' });
   await card.getByText(/^No rehearsal yet/).waitFor();
   await card.getByRole('button', { name: 'Run rehearsal now' }).click();
@@ -97,5 +102,8 @@ it('runs a rehearsal, downloads its report and schedules the next one, on a phon
   await card.getByText(/^Schedule: Weekly\. Next rehearsal:/).waitFor();
   expect((await api<Rehearsals>('GET', 'system/rehearsals')).every_days).toBe(7);
   await shoot(page, 'rehearsal');
+  await clusters.list();
+  await checklist.getByText(/\d open findings/).waitFor();
+  expect(await step.count()).toBe(0);
   await world.close(page);
 });

@@ -126,9 +126,7 @@ it('shows the cluster that has a problem before any advice', async () => {
   await new Clusters(page).list();
   const top = async (part: Locator) => (await part.boundingBox())?.y ?? Number.NaN;
   const shop = page.getByRole('list', { name: 'Clusters' }).getByRole('link', { name: 'shop', exact: true });
-  for (const name of ['Set up', 'Production readiness']) {
-    await until(async () => (await top(shop)) < (await top(page.getByRole('region', { name }))));
-  }
+  await until(async () => (await top(shop)) < (await top(page.getByRole('region', { name: 'Production readiness' }))));
 });
 
 it('lets an admin promote the replica from the alert', async () => {

@@ -188,7 +188,7 @@ const audit = createRoute({
   component: lazyRouteComponent(() => import('./routes/Audit'), 'Audit'),
 });
 
-const alerts = createRoute({ getParentRoute: () => projectRoute, path: '/alerts', validateSearch: search.opening, component: lazyRouteComponent(() => import('./routes/Alerts'), 'Alerts') });
+const alerts = createRoute({ getParentRoute: () => projectRoute, path: '/alerts', validateSearch: search.alerts, component: lazyRouteComponent(() => import('./routes/Alerts'), 'Alerts') });
 
 const bin = createRoute({ getParentRoute: () => projectRoute, path: '/bin', component: lazyRouteComponent(() => import('./routes/Bin'), 'Bin') });
 

@@ -190,7 +190,10 @@ export function metrics(raw: Raw): MetricsSearch {
 /** `open` lets a link open the main dialog of a page, such as "Add storage". */
 export const opening = (raw: Raw): { open?: true } => clean({ open: raw['open'] === true ? (true as const) : undefined });
 
-/** `open` is the export of the project's key, and `kit` that of the control-plane kit. */
+/** `open` adds a notification channel, and `heartbeat` a heartbeat. */
+export const alerts = (raw: Raw): { open?: true; heartbeat?: true } => clean({ ...opening(raw), heartbeat: raw['heartbeat'] === true ? (true as const) : undefined });
+
+/** `open` is the export of the project kit, and `kit` that of the recovery kit. */
 export const recovery = (raw: Raw): { open?: true; kit?: true } => clean({ ...opening(raw), kit: raw['kit'] === true ? (true as const) : undefined });
 
 export { clean, oneOf, text };

@@ -17,6 +17,8 @@ export const press = (keys: string): Step => (page) => page.keyboard.press(keys)
 export const see = (text: string | RegExp): Step => (page) => page.getByText(text).first().waitFor();
 export const select = (label: string, value: string): Step => (page) => page.locator(LAYER).getByLabel(label, { exact: true }).selectOption(value);
 export const advanced = (page: Page) => page.getByText('Advanced', { exact: true }).click();
+/** The keys of the project stay open from one stop to the next, so a click could close them. */
+export const projectKeys = (page: Page) => page.getByText(/^Keys of the project/).evaluate((summary) => summary.closest('details')?.setAttribute('open', ''));
 export const menu = (of: string): RegExp => new RegExp(`^More actions for ${of}$`);
 
 /** Chooses the first option of a list that is not a native one. */

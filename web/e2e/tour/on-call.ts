@@ -22,6 +22,7 @@ export const ON_CALL_PAGES: Stop[] = [
   ['nodes', 'clusters/kept/nodes'],
   ['activity', 'clusters/sessions/activity'],
   ['operations', 'operations?show=all'],
+  ['recovery', 'recovery'],
   ['not-found', 'nowhere', see('Page not found')],
   ['row-menu', 'clusters', menu('kept')],
   ['navigation', 'bin', ...openNavigation],

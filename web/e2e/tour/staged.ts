@@ -1,5 +1,5 @@
 import type { MachinePlan, ProviderRegion, Remedy } from '../../src/api/schema';
-import { chooseFirst, fill, menu, see, type Step, type Stop } from './guide';
+import { chooseFirst, fill, menu, projectKeys, see, type Step, type Stop } from './guide';
 import { earlier, later, now, plan, refuse, stage, withItem, type Changes } from './responses';
 import { each } from './stops';
 
@@ -78,7 +78,7 @@ export const STAGED_DIALOGS: Stop[] = [
   ['storage-credentials', 'storages', menu('bucket'), 'Change credentials…'],
   ['storage-retire', 'storages', menu('bucket'), 'Retire…', see('to confirm')],
   ['storage-use-for-all', 'storages', 'Use for all clusters…'],
-  ['recovery-key-rotated', 'recovery', 'Rotate key…', confirm('default'), 'Rotate key'],
+  ['recovery-key-rotated', 'recovery', projectKeys, 'Rotate key…', confirm('default'), 'Rotate key'],
   ...each('member', 'members', ['Reset password…', 'Remove…'], menu('Bob')),
   ['second-factor-reset', '/users', menu('Bob'), 'Reset second factor…'],
   ...each('second-factor', '/me', ['Replace…', 'Disable…']),

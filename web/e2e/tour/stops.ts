@@ -1,5 +1,5 @@
 import { PERSON } from '../world';
-import { advanced, chooseFirst, fill, menu, press, see, select, type Step, type Stop } from './guide';
+import { advanced, chooseFirst, fill, menu, press, projectKeys, see, select, type Step, type Stop } from './guide';
 
 const KEPT = 'clusters/kept';
 const BACKUPS = `${KEPT}/backups`;
@@ -16,6 +16,7 @@ export function each(prefix: string, path: string, labels: string[], ...before: 
 
 export const PAGES: Stop[] = [
   ...['clusters', 'backups', 'groups', 'storages', 'hosts', 'alerts', 'bin', 'audit', 'members', 'tokens', 'recovery'].map((path): Stop => [path, path]),
+  ['recovery-keys', 'recovery', projectKeys, (page) => page.getByRole('region', { name: 'Keys', exact: true }).scrollIntoViewIfNeeded()],
   ['operations', 'operations?show=all'],
   ...[1, 2, 3].map((step): Stop => [`create-${step}`, `clusters/new?step=${step}&name=orders`]),
   ['create-advanced', 'clusters/new?step=3&name=orders', advanced],
@@ -84,7 +85,7 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['palette', 'clusters', press('Control+k')],
   ['shortcuts', 'clusters', /^You: /, /^Keyboard shortcuts/],
   ['tray', 'clusters', /^Operations: /],
-  ['finding-accept', 'clusters', 'Show findings', 'Accept…'],
+  ['finding-accept', 'clusters', 'Accept…'],
   ['operation', 'operations?show=all', firstLink],
   ['audit-entry', 'audit', firstLink],
   ['group-create', 'groups', 'Create group'],
@@ -102,7 +103,7 @@ export const PROJECT_DIALOGS: Stop[] = [
   ...each('hosts-add', 'hosts', ['Private key', 'With a command'], 'Add host'),
   ['provider-add-ec2', 'hosts', 'Add provider', select('Type', 'ec2')],
   ['host-edit', 'hosts', menu('.*'), 'Edit…'],
-  ...each('alerts', 'alerts', ['Thresholds…', 'Add channel']),
+  ...each('alerts', 'alerts', ['Thresholds…', 'Add channel', 'Add heartbeat']),
   ...['email', 'slack', 'discord', 'teams', 'ntfy'].map((kind): Stop => [`channel-add-${kind}`, 'alerts', 'Add channel', select('Channel type', kind)]),
   ...each('channel', 'alerts', ['Choose events…', 'Change address…', 'Remove…'], menu('ops')),
   ['bin-restore', 'bin', /^Restore cluster/],
@@ -114,10 +115,11 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['token-shown', 'tokens', ...limitedToken, 'Create token', see('I have copied it')],
   ['token-limits', 'tokens', menu('.*previews'), 'Show limits'],
   ['token-revoke', 'tokens', menu('.*nightly'), 'Revoke…'],
-  ...each('recovery', 'recovery', ['Export key…', 'Add key…', 'Rotate key…', 'Save control-plane kit…', 'Change schedule…']),
-  ['recovery-key-shown', 'recovery', 'Export key…', /^Include storage/, 'Export', see('I have saved it')],
-  ['recovery-kit-shown', 'recovery', 'Export key…', 'Export', see('I have saved it')],
-  ['recovery-own-kit-shown', 'recovery', 'Save control-plane kit…', 'Export', see('I have saved it')],
+  ...each('recovery', 'recovery', ['Save recovery kit…', 'Change schedule…']),
+  ...each('recovery', 'recovery', ['Export project kit…', 'Add key…', 'Rotate key…'], projectKeys),
+  ['recovery-key-shown', 'recovery', projectKeys, 'Export project kit…', /^Include storage/, 'Export', see('I have saved it')],
+  ['recovery-kit-shown', 'recovery', projectKeys, 'Export project kit…', 'Export', see('I have saved it')],
+  ['recovery-own-kit-shown', 'recovery', 'Save recovery kit…', 'Continue', see('I have saved it')],
   ['second-factor', '/me', 'Set up…'],
   ['second-factor-app', '/me', 'Set up…', fill('Password', PERSON.password), 'Continue', see('Add Mainstay to your app')],
   ['second-factor-require', '/users', 'Require…'],
@@ -125,8 +127,8 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['sso-provider', '/sso', 'Set up provider'],
   ['project-new', 'clusters', 'New project'],
   // These come last, because their notification would cover the footer of a long dialog.
-  ['recovery-key-added', 'recovery', 'Add key…', fill('Name', 'safe'), 'Add key', see('I have saved it')],
-  ['recovery-key-remove', 'recovery', /^Remove…, the key/],
+  ['recovery-key-added', 'recovery', projectKeys, 'Add key…', fill('Name', 'safe'), 'Add key', see('I have saved it')],
+  ['recovery-key-remove', 'recovery', projectKeys, /^Remove…, the key/],
 ];
 
 const addRanges: Step[] = [fill('Address or range', '203.0.113.0/24, 198.51.100.7'), press('Enter')];

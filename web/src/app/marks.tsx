@@ -2,9 +2,10 @@ import { useQuery } from '@tanstack/react-query';
 import { alertsQuery } from '~/features/alerts';
 import { clustersQuery } from '~/features/clusters';
 import { recentOperationsQuery } from '~/features/operations';
-import { projectQuery } from '~/features/projects';
+import { ownBackupsQuery } from '~/features/recovery';
 import { storagesQuery, unwell } from '~/features/storages';
 import { count } from '~/shared/lib/bytes';
+import { useStanding } from '~/shared/lib/role';
 import { active } from '~/shared/ui/OperationBar';
 import classes from './NavBar.module.css';
 
@@ -43,8 +44,9 @@ export function AlertsMark({ project }: { project: string }) {
   return open > 0 ? <Mark number={open} trouble={count(open, 'alert')} /> : null;
 }
 
-/** Without the key nothing in the storages can be read when the machine is lost. */
-export function RecoveryMark({ project }: { project: string }) {
-  const { data } = useQuery(projectQuery(project));
-  return data && !data.recovery_key_exported ? <Mark trouble="no recovery key exported" /> : null;
+/** Only administrators can save the recovery kit. Its page polls the same query. */
+export function RecoveryMark() {
+  const { administrator } = useStanding();
+  const { data } = useQuery({ ...ownBackupsQuery, enabled: administrator, refetchInterval: false });
+  return data && !data.key_saved_at ? <Mark trouble="not saved" /> : null;
 }

@@ -1,1 +1,1 @@
-export { alertsQuery, notifiersQuery } from './queries';
+export { alertsQuery } from './queries';

@@ -3,23 +3,19 @@ import type { Finding, FindingObject } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import type { Tone } from '~/shared/lib/statuses';
 
-const STATES: EnumTable<Finding['state'], { tone: Tone; prefix: string }> = {
-  open: { tone: 'warn', prefix: '' },
-  unknown: { tone: 'unknown', prefix: 'Could not check whether this applies: ' },
-  accepted: { tone: 'idle', prefix: 'Accepted: ' },
-};
+const PREFIXES: EnumTable<Finding['state'], string> = { open: '', unknown: 'Could not check whether this applies: ', accepted: 'Accepted: ' };
 
-/** The tone of a finding, and what stands before its title. */
-export const stateLook = (state: Finding['state']) => entryOf(STATES, state) ?? { tone: 'unknown' as const, prefix: `${valueName(state)}: ` };
+/** What stands before the title of a finding. */
+export const statePrefix = (state: Finding['state']): string => entryOf(PREFIXES, state) ?? `${valueName(state)}: `;
 
 /**
- * The link to the page where a finding is fixed. `{cluster}` and `{project}` in `to` stand for their URL paths. `opens` is set if the link
- * can open the page's dialog.
+ * The link to the page where a finding is fixed. `{cluster}` and `{project}` in `to` stand for their URL paths. `opens` is the query
+ * parameter that opens the page's dialog.
  */
 export interface Place {
   label: string;
   to: string;
-  opens?: true;
+  opens?: 'open' | 'heartbeat';
 }
 
 const BACKUPS: Place = { label: 'View backups', to: '{cluster}/backups' };
@@ -28,15 +24,19 @@ const NODES: Place = { label: 'View nodes', to: '{cluster}/nodes' };
 const MAINTENANCE: Place = { label: 'View maintenance', to: '{cluster}/settings' };
 const HOSTS: Place = { label: 'View hosts', to: '{project}/hosts' };
 
-const PLACES: EnumTable<Finding['code'], Place> = {
+/** By the code of the finding. One without a place shows its actions, or else its command. */
+const PLACES: Partial<Record<string, Place>> = {
   endpoint_address_lost: { label: 'View cluster', to: '{cluster}' },
-  no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: true },
+  no_offsite_storage: { label: 'Add storage', to: '{project}/storages', opens: 'open' },
   backups_only_local: { label: 'View recovery status', to: '{cluster}' },
   no_schedule: BACKUPS,
+  no_pitr: BACKUPS,
   restore_not_tested: BACKUPS,
-  recovery_kit_not_saved: { label: 'Export kit', to: '{project}/recovery', opens: true },
+  recovery_kit_not_saved: { label: 'Export project kit', to: '{project}/recovery', opens: 'open' },
   control_plane_kit_not_saved: { label: 'View recovery kit', to: '/p/default/recovery' },
-  no_notification_channel: { label: 'Add channel', to: '{project}/alerts', opens: true },
+  no_notification_channel: { label: 'Add channel', to: '{project}/alerts', opens: 'open' },
+  no_heartbeat: { label: 'Add heartbeat', to: '{project}/alerts', opens: 'heartbeat' },
+  no_rehearsal: { label: 'Go to rehearsals', to: '/p/default/recovery' },
   tls_not_required: ACCESS,
   no_allow_list: ACCESS,
   no_second_factor: { label: 'View users', to: '/users' },
@@ -53,8 +53,6 @@ const PLACES: EnumTable<Finding['code'], Place> = {
   replication_not_synchronous: NODES,
   limits_not_enforced: HOSTS,
   gateway_outdated: HOSTS,
-  clock_not_synchronized: HOSTS,
-  not_a_service: HOSTS,
   host_outdated: HOSTS,
   restart_after_upgrade: { label: 'View cluster', to: '{cluster}' },
   masked_copy_outdated: { label: 'View copy', to: '{cluster}' },
@@ -65,8 +63,8 @@ const PLACES: EnumTable<Finding['code'], Place> = {
   manual_steps_after_upgrade: HOSTS,
 };
 
-/** Returns the link for a finding about the object `name`, or `undefined` for a code that this build does not know. */
-export function placeOf(code: Finding['code'], project: string, name: string): Place | undefined {
+/** Returns the link for a finding about the object `name`, or `undefined` if no page is known to fix it. */
+export function placeOf(code: string, project: string, name: string): Place | undefined {
   const place = entryOf(PLACES, code);
   if (!place) return undefined;
   const cluster = `/p/${project}/clusters/${encodeURIComponent(name)}`;

@@ -9,7 +9,7 @@ export interface Preferences {
   /** Columns left out, by table. */
   hidden: Record<string, string[]>;
   project: string | null;
-  /** Projects whose list of steps to set up was hidden. */
+  /** Projects whose checklist for production was hidden. */
   ready: string[];
 }
 

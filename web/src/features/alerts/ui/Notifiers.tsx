@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { Switch } from '@mantine/core';
+import { Group, Switch } from '@mantine/core';
 import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import type { Notifier } from '~/api/schema';
@@ -20,19 +20,26 @@ import { notifiersQuery, usePatchNotifier, useRemoveNotifier, useTestNotifier } 
 import { AddNotifierDialog } from './AddNotifierDialog';
 import { AddressDialog } from './AddressDialog';
 import { EventsDialog } from './EventsDialog';
+import { HeartbeatDialog } from './HeartbeatDialog';
 import classes from './Alerts.module.css';
 
 /** Lists the project's notification channels with their delivery status, and lets an owner add and change them. */
 export function Notifiers({ project }: { project: string }) {
   const query = useQuery(notifiersQuery(project));
   const [adding, setAdding] = useOpened();
+  const [addingHeartbeat, setAddingHeartbeat] = useOpened('heartbeat');
   return (
     <section aria-label="Notification channels">
       <div className={classes.head}>
         <h2 className={classes.section}>Notification channels</h2>
-        <ActButton needs="owner" variant="default" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
-          Add channel
-        </ActButton>
+        <Group gap="sm">
+          <ActButton needs="owner" variant="default" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
+            Add channel
+          </ActButton>
+          <ActButton needs="owner" variant="default" onClick={() => setAddingHeartbeat(true)}>
+            Add heartbeat
+          </ActButton>
+        </Group>
       </div>
       <div style={{ marginTop: 12 }}>
         <Loaded query={query} things="the notification channels">
@@ -50,6 +57,7 @@ export function Notifiers({ project }: { project: string }) {
         </Loaded>
       </div>
       {adding ? <AddNotifierDialog project={project} onClose={() => setAdding(false)} /> : null}
+      {addingHeartbeat ? <HeartbeatDialog project={project} onClose={() => setAddingHeartbeat(false)} /> : null}
     </section>
   );
 }

@@ -1,5 +1,6 @@
 import { Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { Link } from '@tanstack/react-router';
 import type { Backup } from '~/api/schema';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -17,7 +18,11 @@ export function ByHand({ project, backup }: { project: string; backup: Backup })
     <section aria-label="Restore without Mainstay">
       <h3 className={classes.head}>Restore without Mainstay</h3>
       <Text size="sm" c="dimmed" mb="sm">
-        Save the project’s recovery key in a file, then run these commands on a machine with access to the storage. Lines that start with # are comments.
+        These commands need the project’s recovery key in a file, not a kit:{' '}
+        <Link to="/p/$project/recovery" params={{ project }} search={{ open: true }}>
+          export the key
+        </Link>{' '}
+        without storage addresses and credentials. Run them on a machine with access to the storage. Lines that start with # are comments.
       </Text>
       <Loaded query={query} things="the commands">
         {(copies) => (

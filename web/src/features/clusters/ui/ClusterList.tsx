@@ -6,7 +6,6 @@ import { useCallback, useMemo, useRef, useState } from 'react';
 import { polled } from '~/api/pace';
 import type { Cluster } from '~/api/schema';
 import { DoctorCard } from '~/features/doctor';
-import { Checklist } from '~/features/setup';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { lookOf } from '~/shared/lib/statuses';
@@ -57,13 +56,13 @@ export function ClusterList() {
 }
 
 /**
- * Shows the list above the setup checklist and the doctor's findings if a cluster needs attention, and below them otherwise. The keys keep
+ * Shows the list above the checklist for production if a cluster needs attention, and below it otherwise. The keys keep
  * a dialog open when the order changes.
  */
 function ListAndAdvice({ project, clusters }: { project: string; clusters: readonly Cluster[] }) {
   const list = <List key="list" project={project} clusters={clusters} />;
-  const advice = [<Checklist key="setup" project={project} />, <DoctorCard key="doctor" project={project} />];
-  return clusters.some(needsAttention) ? [list, ...advice] : [...advice, list];
+  const advice = <DoctorCard key="doctor" project={project} />;
+  return clusters.some(needsAttention) ? [list, advice] : [advice, list];
 }
 
 function CreateButton({ project }: { project: string }) {
@@ -77,18 +76,10 @@ function CreateButton({ project }: { project: string }) {
 
 function NoClusters({ project }: { project: string }) {
   const mayCreate = useMay('admin');
-  const owner = useMay('owner');
   const { role } = useStanding();
   if (!mayCreate) return <EmptyState>No clusters in {project} yet. Creating a cluster requires the admin role. Your role is {role}.</EmptyState>;
   const explanation = 'No clusters yet. A cluster is a database that Mainstay runs, monitors and backs up. Creating one takes about a minute.';
-  // An owner finds the create button in the setup checklist instead.
-  if (!owner) return <EmptyState action={<CreateButton project={project} />}>{explanation}</EmptyState>;
-  return (
-    <>
-      <EmptyState>{explanation}</EmptyState>
-      <Checklist project={project} />
-    </>
-  );
+  return <EmptyState action={<CreateButton project={project} />}>{explanation}</EmptyState>;
 }
 
 /** The filters and the table of the clusters. The filters and the sort order are kept in the URL. */

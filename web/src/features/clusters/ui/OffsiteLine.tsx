@@ -70,10 +70,10 @@ function Remedy({ project, cluster, isBackingUp, remedy }: Props & { remedy: Off
     case 'save_kit':
       return administrator ? (
         <LinkButton size="compact-sm" to={`/p/${project}/recovery`} search={{ kit: true }}>
-          Save control-plane kit
+          Save recovery kit
         </LinkButton>
       ) : (
-        <span>Ask an administrator of Mainstay to save the control-plane kit.</span>
+        <span>Ask an administrator of Mainstay to save the recovery kit.</span>
       );
     case 'check_storage':
       return (

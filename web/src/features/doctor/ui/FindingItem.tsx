@@ -4,14 +4,14 @@ import type { Finding, FindingObject } from '~/api/schema';
 import { linkOf } from '~/shared/lib/actions';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { ManualLink } from '~/shared/ui/ManualLink';
 import { WithCommands } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
-import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
-import { labelOf, nameOf, placeOf, stateLook } from '../model';
+import { labelOf, nameOf, placeOf, statePrefix } from '../model';
 import { useAcceptFinding, useReopenFinding } from '../queries';
 import classes from './Doctor.module.css';
 
@@ -20,22 +20,30 @@ interface Props {
   finding: Finding;
 }
 
-/** One finding of the production-readiness checks, with a row for each object that it applies to. */
-export function FindingItem({ project, finding: f }: Props) {
-  const { tone, prefix } = stateLook(f.state);
-  const title = `${prefix}${f.title}`;
+/** One finding by its title. It opens to its remedy and a row for each object that it applies to; the next one to fix starts open. */
+export function FindingItem({ project, finding: f, isNext }: Props & { isNext: boolean }) {
+  const [toggled, setToggled] = useState<boolean>();
+  const isOpen = toggled ?? isNext;
+  const title = `${statePrefix(f.state)}${f.title}`;
   const more = f.count - f.objects.length;
   return (
     <li aria-label={title}>
-      <Sentence tone={tone}>
-        <strong>{title}.</strong> {f.state === 'open' ? f.remedy : null} <ManualLink path={f.manual_path} />
-      </Sentence>
-      <ul className={classes.objects}>
-        {f.objects.map((o) => (
-          <ObjectRow key={o.name} project={project} finding={f} object={o} />
-        ))}
-        {more > 0 ? <li className={classes.dim}>And {more} more.</li> : null}
-      </ul>
+      <details open={isOpen} onToggle={(event) => setToggled(event.currentTarget.open)}>
+        <summary className={classes.summary} data-state={f.state}>
+          {title}
+        </summary>
+        {isOpen ? (
+          <div className={classes.body}>
+            {f.state === 'open' ? f.remedy : null} <ManualLink path={f.manual_path} />
+            <ul className={classes.objects}>
+              {f.objects.map((o) => (
+                <ObjectRow key={o.name} project={project} finding={f} object={o} />
+              ))}
+              {more > 0 ? <li className={classes.dim}>And {more} more.</li> : null}
+            </ul>
+          </div>
+        ) : null}
+      </details>
     </li>
   );
 }
@@ -66,7 +74,7 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
         ) : null}
       </span>
       {place && !isLinked ? (
-        <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { open: true } : undefined}>
+        <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { [place.opens]: true } : undefined}>
           {place.label}
         </LinkButton>
       ) : null}
@@ -79,6 +87,11 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
         <ActButton variant="subtle" size="compact-sm" onClick={() => setIsAccepting(true)}>
           Accept…
         </ActButton>
+      ) : null}
+      {o.command && !place && !o.actions?.length ? (
+        <div className={classes.command}>
+          <CopyField command value={o.command} what="command" />
+        </div>
       ) : null}
       <ActError error={reopen.error} />
       {isAccepting ? <AcceptDialog project={project} finding={f} object={o} onClose={() => setIsAccepting(false)} /> : null}

@@ -25,11 +25,11 @@ export function ExportDialog({ project, onClose }: { project: string; onClose: (
     );
   }
   return (
-    <ConfirmDialog opened onClose={onClose} title="Export the recovery key" action="Export" busy={act.isPending} error={act.error} onConfirm={() => act.mutate()}>
+    <ConfirmDialog opened onClose={onClose} title="Export the project kit" action="Export" busy={act.isPending} error={act.error} onConfirm={() => act.mutate()}>
       <p style={{ margin: 0 }}>
         Anyone with this file and access to a storage can read every backup of the project {project}. The key is shown once. The export is recorded in the audit log.
       </p>
-      <Checkbox label="Include storage addresses and credentials" description="Everything needed to recover on an empty machine. The file alone gives access to the backups" checked={whole} onChange={(e) => setWhole(e.currentTarget.checked)} />
+      <Checkbox label="Include storage addresses and credentials" description="The file alone then gives access to the backups. Without them, you get only the recovery key, which restic takes as its password" checked={whole} onChange={(e) => setWhole(e.currentTarget.checked)} />
     </ConfirmDialog>
   );
 }
@@ -37,7 +37,7 @@ export function ExportDialog({ project, onClose }: { project: string; onClose: (
 function KitShown({ project, kit, onClose }: { project: string; kit: RecoveryKit; onClose: () => void }) {
   const unread = kit.borg.filter((b) => b.error);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Recovery kit of ${project}`} action="I have saved it" onConfirm={onClose} result>
+    <ConfirmDialog opened onClose={onClose} title={`Project kit of ${project}`} action="I have saved it" onConfirm={onClose} result>
       <Sentence tone="warn" banner>
         Anyone with this file can read every backup of the project {project} and sign in to {count(kit.storages.length, 'storage')}. Keep it on another machine.
       </Sentence>
@@ -47,8 +47,8 @@ function KitShown({ project, kit, onClose }: { project: string; kit: RecoveryKit
         </Sentence>
       ))}
       <Group>
-        <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={() => save(JSON.stringify(kit, null, 2), `${project}.recovery-kit.json`)}>
-          Download recovery kit
+        <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={() => save(JSON.stringify(kit, null, 2), `${project}.kit`)}>
+          Download project kit
         </Button>
       </Group>
     </ConfirmDialog>

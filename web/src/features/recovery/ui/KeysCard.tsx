@@ -22,7 +22,7 @@ export function KeysCard({ project }: { project: string }) {
   const close = () => setDialog(undefined);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Keys">
-      <h2 className={classes.title}>1. Keys</h2>
+      <h2 className={classes.title}>Keys</h2>
       <Loaded query={query} things="the recovery keys">
         {({ items, in_place, check }) => (
           <>

@@ -1,6 +1,5 @@
 import { Card, Group } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { useOpened } from '~/shared/lib/opened';
 import { Bytes } from '~/shared/ui/Bytes';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -9,18 +8,15 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { ownBackupsQuery, useBackUpOwn } from '../queries';
-import { ControlPlaneKitDialog } from './ControlPlaneKitDialog';
 import classes from './Recovery.module.css';
 
 /** Shows the backups of Mainstay's own data in each storage. They bring back its settings and history after the loss of the machine. */
 export function OwnBackups() {
   const query = useQuery(ownBackupsQuery);
   const act = useBackUpOwn();
-  const [exporting, setExporting] = useOpened('kit');
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Mainstay’s own backups">
       <h2 className={classes.title}>Mainstay’s own backups</h2>
-      {query.data ? <KitState savedAt={query.data.key_saved_at} /> : null}
       <Loaded query={query} things="Mainstay’s own backups">
         {({ items }) => (
           <ul className={classes.list}>
@@ -49,31 +45,11 @@ export function OwnBackups() {
       </Loaded>
       <ActError error={act.error} />
       <Group className={classes.screen} gap="sm" mt="sm">
-        <ActButton variant="default" onClick={() => setExporting(true)}>
-          Save control-plane kit…
-        </ActButton>
         <ActButton variant="default" loading={act.isPending} onClick={() => act.mutate()}>
           Back up now
         </ActButton>
       </Group>
       {act.isSuccess ? <Sentence tone="busy">Backup requested. The list is updated when the backup is done.</Sentence> : null}
-      {exporting ? <ControlPlaneKitDialog onClose={() => setExporting(false)} /> : null}
     </Card>
-  );
-}
-
-/** Says whether the control-plane kit, which holds the key to these backups, was saved. */
-function KitState({ savedAt }: { savedAt?: string | null }) {
-  if (!savedAt) {
-    return (
-      <Sentence tone="bad" banner>
-        The control-plane kit is not saved. Recovery keys of projects do not open these backups: if this machine is lost, Mainstay cannot be recovered from them.
-      </Sentence>
-    );
-  }
-  return (
-    <Sentence tone="good">
-      Control-plane kit saved <Time at={savedAt} as="age" />
-    </Sentence>
   );
 }

@@ -1,4 +1,4 @@
-import { Button, Stack } from '@mantine/core';
+import { Button, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import { projectQuery } from '~/features/projects';
@@ -10,68 +10,115 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
+import { Time } from '~/shared/ui/Time';
 import { ownBackupsQuery } from '../queries';
 import { ExportDialog } from './ExportDialog';
 import { KeysCard } from './KeysCard';
 import { LostMachineCard } from './LostMachineCard';
 import { OwnBackups } from './OwnBackups';
+import { RecoveryKitDialog } from './RecoveryKitDialog';
 import { Rehearsals } from './Rehearsals';
 import { RehearseCard } from './RehearseCard';
 import { StoragesCard } from './StoragesCard';
 import classes from './Recovery.module.css';
 
 /**
- * The printable page with all that is needed to recover from the storages after the machine is lost: keys, storages, steps and rehearsals.
- * Elements with the class `screen` are not printed.
+ * The printable page with all that is needed to recover after the machine is lost. An administrator needs only the recovery kit, so the keys
+ * of the project are folded away. Elements with the class `screen` are not printed.
  */
 export function RecoveryPage() {
   const { project } = useParams({ from: '/shell/p/$project/recovery' });
   useTitle('Recovery kit', project);
-  const query = useQuery(projectQuery(project));
-  const { data: storages } = useQuery(storagesQuery(project));
   const { administrator } = useStanding();
   const [exporting, setExporting] = useOpened();
-  const { data: ownBackups } = useQuery({ ...ownBackupsQuery, enabled: administrator });
+  const [saving, setSaving] = useOpened('kit');
+  const exportButton = (
+    <span className={classes.screen}>
+      <ActButton needs="owner" variant={administrator ? 'default' : undefined} onClick={() => setExporting(true)}>
+        Export project kit…
+      </ActButton>
+    </span>
+  );
   return (
     <>
       <PageHead title="Recovery kit">
         <Button className={classes.screen} variant="default" onClick={() => print()}>
           Print
         </Button>
-        <span className={classes.screen}>
-          <ActButton needs="owner" onClick={() => setExporting(true)}>
-            Export key…
-          </ActButton>
-        </span>
-      </PageHead>
-      <Loaded query={query} things="the project">
-        {(p) => (
-          <Stack gap="md">
-            {p.recovery_key_exported ? (
-              <Sentence tone="good" banner>
-                The recovery key was exported. Keep it on another machine: if this machine is lost, you need the key to open the backups.
-              </Sentence>
-            ) : ownBackups?.key_saved_at ? (
-              <Sentence tone="warn" banner>
-                No recovery key exported. If this machine is lost, only the control-plane kit opens the backups.
-              </Sentence>
-            ) : (
-              <Sentence tone="bad" banner>
-                No recovery key exported. If this machine is lost, the backups cannot be opened without an administrator’s control-plane kit.
-              </Sentence>
-            )}
-            <div className={classes.cards}>
-              <KeysCard project={project} />
-              <StoragesCard storages={storages?.items ?? []} />
-              <RehearseCard project={project} storages={storages?.items ?? []} />
-              {administrator ? <OwnBackups /> : null}
-              <LostMachineCard />
-            </div>
-            {administrator ? <Rehearsals /> : null}
-          </Stack>
+        {administrator ? (
+          <span className={classes.screen}>
+            <ActButton onClick={() => setSaving(true)}>Save recovery kit…</ActButton>
+          </span>
+        ) : (
+          exportButton
         )}
-      </Loaded>
+      </PageHead>
+      {administrator ? (
+        <Stack gap="md">
+          <KitState />
+          <Rehearsals />
+          <div className={classes.cards}>
+            <LostMachineCard />
+            <OwnBackups />
+          </div>
+          <details>
+            <summary className={classes.summary}>Keys of the project {project}</summary>
+            <Stack gap="md" mt="sm">
+              <Text maw="72ch">You need these only to open the backups of this project without the recovery kit, for example with restic.</Text>
+              {exportButton}
+              <ProjectKeys project={project} />
+            </Stack>
+          </details>
+        </Stack>
+      ) : (
+        <Stack gap="md">
+          <ProjectKitState project={project} />
+          <ProjectKeys project={project} />
+          <LostMachineCard />
+        </Stack>
+      )}
       {exporting ? <ExportDialog project={project} onClose={() => setExporting(false)} /> : null}
+      {saving && administrator ? <RecoveryKitDialog onClose={() => setSaving(false)} /> : null}
     </>
+  );
+}
+
+/** Says whether the recovery kit was saved. `OwnBackups` shows the error of the same query. */
+function KitState() {
+  const { data } = useQuery(ownBackupsQuery);
+  if (!data) return null;
+  return data.key_saved_at ? (
+    <Sentence tone="good" banner>
+      The recovery kit was saved at <Time at={data.key_saved_at} />. Keep it on another machine.
+    </Sentence>
+  ) : (
+    <Sentence tone="bad" banner>
+      The recovery kit is not saved. If this machine is lost, you need this one file to recover Mainstay and all clusters.
+    </Sentence>
+  );
+}
+
+/** Says whether the project's key was exported. Only administrators can see whether the recovery kit was saved. */
+function ProjectKitState({ project }: { project: string }) {
+  const query = useQuery(projectQuery(project));
+  return (
+    <Loaded query={query} things="the project">
+      {({ recovery_key_exported: isExported }) => (
+        <Sentence tone={isExported ? 'good' : 'warn'} banner>
+          {isExported ? 'The key of this project was exported. Keep it on another machine.' : 'No project kit exported. If this machine is lost, only an administrator’s recovery kit opens the backups.'}
+        </Sentence>
+      )}
+    </Loaded>
+  );
+}
+
+function ProjectKeys({ project }: { project: string }) {
+  const storages = useQuery(storagesQuery(project)).data?.items ?? [];
+  return (
+    <div className={classes.cards}>
+      <KeysCard project={project} />
+      <StoragesCard storages={storages} />
+      <RehearseCard project={project} storages={storages} />
+    </div>
   );
 }

@@ -19,7 +19,7 @@ export function RehearseCard({ project, storages }: { project: string; storages:
   const run = () => look.mutate({ key: text, storage: chosen });
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Test your key" className={classes.screen}>
-      <h2 className={classes.title}>3. Test your key</h2>
+      <h2 className={classes.title}>Test your key</h2>
       <Stack gap="sm">
         <Text>Check that this key can open your backups.</Text>
         <Select label="Storage" data={storages.map((s) => s.name)} value={chosen || null} onChange={(next) => setStorage(next ?? undefined)} allowDeselect={false} />

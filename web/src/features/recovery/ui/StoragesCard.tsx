@@ -12,7 +12,7 @@ export function StoragesCard({ storages }: { storages: readonly Storage[] }) {
   const away = storages.filter(offMachine);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Storages">
-      <h2 className={classes.title}>2. Storages</h2>
+      <h2 className={classes.title}>Storages</h2>
       {storages.length > 0 && away.length === 0 ? <Sentence tone="bad">All storages are on this machine. If the machine is lost, the backups are lost too. Add off-site storage.</Sentence> : null}
       <Text size="sm" c="dimmed">
         Each command lists the backups that a recovery key opens in that storage.

@@ -95,7 +95,7 @@ function Outcomes({ project, storage, outcomes }: Props & { outcomes: readonly C
           <Sentence tone="idle">
             A recovery needs a{' '}
             <Link to="/p/$project/recovery" params={{ project }}>
-              kit
+              recovery kit
             </Link>{' '}
             that was saved after {storage} was added.
           </Sentence>

@@ -3,21 +3,24 @@ import { Button, Checkbox, Group } from '@mantine/core';
 import { IconDownload } from '@tabler/icons-react';
 import { newKey } from '~/api/client';
 import type { RecoveryKit } from '~/api/schema';
+import { Advanced } from '~/shared/ui/Advanced';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useConfirmControlPlaneKit, useExportControlPlaneKit } from '../queries';
 import { save } from './KeyShown';
 
-/** The key of Mainstay's own backups, with all that reaches their storages. */
-export function ControlPlaneKitDialog({ onClose }: { onClose: () => void }) {
+/** The one file that recovers everything: the key of Mainstay's own backups, and the logins of their storages. The API calls it the control-plane kit. */
+export function RecoveryKitDialog({ onClose }: { onClose: () => void }) {
   const [key] = useState(newKey);
   const [rotate, setRotate] = useState(false);
   const act = useExportControlPlaneKit();
   if (act.data) return <KitShown kit={act.data} onClose={onClose} />;
   return (
-    <ConfirmDialog opened onClose={onClose} title="Export the control-plane kit" action="Export" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ rotate, key })}>
-      <p style={{ margin: 0 }}>The kit recovers Mainstay on an empty machine, with all projects. The export is recorded in the audit log.</p>
-      <Checkbox label="Replace the key first" description="Older control-plane kits no longer open the backups" checked={rotate} onChange={(e) => setRotate(e.currentTarget.checked)} />
+    <ConfirmDialog opened onClose={onClose} title="Save the recovery kit" action="Continue" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ rotate, key })}>
+      <p style={{ margin: 0 }}>This one file recovers Mainstay and all clusters on an empty machine. The export is recorded in the audit log.</p>
+      <Advanced>
+        <Checkbox label="Replace the key first" description="Older recovery kits no longer open the backups" checked={rotate} onChange={(e) => setRotate(e.currentTarget.checked)} />
+      </Advanced>
     </ConfirmDialog>
   );
 }
@@ -26,14 +29,14 @@ function KitShown({ kit, onClose }: { kit: RecoveryKit; onClose: () => void }) {
   const [downloaded, setDownloaded] = useState(false);
   const confirm = useConfirmControlPlaneKit();
   const download = () => {
-    save(JSON.stringify(kit, null, 2), 'control-plane.kit');
+    save(JSON.stringify(kit, null, 2), 'recovery.kit');
     setDownloaded(true);
   };
   return (
     <ConfirmDialog
       opened
       onClose={onClose}
-      title="Control-plane kit"
+      title="Recovery kit"
       action="I have saved it"
       busy={confirm.isPending}
       error={confirm.error}
@@ -45,7 +48,7 @@ function KitShown({ kit, onClose }: { kit: RecoveryKit; onClose: () => void }) {
       </Sentence>
       <Group>
         <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={download}>
-          Download control-plane kit
+          Download recovery kit
         </Button>
       </Group>
     </ConfirmDialog>

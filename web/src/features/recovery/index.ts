@@ -1,0 +1,1 @@
+export { ownBackupsQuery } from './queries';
