@@ -295,6 +295,7 @@ pub struct ChangeCoordination {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HighAvailability {
     /// Whether high availability is on, off, or being changed.
+    #[schema(value_type = mainstay_model::fleet::HighAvailabilityState)]
     pub state: OpenEnum<mainstay_model::fleet::HighAvailabilityState>,
     /// Whether the API, backups and alerts would continue if any one host were lost now. It is
     /// `false` in the state `external`, as Mainstay does not know that server.
@@ -321,6 +322,7 @@ pub struct HighAvailabilityHost {
     /// Whether the control plane runs on this host.
     pub leads: bool,
     /// Role of the host's copy of the database.
+    #[schema(value_type = mainstay_model::node::NodeRole)]
     pub role: OpenEnum<mainstay_model::node::NodeRole>,
     /// Why the host could not take over now. `null` if it could.
     pub problem: Option<String>,

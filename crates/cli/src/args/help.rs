@@ -72,6 +72,7 @@ const WAITING: &[&str] = &[
     "cluster allow attach copy create delete extensions extra-endpoint move-endpoint pitr",
     "cluster pooling refresh reindex repair resize restart resync rotate settings shards",
     "cluster start stop tls undelete upgrade",
+    "control-plane ha",
     "database create delete",
     "db-user create delete disable enable end-overlap rotate set",
     "engine install remove update",
@@ -94,6 +95,7 @@ const ASKING: &[&str] = &[
     "backup delete download",
     "cluster allow backup-policy connect delete extensions repair resync settings shards slots",
     "cluster start stop tls",
+    "control-plane rescue",
     "database delete",
     "db-user delete",
     "disk free",
@@ -111,6 +113,7 @@ const ASKING: &[&str] = &[
 /// The commands that offer to install a missing engine.
 const INSTALLING: &[&str] = &[
     "cluster copy create refresh undelete upgrade",
+    "control-plane ha",
     "group restore",
     "migration check start",
     "recover",
@@ -118,8 +121,17 @@ const INSTALLING: &[&str] = &[
 ];
 
 /// The nouns whose commands do not act on the project that `--project` names.
-const WITHOUT_PROJECT: &[&str] =
-    &["coordination", "login", "logout", "plan", "project", "rehearsal", "second-factor", "user"];
+const WITHOUT_PROJECT: &[&str] = &[
+    "control-plane",
+    "coordination",
+    "login",
+    "logout",
+    "plan",
+    "project",
+    "rehearsal",
+    "second-factor",
+    "user",
+];
 
 /// Lists the subcommands under the headings of `groups`. Clap itself has only one such heading.
 pub(super) fn group(command: Command, groups: Groups) -> Command {

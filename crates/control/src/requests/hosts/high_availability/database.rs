@@ -16,7 +16,6 @@ use crate::{
     },
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, OptionalExtension, Result, Secret, fleet::Host};
-use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store, StoreKind, lease};
 use std::{fmt::Display, path::Path};
 
@@ -80,7 +79,7 @@ async fn move_to_cluster(app: &App, record: &SystemCluster) -> Result<Option<Mov
 /// A complete copy. No write can change the original while this value exists.
 pub struct Copied<'a> {
     original: &'a Store,
-    lock: Tx,
+    lock: sqlx::Transaction<'static, sqlx::Any>,
 }
 
 impl Copied<'_> {
