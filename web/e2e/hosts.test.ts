@@ -70,6 +70,15 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await page.getByText('is silent for 12 seconds').waitFor();
   await page.screenshot({ path: join(SHOTS, 'hosts-lease.png'), fullPage: true });
 
+  const copies = [first.name, 'b', 'c'].map((host) => ({ host, leads: host === first.name, role: 'replica', problem: host === 'c' ? 'it does not answer' : null }));
+  const atRisk = { state: 'on', ready: false, sentence: 'the control plane may not survive the loss of another host', hosts: copies };
+  await page.getByRole('button', { name: 'Turn on…' }).click();
+  await page.route('**/api/v1/system/high-availability?*', (route) => route.fulfill({ json: atRisk }));
+  await new Asking(page, 'Turn on high availability').confirm('Turn on');
+  await page.getByText('Host c: it does not answer').waitFor();
+  await page.getByRole('button', { name: 'Turn off…' }).waitFor();
+  await page.screenshot({ path: join(SHOTS, 'hosts-high-availability.png'), fullPage: true });
+
   const moves = [{ project: first.nodes[0]?.project, operation: { id: 'op_1', kind: 'move_node', cluster: 'kept' } }];
   await page.route('**/api/v1/hosts/host_b/drain?*', (route) => route.fulfill({ json: { moves, refused: ['sessions: no host can take the node'] } }));
   await choose('b', 'Drain…');

@@ -69,7 +69,9 @@ const SQLITE_SETTINGS: [&str; 6] = [
     "PRAGMA trusted_schema = OFF",
     "PRAGMA journal_size_limit = 67108864",
 ];
-const POSTGRES_SETTINGS: [&str; 2] = [
+const POSTGRES_SETTINGS: [&str; 3] = [
+    // Notices would fill the log at each start.
+    "SET client_min_messages = warning",
     "SET lock_timeout = '10s'",
     // A control plane that stopped in the middle of a write must not hold up the next one for ever.
     "SET idle_in_transaction_session_timeout = '60s'",

@@ -60,7 +60,7 @@ const chooseMachine: Step[] = ['Add host', 'At a provider', fill('Name', 'third'
 const hostKey = (code: string) => refuse(/\/hosts\?.*dry_run/, { status: 409, code, choices: ['SHA256:nThbg6kXUpJWGl7E1IGOCspRomTxdCARLviKw6E5SY8'] });
 
 export const STAGED_DIALOGS: Stop[] = [
-  ...each('hosts', 'hosts', ['Upgrade hosts…', 'Rebuild etcd…', 'Change lease…']),
+  ...each('hosts', 'hosts', ['Upgrade hosts…', 'Rebuild etcd…', 'Change lease…', 'Turn on…']),
   ['hosts-operation', 'hosts', 'Upgrade hosts…', /^Upgrade/, see('Could not resize')],
   ['hosts-join', 'hosts', 'Add host', 'With a command', 'Create command'],
   ['hosts-add-plan', 'hosts', ...addOverSsh],

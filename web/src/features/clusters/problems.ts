@@ -65,6 +65,7 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   primary_lost: [NODES],
   replication_lag: [NODES],
   host_unreachable: [HOSTS],
+  control_plane_at_risk: [HOSTS],
   etcd_unwell: [HOSTS],
   writes_blocked: [NODES, SETTINGS],
   limit_near: [ACTIVITY, SETTINGS],

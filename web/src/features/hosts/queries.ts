@@ -1,5 +1,5 @@
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult } from '~/api/client';
+import { api, ask, askResult, askWarned } from '~/api/client';
 import { keys } from '~/api/keys';
 import { wholeList } from '~/api/pages';
 import type { ChangeHost, Host, Plan, RemoveHost } from '~/api/schema';
@@ -88,6 +88,22 @@ export const coordinationQuery = (project: string) =>
     queryFn: () => ask(api.GET('/api/v1/coordination', { params: { query: { project } } })),
     refetchInterval: 3000,
   });
+
+/** Whether the control plane survives the loss of a host. */
+export const highAvailabilityQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.one(project, 'system', 'high-availability'),
+    queryFn: () => ask(api.GET('/api/v1/system/high-availability', { params: { query: { project } } })),
+    refetchInterval: 3000,
+  });
+
+export function useSetHighAvailability(project: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (enabled: boolean) => askWarned(api.PATCH('/api/v1/system/high-availability', { params: { query: { project } }, body: { enabled } })),
+    onSuccess: ({ data }) => client.setQueryData(highAvailabilityQuery(project).queryKey, data),
+  });
+}
 
 export const acmeQuery = (project: string) =>
   queryOptions({

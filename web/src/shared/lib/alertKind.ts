@@ -17,6 +17,7 @@ const TITLES: Record<string, string> = {
   copy_unreadable: 'Stored data unreadable',
   storage_unwell: 'Storage unhealthy',
   host_unreachable: 'Host unreachable',
+  control_plane_at_risk: 'Control plane at risk',
   etcd_unwell: 'etcd unhealthy',
   writes_blocked: 'Writes blocked',
   collation_changed: 'Collation changed',

@@ -15,9 +15,9 @@ use std::net::IpAddr;
 
 /// Whether the endpoint is where a new cluster's would be: at the configured endpoint address, or
 /// on loopback if none is configured. It is always true for an attached cluster, whose address
-/// Mainstay does not choose.
+/// Mainstay does not choose, and for the system cluster, which stays on loopback.
 pub fn has_current_endpoint_address(app: &App, cluster: &Cluster) -> bool {
-    if cluster.setup.attached {
+    if cluster.setup.attached || cluster.is_system() {
         return true;
     }
     let Ok(host) = cluster.read_write.host.parse::<IpAddr>() else { return false };

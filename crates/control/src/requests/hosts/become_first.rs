@@ -9,6 +9,8 @@ use mainstay_model::{
     Error, HostId, Result, Time,
     audit::AuditEntry,
     fleet::{Host, HostIdentity},
+    node::Node,
+    wal::WalArchiveState,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Store};
@@ -65,16 +67,7 @@ pub async fn become_first(
         .await?
         .into_iter()
         .find(|host| host.member.is_none() && host.id != *id);
-    // A node's host is `None` on the first host. So the nodes of the former first host get its ID,
-    // and those of the new one get `None`.
-    for mut node in store::nodes::all(&mut tx).await? {
-        let host =
-            node.host.clone().or(old.as_ref().map(|old| old.id.clone())).filter(|host| host != id);
-        if node.host != host {
-            node.host = host;
-            store::nodes::update(&mut tx, &node).await?;
-        }
-    }
+    rename_hosts(&mut tx, old.as_ref().map(|old| &old.id), id).await?;
     if let Some(old) = old {
         // Its certificate is renewed at once, for a host that is not the first.
         let member = HostIdentity {
@@ -100,6 +93,27 @@ pub async fn become_first(
     store::kv::put(&mut tx, FIRST_HOST_KEY_ENTRY, public_key).await?;
     store::lease::set_successor(&mut tx, None).await?;
     store::commit(tx).await
+}
+
+/// The host of a node or of a WAL spool is `None` on the first host. So those of the former first
+/// host get its ID, and those of the new one get `None`.
+async fn rename_hosts(tx: &mut Tx, old: Option<&HostId>, new: &HostId) -> Result<()> {
+    let renamed = |host: &Option<HostId>| host.as_ref().or(old).filter(|id| *id != new).cloned();
+    for node in store::nodes::all(tx).await? {
+        let host = renamed(&node.host);
+        if node.host != host {
+            store::nodes::update(tx, &Node { host, ..node }).await?;
+        }
+    }
+    for cluster in store::clusters::all_alive(tx).await? {
+        let Some(archive) = store::wal::archive_state(tx, &cluster.id).await? else { continue };
+        let host = renamed(&archive.host);
+        if archive.host != host {
+            let archive = WalArchiveState { host, ..archive };
+            store::wal::put_archive_state(tx, &cluster.id, &archive).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Rewrites the endpoints of all clusters for the new first host, because a cluster's row names its

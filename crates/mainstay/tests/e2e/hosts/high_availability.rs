@@ -291,7 +291,7 @@ fn each_host_is_lost_in_turn_and_then_all_lose_power() {
 fn is_rescued_on(survivor: &str) {
     let Some(mut installation) = Installation::highly_available() else { return };
     installation.wait_until_ready();
-    installation.fleet.m.cli(&["db-user", "create", "postgres", "late"]);
+    installation.fleet.m.cli(&["db-user", "create", "postgres", "late", "--access=read-only"]);
     for host in HOSTS.into_iter().filter(|host| *host != survivor) {
         installation.cut_power(host);
     }

@@ -19,6 +19,7 @@ import { hostsQuery } from '../queries';
 import { AddHostDialog } from './AddHostDialog';
 import { CertificateCard } from './CertificateCard';
 import { CoordinationCard } from './CoordinationCard';
+import { HighAvailabilityCard } from './HighAvailabilityCard';
 import { DrainHostDialog } from './DrainHostDialog';
 import { EditHostDialog } from './EditHostDialog';
 import { HostCard, type HostAsk } from './HostCard';
@@ -71,6 +72,7 @@ export function HostsPage() {
               </Sentence>
             ) : null}
             {items.length > 1 ? <CoordinationCard project={project} /> : null}
+            {items.length > 1 ? <HighAvailabilityCard project={project} /> : null}
             <CertificateCard project={project} />
             <ListView rows={items} fields={fields}>
               {(shown) => (
