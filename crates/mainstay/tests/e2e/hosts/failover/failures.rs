@@ -1,7 +1,9 @@
 //! Every failure that can be made on one machine, against PostgreSQL, MariaDB and MySQL in `sync`
-//! mode and Valkey in `async` mode at once. `make soak` runs them. `MAINSTAY_ROUNDS` says how often (once),
-//! `MAINSTAY_FAILURES` which: parts of their names, with commas between.
+//! mode and Valkey in `async` mode at once, and again against MariaDB and MySQL with lagging replicas.
+//! `make soak` runs them. `MAINSTAY_ROUNDS` says how often (once). `MAINSTAY_FAILURES` and
+//! `MAINSTAY_ENGINES` say which: parts of their names, with commas between.
 
+use super::lag::{Lag, prepare_lag};
 use crate::support::{
     binary, decode_output,
     durability::{CheckedLoad, signal, start_fleet, wait_for_candidates},
@@ -269,38 +271,69 @@ pub fn start_run<'a>(
     fault: &str,
     is_direct: fn(&str, &str) -> bool,
 ) -> Run<'a> {
+    let run = start_loads(fleet, clusters, |cluster| is_direct(cluster, fault));
+    run.then(fault);
+    run
+}
+
+fn start_loads<'a>(
+    fleet: &'a mut Fleet,
+    clusters: &[&'static str],
+    is_direct: impl Fn(&str) -> bool,
+) -> Run<'a> {
     clusters.iter().for_each(|cluster| reset_cluster(fleet, cluster));
     let all: Vec<_> = clusters
         .iter()
-        .map(|cluster| CheckedLoad::start(fleet, cluster, is_direct(cluster, fault)))
+        .map(|cluster| CheckedLoad::start(fleet, cluster, is_direct(cluster)))
         .collect();
     wait(2);
-    let run = Run { primaries: all.iter().map(CheckedLoad::primary).collect(), fleet, all };
-    run.then(fault);
-    run
+    Run { primaries: all.iter().map(CheckedLoad::primary).collect(), fleet, all }
+}
+
+/// Whether the environment variable is absent, or lists a part of the name.
+fn is_selected(variable: &str, name: &str) -> bool {
+    std::env::var(variable).map_or(true, |parts| parts.split(',').any(|part| name.contains(part)))
 }
 
 #[test]
 #[ignore = "a round takes a quarter of an hour; make soak runs it"]
 fn every_failure_keeps_the_promise() {
+    assert_promise_is_kept(&CLUSTERS, false);
+}
+
+#[test]
+#[ignore = "a round takes a quarter of an hour; make soak runs it"]
+fn lagging_replicas_and_a_consumer_change_no_promise() {
+    assert_promise_is_kept(&["mariadb", "mysql"], true);
+}
+
+fn assert_promise_is_kept(engines: &[&'static str], has_lag: bool) {
+    let clusters = Vec::from_iter(
+        engines.iter().copied().filter(|name| is_selected("MAINSTAY_ENGINES", name)),
+    );
     let Some(disk) = mainstay_testkit::Disk::mount("ext4", 8000) else { return };
     std::fs::set_permissions(
         disk.path().parent().unwrap(),
         std::os::unix::fs::PermissionsExt::from_mode(0o711),
     )
     .unwrap();
-    let Some(mut fleet) = start_fleet(&CLUSTERS, Some(disk.path())) else { return };
+    let Some(mut fleet) = start_fleet(&clusters, Some(disk.path())) else { return };
+    let lagging = clusters.iter().filter(|_| has_lag);
+    let feeds = Vec::from_iter(lagging.map(|engine| (*engine, prepare_lag(&fleet, engine))));
     let rounds = std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap());
-    let wanted = std::env::var("MAINSTAY_FAILURES");
-    let is_wanted = |(name, ..): &&Failure| {
-        wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)))
-    };
+    let is_wanted = |(name, ..): &&Failure| is_selected("MAINSTAY_FAILURES", name);
     let mut wrong = vec![];
     for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {
-        let mut run = start_run(&mut fleet, &CLUSTERS, name, |cluster, name| {
-            cluster != "valkey" || name != PAUSED
-        });
+        let mut run =
+            start_loads(&mut fleet, &clusters, |cluster| cluster != "valkey" || *name != PAUSED);
+        let mut lags =
+            Vec::from_iter(feeds.iter().map(|(engine, feed)| Lag::start(run.fleet, engine, feed)));
+        if has_lag {
+            Lag::grow(&mut lags);
+        }
+        run.then(name);
         make(&mut run);
+        drop(lags);
         for checked in &run.all {
             checked.primary();
             wait_for_candidates(&run.fleet.m, checked.cluster, 2);

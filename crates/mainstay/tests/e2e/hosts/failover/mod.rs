@@ -2,6 +2,7 @@
 
 mod candidates;
 mod failures;
+mod lag;
 mod load;
 mod many_clusters;
 mod replication;

@@ -1,80 +1,34 @@
 //! `sync` and `strict` for MariaDB and MySQL, whose replicas need grants to acknowledge writes.
 
+use super::lag::{Lag, prepare_lag, run_sql};
 use crate::support::{
-    Credentials, Mainstay, Session,
+    Mainstay,
     clients::run_when_unlocked,
     durability::{CheckedLoad, signal, start_fleet, wait_for_candidates},
     fleet::{Fleet, placement},
-    lease, unpacked_dir,
+    lease,
 };
 use mainstay_testkit::{saw, until};
 use rustix::process::Signal;
-use std::{
-    process::{Command, Stdio},
-    thread::sleep,
-    time::Duration,
-};
-
-fn program(engine: &str, name: &str) -> String {
-    unpacked_dir(engine).unwrap().join("usr/bin").join(name).display().to_string()
-}
-
-fn log_in(mut command: Command, login: &Credentials) -> Command {
-    command.args(["--no-defaults", "-h", &login.host, "-P", &login.port.to_string()]);
-    command.args(["-u", &login.user]).env("MYSQL_PWD", &login.password);
-    command
-}
-
-fn session(client: Command, login: &Credentials) -> Session {
-    let mut client = log_in(client, login);
-    client.args(["--unbuffered", "-N", &login.database]);
-    Session::spawn(client)
-}
-
-fn run_sql(engine: &str, login: &Credentials, sql: &str) -> bool {
-    let client = Command::new(program(engine, engine));
-    session(client, login).query(&format!("{sql}; select 1")).is_some()
-}
+use std::thread::sleep;
 
 fn in_force(m: &Mainstay, cluster: &str) -> String {
     let shown = saw(m.cli(&["cluster", "show", cluster]));
     shown["host_failover"]["replication_in_force"].as_str().unwrap_or_default().into()
 }
 
-/// Readers' locks keep both replicas from applying anything, and a consumer reads the binary log.
 fn loses_nothing_with_lagging_replicas(engine: &'static str) {
-    let Some(mut fleet) = start_fleet(&[engine], None) else { return };
+    let Some(fleet) = start_fleet(&[engine], None) else { return };
     let checked = CheckedLoad::start(&fleet, engine, true);
-    let Fleet { m, b, c, .. } = &mut fleet;
+    let Fleet { m, b, .. } = &fleet;
+    let feed = prepare_lag(&fleet, engine);
     wait_for_candidates(m, engine, 2);
-    let login = m.credentials(engine);
-    assert!(run_sql(engine, &login, "create table locked (n int primary key)"));
-    let created = m.cli(&["db-user", "create", engine, "feed", "--access", "replication"]);
-    let password = created["password"].as_str().unwrap().into();
-    let feed = Credentials { user: "feed".into(), password, ..m.credentials(engine) };
-    let tool = if engine == "mysql" { "mysqlbinlog" } else { "mariadb-binlog" };
-    let mut consumer = log_in(Command::new(program(engine, tool)), &feed);
-    consumer.args(["--read-from-remote-server", "--stop-never", ""]).stdout(Stdio::null());
-    let mut consumer = consumer.spawn().unwrap();
-
-    let client = program(engine, engine);
-    let clients = [c.command(&client), Command::new(&client)];
-    let nodes = m.nodes(engine);
-    let lock = |(client, node): (Command, &serde_json::Value)| {
-        let host = node["address"].as_str().unwrap().into();
-        let port = node["port"].as_u64().unwrap() as u16;
-        let mut reader = session(client, &Credentials { host, port, ..m.credentials(engine) });
-        assert!(reader.query("lock tables locked read; select 1").is_some());
-        reader
-    };
-    let readers: Vec<Session> = clients.into_iter().zip(&nodes[1..]).map(lock).collect();
-    assert!(run_sql(engine, &login, "insert into locked values (1)"));
-    sleep(Duration::from_secs(5));
-    assert!(consumer.try_wait().unwrap().is_none(), "the consumer has ended");
+    let mut lag = [Lag::start(&fleet, engine, &feed)];
+    Lag::grow(&mut lag);
     wait_for_candidates(m, engine, 2);
 
     checked.expect_takeover("the primary's host is cut off", || b.set_link_up(false));
-    drop((readers, consumer.kill(), consumer.wait()));
+    drop(lag);
     b.set_link_up(true);
     let alerts = || saw(m.cli(&["alert", "list"]).to_string());
     until("it is told", || alerts().contains("No acknowledged write was lost"));
