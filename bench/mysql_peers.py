@@ -82,7 +82,8 @@ class Server:
                "port": "3306", "server_id": str(self.number), "ssl_cert": self.like.certificate, "ssl_key": self.like.certificate}  # fmt: skip
         argv = [self.like.tool("mariadbd", "mysqld"), self.configured("server", self.like.settings | own)]
         with open(f"{self.home}/log", "ab") as log:
-            self.process = subprocess.Popen(argv, stdout=log, stderr=log, **as_user(self.like.user))
+            # Like Mainstay's nodes, it has a session of its own: the scheduler shares the processors between sessions.
+            self.process = subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True, **as_user(self.like.user))
         started.append(self.process)
         while run(*self.client, "-e", "select 1", check=False).strip() != "1":
             if self.process.poll() is not None:

@@ -2,11 +2,11 @@
 # Every benchmark with its peers in the same run; figures go to the screen and to bench/out.
 #   bench/run.sh [NAME] [--rounds N] [--scale N] [--write]      --write puts the newer tables into docs/reference/benchmarks.md
 # NAME: deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis migrate shards catalogue,
-#       mariadb- or mysql- with deploy, backup or load, queries- with postgres, mariadb or mysql, size-300mb size-3gb size-10gb, build
+#       mariadb- or mysql- with deploy, backup, load or sync, queries- with postgres, mariadb or mysql, size-300mb size-3gb size-10gb, build
 #   bench/run.sh compare OTHER-PROGRAM                           this build beside another one
 set -euo pipefail
 cd "$(dirname "$0")/.."
-which=(deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis shards {mariadb,mysql}-{deploy,backup,load} migrate catalogue
+which=(deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis shards {mariadb,mysql}-{deploy,backup,load,sync} migrate catalogue
   queries-{postgres,mariadb,mysql} size-{300mb,3gb,10gb} build)
 if [[ ${1:-} && $1 != --* ]]; then
   [[ " ${which[*]} compare " == *" $1 "* ]] || { echo "$1 is none of: ${which[*]}" >&2; exit 2; }
@@ -17,6 +17,7 @@ for b in "${which[@]}"; do
   case $b in
   failover) /usr/bin/python3 bench/failover.py "$@" ;;
   catalogue) bench/catalogue.sh ;;
+  *-sync) python3 bench/semi_sync.py "${b%-*}" "$@" ;;
   mariadb-* | mysql-*) python3 bench/mysql.py "${b%-*}" "${b#*-}" "$@" ;;
   queries-*) python3 bench/top_queries.py "${b#queries-}" "$@" ;;
   size-*) python3 bench/size.py "${b#size-}" "$@" ;;
