@@ -250,6 +250,20 @@ fn refusals_leave_no_machine(kind: &'static str) {
     assert_eq!((c.running_machines().len(), &c.state()["touched_bystanders"]), (1, &json!([])));
 }
 
+/// The steps in which Mainstay must be killed.
+const KILLED_STEPS: [&str; 5] = ["create", "boot", "host_key", "install", "join"];
+
+/// Makes the steps that `is_awaited` selects pause before their end, so that no poll misses them.
+fn pause_steps(c: &Cloud, is_awaited: impl Fn(&str) -> bool) {
+    for step in KILLED_STEPS {
+        let file = c.m.dir.join(format!("add_host.{step}.done"));
+        let _ = std::fs::remove_file(&file);
+        if is_awaited(step) {
+            std::fs::write(file, "").unwrap();
+        }
+    }
+}
+
 /// Kills Mainstay once in each step that it sees running, and returns those steps and the end.
 fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
     let url = format!("{}/api/v1/operations/{}", c.m.url, operation["id"].as_str().unwrap());
@@ -260,6 +274,7 @@ fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
         let now = http(&url, token.trim(), None).unwrap();
         assert!(began.elapsed().as_secs() < 240, "{now}");
         if ["succeeded", "failed", "stuck"].iter().any(|end| now["status"] == *end) {
+            pause_steps(c, |_| false);
             return (killed, now);
         }
         let running = now["steps"]
@@ -273,6 +288,7 @@ fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
         {
             c.m.kill();
             killed.push(step);
+            pause_steps(c, |step| !killed.contains(&format!("running {step}")));
             c.m.spawn();
             while !c.m.is_ready() {
                 assert!(began.elapsed().as_secs() < 240, "{}", c.m.log());
@@ -285,14 +301,16 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     let Some(mut c) = Cloud::with_provider(kind, &["--machine-timeout=15s"]) else { return };
     let begin =
         |c: &Cloud, name: &str| c.cli(&format!("host add {name} {} --no-wait", c.machine_flags()));
+    c.m.kill();
+    c.m.flags.push(format!("--pause-dir={}", c.m.dir.display()));
+    c.m.up();
+    pause_steps(&c, |_| true);
     let operation = begin(&c, "killed");
     let (steps, end) = kill_in_each_step(&mut c, &operation);
     println!("killed in {steps:?}");
     assert_eq!(end["status"], "succeeded", "{end}");
     assert!(
-        ["create", "boot", "host_key", "install", "join"]
-            .iter()
-            .all(|step| steps.contains(&format!("running {step}"))),
+        KILLED_STEPS.iter().all(|step| steps.contains(&format!("running {step}"))),
         "{steps:?}"
     );
     c.assert_machine_count(1);
