@@ -33,6 +33,8 @@ const EXCEPTIONS: &[&str] = &[
     "agent/src/node/unmanaged.rs",
     // A field with a command to copy, not a message.
     "control/src/requests/hosts/disk_use.rs",
+    // The instructions in a kit's file.
+    "api/src/kit.rs",
     // The text of a notification.
     "plan/src/monitoring/notices.rs",
     // The reason why a step cannot be undone is a constant of its table.

@@ -173,7 +173,7 @@ impl Rehearsal {
     }
 }
 
-const METHOD: &str = "Each cluster was restored from the off-site storages, with nothing but the control-plane kit, into a temporary \
+const METHOD: &str = "Each cluster was restored from the off-site storages, with nothing but the recovery kit, into a temporary \
                       instance, and checked there. The loss is the time from the restored data to the start of the rehearsal. For a \
                       cluster without recent writes it is an upper limit. The duration is that of one node, without replicas.";
 
