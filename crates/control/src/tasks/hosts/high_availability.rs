@@ -183,8 +183,9 @@ async fn mark_fenced(app: &App, node: &Node) -> Result<()> {
 
 /// Asks the host that had the file to lead, as it also has the storage `local` and the flags.
 async fn hand_back(app: &App, record: &SystemCluster) -> Result<()> {
-    if app.agent.joined_host(&record.home).is_none() {
-        return Ok(());
+    let Some(home) = app.agent.joined_host(&record.home) else { return Ok(()) };
+    if !home.host.standby {
+        hosts::change(app, &record.home, |host| host.standby = true).await?;
     }
     let mut tx = app.store.begin_write().await?;
     lease::set_successor(&mut tx, Some(&record.home)).await?;

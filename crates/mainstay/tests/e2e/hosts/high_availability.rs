@@ -215,6 +215,8 @@ fn it_is_turned_on_and_off_while_databases_serve() {
         });
     }
     assert!(m.cli(&["audit", "verify"]).is_object());
+    let alerts = m.cli(&["alert", "list", "--state=all"]).to_string();
+    assert!(!alerts.contains("mainstay-db") && !alerts.contains("task_crashed"), "{alerts}");
     let audit = m.cli(&["audit", "list"]).to_string();
     assert!(!audit.contains("\"failover\"") && !audit.contains("connectionsClosed"), "{audit}");
     checked.assert_passes();
@@ -359,6 +361,9 @@ fn it_is_recovered_after_the_loss_of_all_hosts() {
     let Some(mut installation) = Installation::highly_available() else { return };
     installation.query("a", "insert into big values ('last')");
     installation.wait_for_restore_point(Timestamp::now());
+    let rehearsal = installation.run("a", "rehearsal run");
+    assert_eq!(rehearsal.code, 0, "{rehearsal:?}");
+    installation.wait_until_ready();
     installation.cut_power("b");
     installation.cut_power("c");
     lose_data_dir(&mut installation.fleet.m);

@@ -65,6 +65,7 @@ async fn create(app: &App, by: &Actor) -> Result<()> {
         );
         return Err(Error::conflict(ErrorCode::NoHost, why).with_action(add));
     }
+    require_own_address(&all_hosts[0])?;
     let etcd = coordination::show(app).await?;
     if !etcd.is_available {
         let why = format!("high availability needs failover between hosts: {}", etcd.sentence);
@@ -174,6 +175,11 @@ async fn choose_hosts<'a>(
     Ok(ids.iter().filter_map(|id| all_hosts.iter().find(|host| host.id == *id)).collect())
 }
 
+fn require_own_address(host: &Host) -> Result<()> {
+    let why = format!("host {} is behind NAT, so it cannot be or have a standby", host.name);
+    host.listen_address.map_or(Ok(()), |_| Err(Error::conflict(ErrorCode::NotSupported, why)))
+}
+
 /// Fails unless the host can have a node of the cluster, be a standby, and use one of the storages.
 async fn require_suitable(
     app: &App,
@@ -182,10 +188,7 @@ async fn require_suitable(
     storages: &[StorageRow],
 ) -> Result<()> {
     let name = &host.name;
-    if host.listen_address.is_some() {
-        let why = format!("the address of host {name} is on none of its interfaces");
-        return Err(Error::conflict(ErrorCode::NotSupported, why));
-    }
+    require_own_address(host)?;
     placement::require_suitable_host(app, cluster, host).await?;
     let key = host.id_unless_first();
     let mut failures = vec![];
