@@ -76,6 +76,11 @@ pub fn nodes_down(
     conditions
 }
 
+/// Whether the node is known not to be down. Its alert may still be open, in case it fails again.
+pub fn is_up(health: &ClusterHealth, node: &NodeHealth, now: Time) -> bool {
+    detect_outage(health, node, now).is_down == Some(false)
+}
+
 /// One alert for each node that keeps answering too late.
 pub fn nodes_slow(
     clusters: &[ClusterHealth],

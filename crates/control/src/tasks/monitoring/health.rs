@@ -39,6 +39,10 @@ use tokio::task::coop::consume_budget;
 
 /// The most stuck operations with an alert. The others get one when these are resolved.
 const MAX_STUCK_ALERTS: usize = 100;
+/// How many of a cluster's latest successful operations are searched for a repair.
+const MAX_REPAIRS_SEARCHED: usize = 5;
+/// For this long, a node that comes back counts as the result of an operation that has ended.
+const REPAIR_SECONDS: f64 = 30.0;
 /// A part of the reserved disk space, so that Mainstay can record that the disk is full.
 const SPACE_FOR_ALERT: u64 = 8 << 20;
 
@@ -174,7 +178,12 @@ async fn lasting_conditions(
         .await?;
         let cluster_alerts =
             open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
-        conditions.extend(cluster_conditions(entry, forecast, cluster_alerts, pending, now));
+        let repaired = repaired_nodes(app, health, cluster_alerts, now).await?;
+        conditions.extend(
+            cluster_conditions(entry, forecast, cluster_alerts, pending, now).into_iter().filter(
+                |c| !repaired.iter().any(|id| c.is_about(AlertKind::NodeDown, id.as_str())),
+            ),
+        );
         for node in &health.nodes {
             // A cluster is listed once for a host, however many of its nodes are there.
             let on_host = by_host.entry(node.node.host.clone()).or_default();
@@ -214,6 +223,34 @@ async fn lasting_conditions(
     conditions
         .extend(public_certificate::show(app).and_then(|public| public.condition(&project, now)));
     Ok(conditions)
+}
+
+/// Returns the nodes with the alert `node_down` that are up after a user's operation. Their alerts
+/// end at once. A node that comes back by itself has to stay up for a while first.
+async fn repaired_nodes(
+    app: &App,
+    health: &health::ClusterHealth,
+    cluster_alerts: &[Alert],
+    now: Time,
+) -> Result<Vec<NodeId>> {
+    let mut repaired = vec![];
+    for node in &health.nodes {
+        let is_its_alert =
+            |a: &&Alert| a.condition.is_about(AlertKind::NodeDown, node.node.id.as_str());
+        let alert = cluster_alerts.iter().find(is_its_alert);
+        let Some(alert) = alert.filter(|_| health::is_up(health, node, now)) else { continue };
+        let filter = OperationFilter {
+            cluster_key: Some(health.cluster.id.to_string()),
+            status: Some(ExecutionStatus::Succeeded),
+            ..OperationFilter::default()
+        };
+        let latest = app.runner.list(filter, None, MAX_REPAIRS_SEARCHED).await?.items;
+        let mut ends = latest.iter().filter(|o| stops_nodes(o)).filter_map(|o| o.finished_at);
+        if ends.any(|end| end >= alert.raised_at && now.seconds_since(end) <= REPAIR_SECONDS) {
+            repaired.push(node.node.id.clone());
+        }
+    }
+    Ok(repaired)
 }
 
 /// Returns the conditions of one cluster. Pass only its own alerts as `active_alerts`, because each

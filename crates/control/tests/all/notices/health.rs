@@ -93,6 +93,39 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
 }
 
 #[tokio::test]
+async fn the_alert_of_a_repaired_node_ends_at_the_next_check() {
+    let world = World::new().await.unwrap();
+    let clock = Arc::new(ShiftedClock::default());
+    world.set_clock(clock.clone());
+    let control = world.start_control().await.unwrap();
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
+    let node = topology(&control.app, "shop").await.unwrap().nodes[0].id.clone();
+    let check = async |seconds, state| {
+        clock.0.fetch_add(seconds, Ordering::SeqCst);
+        let seen = NodeObservation {
+            state,
+            role: Some(mainstay_model::node::NodeRole::Primary),
+            ..NodeObservation::unknown(control.app.now(), "exit code 1")
+        };
+        control.app.probes.record(node.clone(), seen, std::time::Instant::now());
+        open(&control).await
+    };
+    // The operation needs the clock to agree with the agent's by then.
+    assert_eq!(check(-31, EngineState::Crashed).await, []);
+    assert_eq!(check(31, EngineState::Crashed).await, [AlertKind::NodeDown]);
+    assert_eq!(check(0, EngineState::Ready).await, [AlertKind::NodeDown], "nobody repaired it");
+    let id = nodes::reboot(&control.app, &test_actor(), &cluster, "shop-1").await.unwrap();
+    assert_eq!(
+        await_end(&control.app.runner, &id).await.unwrap().status,
+        ExecutionStatus::Succeeded
+    );
+    assert_eq!(check(1, EngineState::Crashed).await, [AlertKind::NodeDown], "it is still down");
+    assert_eq!(check(1, EngineState::Ready).await, []);
+    assert_eq!(check(5, EngineState::Ready).await, []);
+    control.close().await;
+}
+
+#[tokio::test]
 async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();
