@@ -24,9 +24,9 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use positions::read_log_end;
 use status::read_replica_status;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 use switches::{PREFIX, disable, ensure_plugin, read_status, sides};
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::timeout};
 
 const TEN_YEARS_MS: u64 = 315_360_000_000;
 
@@ -35,6 +35,20 @@ const COUNT_OTHER_READERS: &str = "SELECT COUNT(*) FROM information_schema.PROCE
 
 const WAITING_WRITES: &str = "FROM information_schema.PROCESSLIST
  WHERE STATE LIKE 'Waiting for semi-sync ACK%' /*M! AND TIME_MS > 50 */";
+
+/// How long MariaDB's empty transaction may wait for its acknowledgement.
+const EMPTY_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Makes a change that only MariaDB's binary log notices, and fails if the server refuses that. It
+/// has a session of its own, because the server cannot limit the wait for the acknowledgement.
+async fn write_empty_transaction(node: &Node) -> Result<()> {
+    // A primary that is handing over must not get ahead of its successor.
+    const STATEMENTS: &str = "SET SESSION lock_wait_timeout = 0;
+        IF @@read_only THEN SIGNAL SQLSTATE '45000'; END IF; FLUSH USER_RESOURCES";
+    let write = async { admin_session(node).await?.run("writing to its log", STATEMENTS).await };
+    // If no acknowledgement comes, the replica is cut off, and the mode decides about the writes.
+    timeout(EMPTY_WRITE_TIMEOUT, write).await.unwrap_or(Ok(()))
+}
 
 /// Returns the statement that makes a primary wait.
 ///
@@ -80,7 +94,7 @@ impl SyncReplication for MariaDb {
 
     async fn open_monitor(&self, node: &Node) -> Result<Box<dyn ReplicationMonitor>> {
         let session = Mutex::new(admin_session(node).await?);
-        Ok(Box::new(Monitor { session, vendor: dialect(node).vendor }))
+        Ok(Box::new(Monitor { session, node: node.clone(), vendor: dialect(node).vendor }))
     }
 
     async fn confirmed_position(&self, node: &Node) -> Result<WalPosition> {
@@ -94,6 +108,7 @@ impl SyncReplication for MariaDb {
 
 struct Monitor {
     session: Mutex<Session>,
+    node: Node,
     vendor: Vendor,
 }
 
@@ -130,16 +145,19 @@ impl ReplicationMonitor for Monitor {
         if end.bytes > received {
             return Ok(());
         }
+        // The acknowledgement of an empty transaction covers all earlier ones.
         if self.vendor == Vendor::MariaDb {
-            // The write is committed, and its client gets a success. Another write could not release
-            // it while a backup waits for its lock.
+            if write_empty_transaction(&self.node).await.is_ok() {
+                return Ok(());
+            }
+            // Nothing can be written while a backup waits for its lock. A killed write is committed,
+            // and its client gets a success, but no answer to further statements of the same request.
             for id in waiting.into_iter().flatten().flatten() {
                 // The statement may have ended by now.
                 let _ = session.run(ACTION, &format!("KILL QUERY ID {id}")).await;
             }
             return Ok(());
         }
-        // The acknowledgement of an empty transaction covers all earlier ones.
         let server = session.scalar(ACTION, "SELECT @@server_uuid").await?;
         let number = mysql::gtid::highest_number(&end.text, &server) + 1;
         let empty = format!("SET gtid_next = '{server}:{number}'; BEGIN; COMMIT");

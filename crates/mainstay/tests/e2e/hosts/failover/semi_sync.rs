@@ -63,6 +63,20 @@ fn no_takeover_follows_after_a_replica_has_lost_its_relay_log() {
     assert_eq!(checked.assert_passes().lost, 0);
 }
 
+/// The checker's clients send several statements in one request.
+#[test]
+fn writes_that_wait_for_a_new_grant_get_their_whole_answer() {
+    let Some(fleet) = start_fleet(&["mariadb"], None) else { return };
+    let m = &fleet.m;
+    let checked = CheckedLoad::start(&fleet, "mariadb", false);
+    for mode in ["async", "sync"].repeat(6) {
+        m.cli(&["cluster", "replication", "mariadb", mode]);
+        until("the mode is in force", || in_force(m, "mariadb") == mode);
+        checked.primary();
+    }
+    assert_eq!(checked.assert_passes().unknown, 0);
+}
+
 fn modes_hold_through_operations(engine: &'static str) {
     let Some(mut fleet) = start_fleet(&[engine], None) else { return };
     let Fleet { m, c, .. } = &mut fleet;
