@@ -1,7 +1,8 @@
 //! Pairs of failures on real engines and three hosts. The test knows nothing but the commands that
 //! `cluster repair` prints. `make test` has one fixed pair. `make soak` has ten for each engine,
-//! which `MAINSTAY_SEED` chooses. Kafka, RabbitMQ and OpenSearch start slowly, so one cluster of
-//! each goes through five fixed pairs.
+//! which `MAINSTAY_SEED` chooses; `MAINSTAY_PAIRS` sets another number. Kafka, RabbitMQ and
+//! OpenSearch start slowly, so one cluster of each goes through five fixed pairs. MariaDB and MySQL get
+//! both kinds, in `sync` and in `strict` mode.
 
 use crate::{
     hosts::voting::fleet_with,
@@ -13,7 +14,7 @@ use crate::{
         fleet::{Fleet, Machine},
     },
 };
-use mainstay_testkit::until;
+use mainstay_testkit::{saw, until};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
@@ -27,6 +28,7 @@ use std::{
 const MAX_REMEDIES: usize = 10;
 /// For all remedies of a pair and their waits.
 const TIMEOUT: Duration = Duration::from_secs(600);
+const SMALL_REDO_LOG: [&str; 2] = ["--set", "innodb_log_file_size=32MB"];
 const SLOW: [&str; 3] = ["kafka", "rabbitmq", "opensearch"];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -51,6 +53,22 @@ const FAILURES: [Failure; 6] = [
 
 /// A failure and its host. The first node is on `b`.
 type Pair = [(Failure, &'static str); 2];
+
+/// The cluster that gets the failures.
+#[derive(Debug, Clone, Copy)]
+struct Setup {
+    engine: &'static str,
+    /// Further options of `cluster create`.
+    options: &'static [&'static str],
+    /// The mode of replication that is in force before each pair.
+    replication: Option<&'static str>,
+}
+
+impl Setup {
+    fn new(engine: &'static str) -> Setup {
+        Setup { engine, options: &[], replication: None }
+    }
+}
 
 struct Run {
     fleet: Fleet,
@@ -196,7 +214,8 @@ impl Run {
 }
 
 /// The pairs follow each other on one cluster, so only the last one may lose a host.
-fn survives(engine: &'static str, options: &[&str], pairs: &[Pair], repair: fn(&mut Run)) {
+fn survives(setup: Setup, pairs: &[Pair], repair: fn(&mut Run)) {
+    let Setup { engine, options, replication } = setup;
     let unpacked = BTreeSet::from(["etcd", engine]).into_iter().filter(|name| *name != "postgres");
     let Some(fleet) = fleet_with(&Vec::from_iter(unpacked)) else { return };
     fleet.m.cli(
@@ -216,11 +235,20 @@ fn survives(engine: &'static str, options: &[&str], pairs: &[Pair], repair: fn(&
         ]
         .concat(),
     );
+    if let Some(mode) = replication {
+        fleet.m.cli(&["cluster", "replication", "shop", mode]);
+    }
     let mut run = Run { fleet, engine, pair: pairs[0], written: BTreeSet::new() };
     until("it serves", || run.write(0));
     run.fleet.m.cli(&["backup", "create", "shop"]);
     for (first, pair) in (1..).step_by(3).zip(pairs) {
-        eprintln!("{engine} {options:?}: {pair:?}");
+        eprintln!("{setup:?}: {pair:?}");
+        if let Some(mode) = replication {
+            until("the mode is in force", || {
+                let shown = saw(run.fleet.m.cli(&["cluster", "show", "shop"]));
+                shown["host_failover"]["replication_in_force"] == mode
+            });
+        }
         run.pair = *pair;
         for (n, failure) in (first..).zip(*pair) {
             run.write(n);
@@ -234,7 +262,7 @@ fn survives(engine: &'static str, options: &[&str], pairs: &[Pair], repair: fn(&
     }
 }
 
-fn survives_five_pairs(engine: &'static str) {
+fn survives_five_pairs(setup: Setup) {
     use Failure::{Crash, Hang, LoseData, LoseHost, PowerCut, RestartControlPlane};
     let pairs = [
         [(Crash, "b"), (Hang, "c")],
@@ -243,20 +271,21 @@ fn survives_five_pairs(engine: &'static str) {
         [(PowerCut, "c"), (LoseData, "b")],
         [(LoseHost, "b"), (Crash, "c")],
     ];
-    survives(engine, &[], &pairs, |run| {
+    survives(setup, &pairs, |run| {
         let written = run.written.clone();
         run.repair();
-        assert_eq!(run.written, written, "a majority has its data, so no restore is needed");
+        assert_eq!(run.written, written, "another node has the data, so no restore is needed");
     });
 }
 
-fn survives_random_pairs(engine: &'static str, options: &[&str]) {
-    let salt = (engine.len() + options.len()) as u64;
-    let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed() * 100 + salt);
-    for _ in 0..if mainstay_testkit::soaks() { 10 } else { 1 } {
+fn survives_random_pairs(setup: Setup) {
+    let salt =
+        setup.engine.len() + setup.options.len() + setup.replication.map_or(0, str::len) * 10;
+    let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed() * 100 + salt as u64);
+    let usual = if mainstay_testkit::soaks() { 10 } else { 1 };
+    for _ in 0..std::env::var("MAINSTAY_PAIRS").map_or(usual, |n| n.parse().unwrap()) {
         survives(
-            engine,
-            options,
+            setup,
             &[[(); 2].map(|()| {
                 (
                     FAILURES[random.random_range(0..FAILURES.len())],
@@ -268,11 +297,17 @@ fn survives_random_pairs(engine: &'static str, options: &[&str]) {
     }
 }
 
+fn survives_with_semi_sync(engine: &'static str, mode: &'static str) {
+    let options: &[&str] = if engine == "mariadb" { &SMALL_REDO_LOG } else { &[] };
+    let setup = Setup { engine, options, replication: Some(mode) };
+    survives_five_pairs(setup);
+    survives_random_pairs(setup);
+}
+
 #[test]
 fn a_replica_loses_its_data_and_the_control_plane_restarts() {
     survives(
-        "valkey",
-        &[],
+        Setup::new("valkey"),
         &[[(Failure::LoseData, "c"), (Failure::RestartControlPlane, "c")]],
         |run| {
             assert_eq!(
@@ -286,50 +321,66 @@ fn a_replica_loses_its_data_and_the_control_plane_restarts() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_postgres() {
-    survives_random_pairs("postgres", &[]);
+    survives_random_pairs(Setup::new("postgres"));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
-fn pairs_of_mariadb() {
-    survives_random_pairs("mariadb", &["--set", "innodb_log_file_size=32MB"]);
+fn pairs_of_mariadb_in_sync_mode() {
+    survives_with_semi_sync("mariadb", "sync");
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn pairs_of_mariadb_in_strict_mode() {
+    survives_with_semi_sync("mariadb", "strict");
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn pairs_of_mysql_in_sync_mode() {
+    survives_with_semi_sync("mysql", "sync");
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn pairs_of_mysql_in_strict_mode() {
+    survives_with_semi_sync("mysql", "strict");
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_galera() {
-    survives_random_pairs(
-        "mariadb",
-        &["--set", "innodb_log_file_size=32MB", "--mode", "multi-primary"],
-    );
+    let options = &["--set", "innodb_log_file_size=32MB", "--mode", "multi-primary"];
+    survives_random_pairs(Setup { options, ..Setup::new("mariadb") });
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_valkey() {
-    survives_random_pairs("valkey", &[]);
+    survives_random_pairs(Setup::new("valkey"));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_etcd() {
-    survives_random_pairs("etcd", &[]);
+    survives_random_pairs(Setup::new("etcd"));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_kafka() {
-    survives_five_pairs("kafka");
+    survives_five_pairs(Setup::new("kafka"));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_rabbitmq() {
-    survives_five_pairs("rabbitmq");
+    survives_five_pairs(Setup::new("rabbitmq"));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_opensearch() {
-    survives_five_pairs("opensearch");
+    survives_five_pairs(Setup::new("opensearch"));
 }
