@@ -40,7 +40,7 @@ use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
     audit::AuditEntry,
     cluster::{Cluster, LastFailover},
-    node::{EngineState, Node},
+    node::{EngineState, Node, NodeObservation},
     output,
     write_loss::{FailoverLoss, WriteLoss},
 };
@@ -166,7 +166,11 @@ impl Operation for ForcePromote {
             Effect::Promote => promote(cx, state).await,
             Effect::OpenEndpoint => open(cx, state).await,
             Effect::Follow => follow(cx, state).await,
-            Effect::WaitRunning => node_steps::wait_running(cx, &state.cluster).await,
+            Effect::WaitRunning => {
+                let is_awaited =
+                    |node: &Node, seen: &NodeObservation| node.id == state.node || !seen.missing;
+                node_steps::wait_for(cx, &state.cluster, &is_awaited).await
+            }
             Effect::BackUp => {
                 let event = if state.automatic { "a failover" } else { "a promotion" };
                 state.backup = new_primary::back_up(

@@ -73,13 +73,13 @@ fn follow_requests(topology: &Topology) -> Result<Vec<FollowPrimary>> {
 }
 
 /// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
+/// A node without data, as after the removal of its host, is left to a later resync.
 pub(super) async fn follow(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.app, cluster).await?;
+    let mut requests = follow_requests(&topology)?;
+    requests.retain(|request| !cx.app.observed(&request.plan.id).missing);
     // One that fails must not keep the others from following.
-    let followed = futures::future::join_all(
-        follow_requests(&topology)?.into_iter().map(|f| call_agent(cx, f)),
-    )
-    .await;
+    let followed = futures::future::join_all(requests.into_iter().map(|f| call_agent(cx, f))).await;
     followed.into_iter().try_for_each(|followed| followed.map(drop))?;
     routes::route_by_role(cx, cluster).await
 }
