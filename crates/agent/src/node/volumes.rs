@@ -409,6 +409,10 @@ impl Volumes {
                 format!("{message}; choose a shorter XDG_RUNTIME_DIR"),
             ));
         }
+        // An engine cannot replace the lock files that another OS user has left.
+        if owner.is_some_and(|owner| !owner.owns(dir)) {
+            remove_tree(dir)?;
+        }
         // This directory is empty after a reboot.
         create_dir_with_mode(&self.sockets_root, 0o711)?;
         let parent = rustix::fs::open(&self.sockets_root, OPEN_DIRECTORY, Mode::empty())

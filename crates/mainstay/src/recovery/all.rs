@@ -167,7 +167,7 @@ async fn begin_recovery(request: Request, storages: &dyn Storages) -> Result<Pla
 /// Continues a recovery whose earlier run has already restored Mainstay itself.
 async fn continue_recovery(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
     let dir = data_dir::resolve(&request.config.data_dir)?;
-    if data_dir::lock_holder(&dir).is_some() {
+    if data_dir::is_in_use(&dir) {
         let message = format!(
             "Mainstay is running in {0}. To continue a recovery there, first run `mainstay down --data-dir {0}`; databases keep running. \
              For a new recovery, use an empty --data-dir",

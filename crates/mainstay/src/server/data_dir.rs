@@ -180,6 +180,11 @@ pub fn lock_holder(data_dir: &Path) -> Option<i32> {
     lock_owner(data_dir).map(|owner| owner.pid)
 }
 
+/// Whether a process holds the lock that would not give it up to [`Lock::take`].
+pub fn is_in_use(data_dir: &Path) -> bool {
+    lock_owner(data_dir).is_some_and(|owner| !owner.is_temporary)
+}
+
 fn lock_owner(data_dir: &Path) -> Option<LockOwner> {
     let mut file = File::open(lock_path(data_dir)).ok()?;
     if flock(&file, FlockOperation::NonBlockingLockShared).is_ok() {
