@@ -205,6 +205,9 @@ const VERBS: &[&str] = &[
     "alert thresholds abc",
     "doctor accept no_schedule abc",
     "doctor reopen no_schedule abc",
+    "control-plane ha show",
+    "control-plane ha on",
+    "control-plane ha off",
     "coordination show",
     "coordination rebuild",
     "coordination set --lease 15s",
@@ -295,10 +298,11 @@ fn the_list_of_verbs_is_whole() {
     // Those without verbs run something here instead of asking a server.
     let nouns = commands(&run(&["--help"]).out);
     assert!(nouns.len() > 12, "{nouns:?}");
+    let local_verbs = [("engine", "bundle"), ("control-plane", "rescue")];
     for noun in nouns.iter().filter(|noun| *noun != "agent") {
         for verb in commands(&run(&[noun, "--help"]).out)
             .into_iter()
-            .filter(|verb| (noun.as_str(), verb.as_str()) != ("engine", "bundle"))
+            .filter(|verb| !local_verbs.contains(&(noun.as_str(), verb.as_str())))
         {
             assert!(
                 VERBS.iter().any(|l| l.starts_with(&format!("{noun} {verb}"))),
