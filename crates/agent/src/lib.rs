@@ -29,7 +29,9 @@ pub use host::{
     endpoint::{Gateway, GatewayControl},
     firewall::free_all_ports,
     gateway_processes::{GatewayProcesses, REPLACES_GATEWAY, is_gateway},
-    network::{STANDBY_FILE, dial, dial_first, has_other_hosts, primary_lease_ms},
+    network::{
+        STANDBY_FILE, dial, dial_first, first_host_address, has_other_hosts, primary_lease_ms,
+    },
     own_address::lacks_address,
 };
 pub use inspect::samplers::set_query_interval;

@@ -147,7 +147,7 @@ fn read_data_dir(common: &Common) -> Result<Option<SavedServer>> {
     };
     if saved.is_none() && common.data_dir.is_some() && data_dir::has_joined(&dir) {
         let standby_hint = if dir.join(data_dir::STANDBY).exists() {
-            ". If no host leads, `mainstay status` says what to do"
+            ". `mainstay status` says which host leads, or what to do if none does"
         } else {
             ""
         };

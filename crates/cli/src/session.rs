@@ -441,7 +441,7 @@ impl Session {
 
 /// Whether the user can be asked. The question goes to standard error, and the answer comes from
 /// standard input.
-fn is_interactive() -> bool {
+pub fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 

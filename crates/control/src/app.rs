@@ -131,6 +131,8 @@ pub struct ControlOptions {
     pub ca_certificate: Option<String>,
     /// The directory of the built-in backup storage `local`.
     pub default_storage: std::path::PathBuf,
+    /// Whether that directory is on another host, as it is while a standby leads.
+    pub is_default_storage_elsewhere: bool,
     /// The file with the operator's size plans for new clusters. Without it, there are only the
     /// default plans.
     pub plans_file: Option<std::path::PathBuf>,
@@ -180,6 +182,7 @@ impl Default for ControlOptions {
             storage_roots: vec![],
             external_etcd: None,
             standby_secret: None,
+            is_default_storage_elsewhere: false,
         }
     }
 }

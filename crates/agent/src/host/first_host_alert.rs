@@ -11,6 +11,7 @@ use crate::{
     host::{
         files::{blocking, read_json, remove_file, write_json},
         last_contact::LastContact,
+        network::STANDBY_FILE,
     },
 };
 use mainstay_drivers::notifier::NotifierFactory;
@@ -28,13 +29,17 @@ use tokio::{
 };
 
 /// The alert is sent after this many seconds without a call. That is longer than a restart of
-/// Mainstay or the takeover by a standby.
+/// Mainstay.
 const ALERT_AFTER_SILENT_SECONDS: u32 = 20;
+/// The same on a standby: longer than a failover of Mainstay's database and a takeover together.
+const STANDBY_ALERT_AFTER_SILENT_SECONDS: u32 = 60;
 /// How much longer the second watching host waits.
 const SECOND_HOST_DELAY_SECONDS: u32 = 10;
 /// How long the message that resolves the alert waits, as a new control plane asks for the highest
 /// claim before it sends its own.
 const RESOLVE_DELAY_SECONDS: u32 = 5;
+const ADVICE: &str = "if the machine is lost, run `mainstay recover --control-plane` on a new one";
+const STANDBY_ADVICE: &str = "follow what that command says, as no standby has taken over";
 const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 const SEND_ATTEMPTS: u32 = 120;
@@ -49,6 +54,17 @@ impl Agent {
     /// Returns the path of a file that exists while the alert is open.
     fn alert_file(&self) -> PathBuf {
         self.config.data_dir.join("agent/first-host-silent.json")
+    }
+
+    fn is_standby(&self) -> bool {
+        self.config.data_dir.join(STANDBY_FILE).exists()
+    }
+
+    fn alert_after_seconds(&self) -> u32 {
+        match self.is_standby() {
+            true => STANDBY_ALERT_AFTER_SILENT_SECONDS,
+            false => ALERT_AFTER_SILENT_SECONDS,
+        }
     }
 
     pub(crate) async fn set_first_host_watch(
@@ -124,7 +140,7 @@ impl Agent {
             let is_unchanged = if is_alert_open {
                 seconds_reachable < RESOLVE_DELAY_SECONDS
             } else {
-                contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS
+                contact.silent_seconds < self.alert_after_seconds()
             };
             if is_unchanged {
                 continue;
@@ -159,10 +175,12 @@ impl Agent {
             // This aborts the messages about the previous state that were not sent yet.
             sending = JoinSet::new();
             let Some(watch) = watch else { continue };
+            let advice = if self.is_standby() { STANDBY_ADVICE } else { ADVICE };
+            let outage = is_alert_open.then_some((contact.silent_seconds, advice));
             for channel in &watch.channels {
                 if is_alert_open || channel.wants_resolved {
                     let notification =
-                        build_notification(&watch, channel, is_alert_open, successor, clock());
+                        build_notification(&watch, channel, outage, successor, clock());
                     sending.spawn(send_with_retries(
                         notifiers.clone(),
                         channel.clone(),
@@ -191,7 +209,7 @@ impl Agent {
         }
         let Some((partner, partner_sends_first)) = &watch.partner else { return true };
         if *partner_sends_first
-            && contact.silent_seconds < ALERT_AFTER_SILENT_SECONDS + SECOND_HOST_DELAY_SECONDS
+            && contact.silent_seconds < self.alert_after_seconds() + SECOND_HOST_DELAY_SECONDS
         {
             return false;
         }
@@ -202,27 +220,27 @@ impl Agent {
     }
 }
 
-/// Builds the alert, or the message that resolves it. `successor` is the machine of a control plane
-/// that has replaced the silent one.
+/// Builds the alert from the seconds of silence and the advice in `outage`, or else the message
+/// that resolves it. `successor` is the machine of a control plane that has replaced the silent
+/// one.
 fn build_notification(
     FirstHostWatch { first: first_host, own: this_host, .. }: &FirstHostWatch,
     channel: &WatchChannel,
-    is_alert_open: bool,
+    outage: Option<(u32, &str)>,
     successor: Option<&str>,
     at: Time,
 ) -> Notification {
-    let (kind, title, text) = match is_alert_open {
-        true => (
+    let (kind, title, text) = match outage {
+        Some((seconds, advice)) => (
             NotificationKind::AlertRaised,
             format!("{first_host}: first host unreachable"),
             format!(
-                "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {ALERT_AFTER_SILENT_SECONDS} seconds. If that host is down, there \
+                "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {seconds} seconds. If that host is down, there \
                  are no backups, no WAL archiving and no other alerts until it is back. Clusters with automatic failover go on; `mainstay \
-                 status` on host {this_host} shows their primaries. Start Mainstay on {first_host}, or if the machine is lost, run `mainstay recover \
-                 --control-plane` on a new one"
+                 status` on host {this_host} shows their primaries. Start Mainstay on {first_host}, or {advice}"
             ),
         ),
-        false => (
+        None => (
             NotificationKind::AlertCleared,
             format!("{first_host}: first host unreachable (resolved)"),
             match successor {
@@ -246,7 +264,7 @@ fn build_notification(
         cluster: None,
         object_kind,
         object,
-        needs_no_action: !is_alert_open,
+        needs_no_action: outage.is_none(),
         title,
         text,
         link: None,

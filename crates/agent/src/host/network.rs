@@ -33,11 +33,16 @@ fn read_setup(data_dir: &Path) -> Option<Setup> {
     read_json::<Setup>(&data_dir.join("agent/lead/setup.json")).ok().flatten()
 }
 
+/// The last known address of the host that runs the control plane.
+pub fn first_host_address(data_dir: &Path) -> Option<std::net::IpAddr> {
+    read_setup(data_dir).and_then(|setup| setup.coordination.first)
+}
+
 /// Returns a dialer for the first host, at its last known address or else at `joined_address`.
 pub fn dial_first(data_dir: &Path, joined_address: SocketAddr) -> Dialer {
     let data_dir = data_dir.to_owned();
     Arc::new(move || {
-        let known_address = read_setup(&data_dir).and_then(|setup| setup.coordination.first);
+        let known_address = first_host_address(&data_dir);
         let address = known_address.map_or(joined_address, |ip| (ip, joined_address.port()).into());
         let dialer = dial(&data_dir, address, None);
         dialer()

@@ -44,8 +44,9 @@ pub(crate) async fn run(common: &Common) -> Outcome {
     })?;
     let config = ControlPlaneConfig::read(&data_dir_of(common)).ok().flatten();
     let has_database = config.is_some_and(|config| config.shared.cluster.is_some());
-    output::show(&AgentStatus { report, has_database }, common.output.unwrap_or_default())
-        .map(|()| Exit::Done)
+    let leader = mainstay_agent::first_host_address(&data_dir_of(common));
+    let status = AgentStatus { report, has_database, leader };
+    output::show(&status, common.output.unwrap_or_default()).map(|()| Exit::Done)
 }
 
 fn node_cells(ReportedNode { name, cluster, is_fenced, seen }: &ReportedNode) -> Vec<String> {
@@ -78,6 +79,9 @@ struct AgentStatus {
     /// Whether this host is a standby with a copy of Mainstay's database.
     #[serde(skip)]
     has_database: bool,
+    /// The address of the host that leads, or led last.
+    #[serde(skip)]
+    leader: Option<std::net::IpAddr>,
 }
 
 impl Show for AgentStatus {
@@ -87,6 +91,9 @@ impl Show for AgentStatus {
             _ if let Some(address) = report.missing_address => format!(
                 "This machine lacks its host's address, {address}, so it takes no part in failover. If it is a clone of that host, run \
                  `mainstay down --engines`. If the host has a new address, join it again."
+            ),
+            ..SILENT_SECONDS if let Some(leader) = self.leader.filter(|_| self.has_database) => format!(
+                "This host is a standby, and the host at {leader} leads. Run `mainstay status` there for all clusters, backups and alerts."
             ),
             ..SILENT_SECONDS => {
                 "This host is an agent. Run `mainstay status` on the first host for all clusters, backups and alerts.".into()

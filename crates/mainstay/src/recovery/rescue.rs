@@ -14,7 +14,7 @@ use mainstay_cli::{
     args::Common,
     exit::{Failure, Outcome},
     output::{self, Show, note},
-    session::ask_yes_no,
+    session::{ask_yes_no, is_interactive},
 };
 use mainstay_control::requests::{
     hosts::{become_first::become_first, high_availability::database},
@@ -57,6 +57,10 @@ pub(crate) async fn run(common: &Common) -> Outcome<()> {
     }
     let dir = data_dir::resolve(&common.data_dir.clone().unwrap_or_else(data_dir::default_path))?;
     let (control_plane, cluster, url) = read_config(&dir)?;
+    let unconfirmed = "nothing was changed; to confirm, repeat the command with --yes";
+    if !common.yes && !common.dry_run && !is_interactive() {
+        return Err(Failure::usage(unconfirmed));
+    }
     let unreachable = "Mainstay does not answer on this machine; start it with `mainstay up`, or \
                        run this as the user that runs it";
     let agent = AgentClient::local(data_dir::socket(&dir, "agent.sock")?)?
@@ -73,9 +77,7 @@ pub(crate) async fn run(common: &Common) -> Outcome<()> {
         return Ok(());
     }
     if !common.yes && !ask_yes_no("Are the other hosts lost?").await? {
-        return Err(Failure::usage(
-            "nothing was changed; to confirm, repeat the command with --yes",
-        ));
+        return Err(Failure::usage(unconfirmed));
     }
     let rescued = rescue(&agent, control_plane, cluster, &dir).await?;
     wait_until_leading(&dir).await?;

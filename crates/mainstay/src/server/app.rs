@@ -51,6 +51,9 @@ pub(super) async fn open_app(
                 .and_then(ControlPlaneConfig::remote_origin)
                 .map_or(data_dir.into(), |(dir, _)| dir),
         ),
+        is_default_storage_elsewhere: control_plane
+            .and_then(ControlPlaneConfig::remote_origin)
+            .is_some(),
         plans_file: Some(data_dir.join(plans_file::NAME)),
         self_backup_dir: Some(data_dir.join(mainstay_agent::SELF_BACKUP_DIR)),
         copy_retry_seconds: config.copy_again_after.into(),

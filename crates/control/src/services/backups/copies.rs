@@ -104,7 +104,8 @@ async fn usual_storages(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageR
     Ok(rows)
 }
 
-/// The storages to try for a backup that an operation needs: the usual ones, then `local`.
+/// The storages to try for a backup that an operation needs: the usual ones, then `local`. While a
+/// standby leads, the directories of the first host are out of reach and come last.
 pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result<Vec<StorageRow>> {
     let mut conn = app.store.read().await?;
     let cluster = store::clusters::get(&mut conn, cluster).await?;
@@ -113,6 +114,9 @@ pub(crate) async fn preferred_storages(app: &App, cluster: &ClusterId) -> Result
         store::storages::by_name(&mut conn, &cluster.project, storages::LOCAL_STORAGE_NAME).await?;
     if rows.iter().all(|row| row.id != local.id) {
         rows.push(local);
+    }
+    if app.options.is_default_storage_elsewhere {
+        rows.sort_by_key(|row| !location::is_offsite(row));
     }
     Ok(rows)
 }

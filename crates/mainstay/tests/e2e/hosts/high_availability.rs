@@ -203,6 +203,8 @@ fn it_is_turned_on_and_off_while_databases_serve() {
         assert_eq!(m.try_cli(&["cluster", "credentials", "mainstay-db", project]).code, 3);
         let refused = m.try_cli(&["host", "set", "b", "--standby", "off"]);
         assert!(refused.err.contains("control-plane ha off"), "{refused:?}");
+        let status = installation.run("b", "status");
+        assert!(status.out.contains(&format!("the host at {FIRST_HOST} leads")), "{status:?}");
         let rescue = installation.run("b", "control-plane rescue --yes");
         assert!(rescue.err.contains("database answers"), "{rescue:?}");
         m.cli(&["database", "create", "postgres", round]);
@@ -305,6 +307,9 @@ fn is_rescued_on(survivor: &str) {
     assert_eq!(rescued.out.matches("host remove").count(), 2, "{rescued:?}");
     installation.follow_advice(survivor, &rescued.out);
     installation.wait_until_off(survivor);
+    let operations = installation.json(survivor, "operation list");
+    let is_stuck = |operation: &Value| operation["status"] == "stuck";
+    assert!(!operations.as_array().unwrap().iter().any(is_stuck), "{operations}");
 
     assert_eq!(installation.query(survivor, "insert into big values ('') returning 1"), "1");
     assert_eq!(installation.query(survivor, "select count(*) from big"), "300001");

@@ -84,6 +84,9 @@ async fn describe(
         (Phase::Preparing | Phase::InUse, _) => {
             let creation = app.runner.get(&record.creation).await?;
             let step = match creation.finished_at {
+                None if creation.sentence.is_empty() => {
+                    "creating the cluster for Mainstay's database".into()
+                }
                 None => {
                     format!("creating the cluster for Mainstay's database: {}", creation.sentence)
                 }

@@ -220,7 +220,8 @@ async fn local_backups_warning(app: &App) -> Result<Option<Message>> {
     Ok((!names.is_empty()).then(|| {
         let warning = format!(
             "a storage of {} is a directory of this host, and gets no backups while another host \
-             leads; give these clusters only storages that all hosts reach",
+             leads; give these clusters only storages that all hosts reach, with `mainstay \
+             cluster storages CLUSTER STORAGE`",
             names.join(", ")
         );
         Message::from(warning)
