@@ -12,12 +12,20 @@ use crate::{
     App,
     plan::nodes::leader::etcd_members,
     services::{
+        clusters::topology,
         hosts,
+        monitoring::probe,
         nodes::leaders::{self, StoredFailover},
     },
 };
 use futures::future::{join_all, try_join_all};
-use mainstay_model::{NodeId, OptionalExtension, Result, fleet::Host, leader::CoordinationConfig};
+use mainstay_model::{
+    NodeId, OptionalExtension, Result,
+    cluster::Cluster,
+    fleet::Host,
+    leader::{CoordinationConfig, LeaderRecord, ReplacedPrimary},
+    node::{EngineState, Node, NodeRole},
+};
 use mainstay_rpc::verbs::{CheckEtcd, ListLeaders, SetCoordination};
 use mainstay_store as store;
 use std::collections::BTreeSet;
@@ -164,6 +172,42 @@ async fn collect_leader_records(app: &App, all_hosts: &[Host]) -> Result<(i64, V
     Ok((last_incarnation, primaries))
 }
 
+/// Records a change of the primary that another control plane has made, and of which no active
+/// leader record tells. The stored primary would otherwise serve again, without the writes since.
+async fn record_running_primary(
+    app: &App,
+    cluster: &Cluster,
+    all_hosts: &[Host],
+    last_incarnation: i64,
+) -> Result<()> {
+    let has_one_primary = !cluster.has_own_failover() && !cluster.setup.attached;
+    let Some(stored) = cluster.primary.as_ref().filter(|_| has_one_primary) else { return Ok(()) };
+    let topology = topology::load(app, &cluster.id).await?;
+    let observations = probe::probe_cluster(app, &topology).await?;
+    // A host that has missed the last incarnation does not know whether its node was replaced.
+    let is_informed = |node: &Node| {
+        let host = all_hosts.iter().find(|host| host.id_unless_first() == node.host);
+        let incarnation = host.and_then(|host| app.failover.etcd.lock().get(&host.id)?.incarnation);
+        incarnation.is_none_or(|number| number == last_incarnation)
+    };
+    let primaries: Vec<&NodeId> = (topology.nodes.iter().zip(&observations))
+        .filter(|(_, seen)| {
+            seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary)
+        })
+        .filter(|(node, _)| !node.is_fenced() && is_informed(node))
+        .map(|(node, _)| &node.id)
+        .collect();
+    let [primary] = primaries[..] else { return Ok(()) };
+    if primary == stored {
+        return Ok(());
+    }
+    let replication = leaders::replication_mode(app, cluster).await?;
+    // Zero bytes stand for a loss that is not known.
+    let replaced = vec![ReplacedPrimary { node: stored.clone(), lost_bytes: Some(0) }];
+    let record = LeaderRecord { replaced, ..LeaderRecord::with_primary(primary, 0, replication) };
+    leaders::record_failovers(app, &cluster.id, &record).await
+}
+
 /// Replaces etcd with a new, empty incarnation, in the steps that the module's header describes.
 /// The hosts get the new settings afterwards, from [`all`].
 async fn rebuild(
@@ -202,6 +246,8 @@ async fn rebuild(
                     .is_none()
                     .then_some(value.record.last_primary),
             );
+        } else if last_incarnation > before.coordination.incarnation {
+            record_running_primary(app, cluster, all_hosts, last_incarnation).await?;
         }
     }
     // Choose the new members, and store the new incarnation.

@@ -36,6 +36,38 @@ fn recover_on(d: &mut Machine, kept: &RecoveryStorage) {
 }
 
 #[test]
+fn a_take_over_keeps_a_new_primary_of_which_etcd_does_not_tell() {
+    let Some(mut fleet) = with_etcd(&[]) else { return };
+    let mut d = fleet.add_empty("d", 4);
+    let m = &mut fleet.m;
+    m.cli(&["cluster", "create", "shop", "--engine=postgres", "--replicas=2", "--host=a,b,c"]);
+    wait_for_candidates(m, "shop", 2);
+    let kept = RecoveryStorage::create(m);
+    back_up_control_plane(m);
+    m.cut_power();
+    until("a replica takes over", || {
+        saw(on(&fleet.b, &["status"])).json()["primaries"][0]["replaced"][0] == "shop-1"
+    });
+    recover_on(&mut d, &kept);
+    // This pauses the leader record.
+    until("failover is off", || saw(on(&d, &["cluster", "failover", "shop", "off"])).code == 0);
+    let login = on(&d, &["cluster", "credentials", "shop"]).json();
+    until("the new primary takes a write", || {
+        let mut psql = d.command("psql");
+        psql.args([login["url"].as_str().unwrap(), "-c", "create table late as select 1 n"]);
+        saw(decode_output(psql.output().unwrap())).code == 0
+    });
+
+    m.spawn();
+    until("it knows", || alert(m, "control_plane_replaced"));
+    m.cli(&["host", "take-over", "--yes"]);
+    until("the failover is recorded", || !saw(placement(m, "shop")).contains("@a*"));
+    until("the cluster serves, with that write", || {
+        saw(m.credentials("shop").psql("insert into late values (2)")).code == 0
+    });
+}
+
+#[test]
 fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     let Some(mut fleet) = with_etcd(&[]) else { return };
     let mut d = fleet.add_empty("d", 4);
