@@ -25,6 +25,19 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
 }
 
+/// Waits until one of the two replicas has replaced `shop-1`, and the other follows it.
+fn wait_for_takeover(machines: [&Machine; 2]) {
+    for machine in machines {
+        until("a replica takes over", || {
+            let status = saw(on(machine, &["status"])).json();
+            let primary = &status["primaries"][0];
+            let seen = &status["nodes"][0]["seen"];
+            let has_role = seen["role"] == "primary" || seen["link_up"] == true;
+            primary["replaced"][0] == "shop-1" && primary["is_open"] == true && has_role
+        });
+    }
+}
+
 /// The first host is lost, and recovered on `d` from the storage as it was at the last `copied`.
 fn recover_on(d: &mut Machine, kept: &RecoveryStorage) {
     let back = kept.recovered(&d.data, &["--control-plane"]);
@@ -45,9 +58,7 @@ fn a_take_over_keeps_a_new_primary_of_which_etcd_does_not_tell() {
     let kept = RecoveryStorage::create(m);
     back_up_control_plane(m);
     m.cut_power();
-    until("a replica takes over", || {
-        saw(on(&fleet.b, &["status"])).json()["primaries"][0]["replaced"][0] == "shop-1"
-    });
+    wait_for_takeover([&fleet.b, &fleet.c]);
     recover_on(&mut d, &kept);
     // This pauses the leader record.
     until("failover is off", || saw(on(&d, &["cluster", "failover", "shop", "off"])).code == 0);
@@ -88,9 +99,7 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     let kept = RecoveryStorage::create(m);
     back_up_control_plane(m);
     m.cut_power();
-    until("a replica takes over", || {
-        saw(on(&fleet.b, &["status"])).json()["primaries"][0]["replaced"][0] == "shop-1"
-    });
+    wait_for_takeover([&fleet.b, &fleet.c]);
     recover_on(&mut d, &kept);
 
     // Only the hosts can tell it.
