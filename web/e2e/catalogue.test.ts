@@ -11,7 +11,7 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   await page.route('**/api/v1/engines?*', async (route) => {
     const answer = await route.fetch();
     const list = (await answer.json()) as { items: { name: string }[] };
-    const items = list.items.map((e) => (e.name === 'mariadb' ? { ...e, available: false, versions: [] } : e));
+    const items = list.items.map((e) => (e.name === 'mariadb' ? { ...e, available: false, versions: [], builds: [] } : e));
     await route.fulfill({ response: answer, body: JSON.stringify({ ...list, items }) });
   });
   await page.goto('/p/default/clusters/new');

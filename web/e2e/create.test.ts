@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { expectComplaints } from './complaints';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
 import { advanced } from './tour/guide';
@@ -73,6 +74,8 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   await upload.button('Close').first().click();
   await clusters.idle();
 
+  // The dialog's preview may still be under way when the copy takes the name.
+  expectComplaints(page, /409.*\/copy\?.*dry_run=true/);
   await mouse.menu('More actions for shop', 'Create staging copy…');
   const copy = new Asking(page, 'Create a staging copy of shop');
   await copy.dialog.getByRole('textbox', { name: 'Masking script' }).fill('UPDATE people SET email = NULL;');

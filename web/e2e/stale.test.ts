@@ -97,7 +97,8 @@ it('loads the page anew when another user signs in', async () => {
   const page = await world.newPage();
   await page.goto('/p/default/clusters/cache/settings');
   await quiet(page);
-  expectComplaints(page, /status of 401/);
+  // Until it is loaded anew, the administrator's page asks without a session, or with Bob's.
+  expectComplaints(page, /status of 40[13]/);
   await page.context().clearCookies();
   const other = await world.newTab(page.context(), true);
   await other.goto(url);
