@@ -11,7 +11,7 @@ pub struct ControlPlane {
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Keep the API, backups and alerts running when any one host is lost
-    #[command(subcommand)]
+    #[command(subcommand, after_help = "Example:\n  mainstay control-plane ha on")]
     Ha(HaVerb),
     /// Run the control plane on this host, after the other hosts were lost
     #[command(after_help = "\
