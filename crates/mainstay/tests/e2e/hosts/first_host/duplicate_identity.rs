@@ -25,8 +25,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
 }
 
-/// Waits until one of the two replicas has replaced `shop-1`, and the other follows it.
-fn wait_for_takeover(machines: [&Machine; 2]) {
+/// Waits until the replica on one of the machines has replaced `shop-1`, and the others follow it.
+fn wait_for_takeover(machines: &[&Machine]) {
     for machine in machines {
         until("a replica takes over", || {
             let status = saw(on(machine, &["status"])).json();
@@ -53,12 +53,13 @@ fn a_take_over_keeps_a_new_primary_of_which_etcd_does_not_tell() {
     let Some(mut fleet) = with_etcd(&[]) else { return };
     let mut d = fleet.add_empty("d", 4);
     let m = &mut fleet.m;
-    m.cli(&["cluster", "create", "shop", "--engine=postgres", "--replicas=2", "--host=a,b,c"]);
-    wait_for_candidates(m, "shop", 2);
+    // A second replica with later writes would hold the old primary back.
+    m.cli(&["cluster", "create", "shop", "--engine=postgres", "--replicas=1", "--host=a,b"]);
+    wait_for_candidates(m, "shop", 1);
     let kept = RecoveryStorage::create(m);
     back_up_control_plane(m);
     m.cut_power();
-    wait_for_takeover([&fleet.b, &fleet.c]);
+    wait_for_takeover(&[&fleet.b]);
     recover_on(&mut d, &kept);
     // This pauses the leader record.
     until("failover is off", || saw(on(&d, &["cluster", "failover", "shop", "off"])).code == 0);
@@ -99,7 +100,7 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     let kept = RecoveryStorage::create(m);
     back_up_control_plane(m);
     m.cut_power();
-    wait_for_takeover([&fleet.b, &fleet.c]);
+    wait_for_takeover(&[&fleet.b, &fleet.c]);
     recover_on(&mut d, &kept);
 
     // Only the hosts can tell it.
