@@ -28,7 +28,7 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   expect(await service('MariaDB').count()).toBe(0);
   await page.getByRole('button', { name: 'Copy command that installs MariaDB' }).click();
   const copied = () => page.evaluate(() => navigator.clipboard.readText());
-  await until(async () => saw(await copied()) === 'sudo apt install mariadb-server mariadb-backup');
+  await until(async () => saw(await copied()) === 'mainstay engine install mariadb');
   await page.screenshot({ path: join(SHOTS, 'catalogue.png') });
 
   await page.keyboard.press('f');
