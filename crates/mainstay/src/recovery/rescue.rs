@@ -189,7 +189,7 @@ impl Show for Rescued {
         )];
         lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
         lines.push(
-            "\nGive up each host that is gone for good, and then repair the clusters:".into(),
+            "\nGive up each host that is permanently lost, and then repair the clusters:".into(),
         );
         let remove = |host| format!("  mainstay host remove {host} --gone");
         lines.extend(self.silent_hosts.iter().map(remove));

@@ -28,7 +28,7 @@ pub async fn turn_off(app: &App) -> Result<()> {
         let remove = ActionKind::RemoveGoneHost.target(&home.name);
         let why = format!(
             "Mainstay's database returns to host {}, which does not answer; start it, or if it is \
-             gone for good, run {remove}",
+             permanently lost, run {remove}",
             home.name
         );
         return Err(Error::conflict(ErrorCode::HostUnreachable, why).with_action(remove));

@@ -63,7 +63,7 @@ pub const CHECKS: &[Check] = &[
     Check {
         code: "no_pitr",
         title: "Point-in-time recovery is off",
-        remedy: "Turn on point-in-time recovery, so that you can restore to any moment.",
+        remedy: "Turn on point-in-time recovery, so that you can restore to a time between backups.",
         test: Test::Cluster(clusters::no_pitr),
     },
     Check {

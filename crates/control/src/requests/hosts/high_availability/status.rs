@@ -132,7 +132,7 @@ fn describe_clean_up(app: &App, topology: Option<&Topology>, all_hosts: &[Host])
     let Some(host) = all_hosts.iter().find(is_awaited) else { return deleting.into() };
     let remove = ActionKind::RemoveGoneHost.target(&host.name);
     let sentence = format!(
-        "{deleting}, which waits for host {}; if that is gone for good, run {remove}",
+        "{deleting}, which waits for host {}; if that is permanently lost, run {remove}",
         host.name
     );
     Message::new(sentence, [remove])
