@@ -41,22 +41,25 @@ class Shop:
 
 
 def one(kind, a, rows):
-    with Mainstay() as m, Scratch() as d:
-        m.cli("cluster", "create", "pg-b", "--engine", "postgres")
-        # Repositories are made before anything is timed, ours as its peers'.
-        m.cli("backup", "create", "pg-b")
-        shop, raw = Shop(m, "pg-b"), Postgres(d)
+    with installations(a) as servers, Scratch() as d:
+        for m in servers.values():
+            m.cli("cluster", "create", "pg-b", "--engine", "postgres")
+            # Repositories are made before anything is timed, ours as its peers'.
+            m.cli("backup", "create", "pg-b")
+        raw = Postgres(d)
+        sides = [*(Shop(m, "pg-b") for m in servers.values()), raw]
         try:
-            for side in (shop, raw):
+            for side in sides:
                 fill(kind, a.scale, side.pgbench, side.psql)
             peers = [make(d, raw) for make in PEERS]
-            for step, sql in changes(shop.psql):
-                if sql:
-                    shop.psql(sql), raw.psql(sql)
-                figure, b = ours(m, lambda: m.cli("backup", "create", "pg-b", "--description", step))
-                figure["added"], figure["size"] = b["copies"][0]["added_bytes"], b["data_bytes"]
-                row = rows.setdefault((kind, step), {"Mainstay": []})
-                row["Mainstay"].append(figure)
+            for step, sql in changes(sides[0].psql):
+                for side in sides if sql else ():
+                    side.psql(sql)
+                row = rows.setdefault((kind, step), {})
+                for name, m in shuffled(servers):
+                    figure, b = ours(m, lambda: m.cli("backup", "create", "pg-b", "--description", step))
+                    figure["added"], figure["size"] = b["copies"][0]["added_bytes"], b["data_bytes"]
+                    row.setdefault(name, []).append(figure)
                 for peer in random.sample(peers, len(peers)):
                     row.setdefault(peer.name, []).append(peer.backup())
         finally:
@@ -64,7 +67,7 @@ def one(kind, a, rows):
 
 
 def main():
-    a = arguments(3)
+    a = arguments(3, against=True)
     rows = {}
     for _ in range(a.rounds):
         for kind in ("pages", "events", "random"):

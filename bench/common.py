@@ -1,18 +1,72 @@
 """What the benchmarks share: a Mainstay of their own, raw engines as peers, interleaved rounds, medians."""
 import argparse, json, os, pwd, random, re, shutil, signal, socket, statistics, subprocess, sys, tempfile, time, urllib.request
+from contextlib import ExitStack, contextmanager
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 BIN = os.environ.get("BIN", os.path.join(ROOT, "target/release/mainstay"))
+OURS = "Mainstay"
+GB_PER_SCALE = 0.015
 
 
-def arguments(rounds, scale=20, named=()):
-    p = argparse.ArgumentParser()
+def executable(path):
+    found = shutil.which(path)
+    if not found:
+        raise argparse.ArgumentTypeError(f"{path} is not an executable program")
+    return os.path.abspath(found)
+
+
+def gigabytes(text):
+    if not 0 < float(text) < float("inf"):
+        raise argparse.ArgumentTypeError("the size must be above 0")
+    return float(text)
+
+
+def scale_of_size(text):
+    return max(1, round(gigabytes(text) / GB_PER_SCALE))
+
+
+def parser(rounds, scale=20, against=False, sizes=None, description=None):
+    """The shared options. A benchmark that has `sizes` runs once for each, and has no scale."""
+    p = argparse.ArgumentParser(description=description)
+    p.add_argument("--rounds", type=int, default=rounds)
+    if sizes:
+        p.add_argument("--sizes", "--size", type=gigabytes, nargs="+", default=sizes, metavar="GB")
+        p.add_argument("--scale", help="ignored; bench/run.sh gives it to every benchmark")
+    else:
+        p.add_argument("--scale", type=int, default=scale, help="pgbench scale: about 15 MB each")
+    if against:
+        p.add_argument("--against", type=executable, metavar="PROGRAM", help="another build of Mainstay, which runs in the same rounds")
+        if not sizes:
+            p.add_argument("--size", type=scale_of_size, dest="scale", default=scale, metavar="GB", help="the scale that gives about this size")
+    p.add_argument("--write", action="store_true", help="put the table into docs/reference/benchmarks.md, where it has a mark for it")
+    return p
+
+
+def arguments(rounds, scale=20, named=(), against=False):
+    p = parser(rounds, scale, against)
     for name in named:
         p.add_argument(name)
-    p.add_argument("--rounds", type=int, default=rounds)
-    p.add_argument("--scale", type=int, default=scale, help="pgbench scale: about 15 MB each")
-    p.add_argument("--write", action="store_true", help="put the table into docs/reference/benchmarks.md, where it has a mark for it")
     return p.parse_args()
+
+
+def builds(options):
+    """The programs to measure, by their names in tables: this build, and that of --against."""
+    if not options.against:
+        return {OURS: BIN}
+    version = run(options.against, "--version").strip().partition(" ")[2]
+    return {OURS: BIN, f"{OURS} {version}": options.against}
+
+
+@contextmanager
+def installations(options, parent=None, flags=()):
+    """A running Mainstay for each of `builds`, by name."""
+    with ExitStack() as stack:
+        yield {name: stack.enter_context(Mainstay(parent, flags, program)) for name, program in builds(options).items()}
+
+
+def shuffled(contestants):
+    """The items of a dict in the order of one round, so that no contestant always follows the same one."""
+    return random.sample(list(contestants.items()), len(contestants))
 
 
 def free_port(host="127.0.0.1"):
@@ -58,6 +112,12 @@ class Mainstay:
     def cli(self, *args):
         out = run(self.program, *args, "--output", "json", env=self.env)
         return json.loads(out) if out.strip() else None
+
+    def get(self, path):
+        """A request to the API, which costs the processors less than `cli`."""
+        request = urllib.request.Request(f"{self.url}/api/v1{path}", headers={"Authorization": f"Bearer {self.env['MAINSTAY_TOKEN']}"})
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return json.load(response)
 
     def timed(self, *args):
         began = time.monotonic()

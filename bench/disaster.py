@@ -7,54 +7,45 @@ copy of the same data twice at the same time. It needs root, and twice the size 
 import argparse
 import os
 import re
-import secrets
 import shutil
 import signal
 import statistics
 import subprocess
 import time
-from collections.abc import Callable
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from datetime import UTC, datetime
 from pathlib import Path
 
-from common import BIN, Mainstay, Scratch, address, pg, publish, run, same
+from common import OURS, Mainstay, Scratch, address, builds, parser, pg, publish, run, same, shuffled
+from offsite import FLAGS, ROUND_TRIP_MS, TIMEOUT_SECONDS, Bucket, turn_on_pitr, wait, wait_until_offsite
 from peers import USER
-from recovery_setup import CLUSTER, COLD_TABLES, HOT_ROWS, ROW_BYTES, CopiedServer, Sql, change, checksum, connect, copy_cluster, load
-from s3 import far_bucket
+from recovery_setup import (
+    CLUSTER,
+    COLD_TABLES,
+    HOT_ROWS,
+    ROW_BYTES,
+    CopiedServer,
+    Sql,
+    change,
+    checksum,
+    connect,
+    copy_cluster,
+    create_cluster,
+    load,
+)
 
 SIZES = [1, 10]
-ROUND_TRIP_MS = 20
+PEER = "pgBackRest"
 CLUSTERS = [CLUSTER, "billing"]
 MOST_MEMORY = 512e6
-TIMEOUT_SECONDS = 1800
 NOTE = "Two clusters, with a tenth of their size in WAL. Only Mainstay decrypts, checks the pages, and recovers its own database first."
-
-
-def wait(what: str, is_done: Callable[[], bool]) -> None:
-    """Each look starts a program, so it is rare enough to leave the processors to the work."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"timed out waiting until {what}")
-        time.sleep(0.2)
 
 
 def serves(sql: Sql) -> bool:
     with suppress(SystemExit):
         return sql("select pg_is_in_recovery()") == "f"
     return False
-
-
-def make_certificates(directory: Path) -> None:
-    """pgBackRest reaches S3 only with TLS. The files have the names that MinIO expects."""
-    directory.mkdir()
-    new = ["openssl", "req", "-x509", "-days", "2", "-nodes", "-newkey", "rsa:2048"]
-    run(*new, "-subj", "/CN=bench", "-keyout", f"{directory}/ca.key", "-out", f"{directory}/ca.crt")
-    signed = ["-CA", f"{directory}/ca.crt", "-CAkey", f"{directory}/ca.key"]
-    extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
-    run(*new, *signed, *extensions, "-subj", "/CN=minio", "-keyout", f"{directory}/private.key", "-out", f"{directory}/public.crt")
 
 
 def peak_memory(process: "subprocess.Popen[bytes]") -> int:
@@ -81,108 +72,50 @@ class RestoredServer(CopiedServer):
             run("chown", f"{USER}:", directory)
 
 
-class Bench:
-    """One size. The data and the backups are made once, for all rounds."""
+def write_wal(sql: Sql, gigabytes: float) -> str:
+    changes = max(1, round(gigabytes * 1e9 / len(CLUSTERS) / 10 / (HOT_ROWS * ROW_BYTES)))
+    return [change(sql) for _ in range(changes)][-1]
 
-    def __init__(self, stack: ExitStack, gigabytes: float) -> None:
-        self.scratch = stack.enter_context(Scratch())
-        self.secret = secrets.token_hex()
-        self.kit = f"{self.scratch}/kit"
-        self.changes = max(1, round(gigabytes * 1e9 / len(CLUSTERS) / 10 / (HOT_ROWS * ROW_BYTES)))
-        self.certificates = Path(self.scratch, "certificates")
-        make_certificates(self.certificates)
-        env = os.environ | {"AWS_ACCESS_KEY_ID": "bench", "AWS_SECRET_ACCESS_KEY": self.secret, "RESTIC_PASSWORD": "bench"}
-        self.endpoint = stack.enter_context(far_bucket(self.scratch, env, ROUND_TRIP_MS, self.certificates))
-        self.m = stack.enter_context(Mainstay(self.scratch, ["--disable-task=schedule,scrub,drill,bring_back"]))
-        self.data_dir = f"{self.m.dir}/data"
-        version = Path(pg("postgres")).parents[1].name
+
+class Build:
+    """One build of Mainstay at one size. The data and the backups are made once, for all rounds."""
+
+    def __init__(self, name: str, m: Mainstay, gigabytes: float) -> None:
+        self.name = name
+        self.m = m
+        self.data_dir = f"{m.dir}/data"
+        self.saved = f"{m.dir}/saved"
         self.sql: dict[str, Sql] = {}
         self.cold: dict[str, str] = {}
+        self.hot: dict[str, str] = {}
+        for cluster in CLUSTERS:
+            create_cluster(m, cluster)
+            self.sql[cluster] = connect(m, cluster)
+            load(self.sql[cluster], m.dir, gigabytes / len(CLUSTERS))
+            self.cold[cluster] = checksum(self.sql[cluster], COLD_TABLES[-1])
+
+    def back_up_and_lose(self, bucket: Bucket, gigabytes: float) -> None:
+        self.kit, self.stored = bucket.add_to(self.m)
         for name in CLUSTERS:
-            self.m.cli("cluster", "create", name, "--engine=postgres", "--version", version, "--no-auto-failover")
-            self.sql[name] = connect(self.m, name)
-            load(self.sql[name], self.scratch, gigabytes / len(CLUSTERS))
-            self.cold[name] = checksum(self.sql[name], COLD_TABLES[-1])
-        self.peer_hot = self.back_up_peer()
-        self.hot = self.back_up_ours()
-        self.lose_machine()
-        self.bucket = f"{self.scratch}/minio/backups/mainstay"
-        run("cp", "-al", self.bucket, f"{self.scratch}/saved")
-
-    def write_wal(self, sql: Sql) -> str:
-        return [change(sql) for _ in range(self.changes)][-1]
-
-    def pgbackrest(self, server: CopiedServer) -> list[str]:
-        """The command for this server, with a spool and locks of its own."""
-        own = Path(f"{server.data}-pgbackrest")
-        shutil.rmtree(own, ignore_errors=True)
-        own.mkdir()
-        own.chmod(0o777)
-        repository = ["type=s3", "path=/pgbackrest", "s3-bucket=backups", "s3-endpoint=127.0.0.1", "s3-region=us-east-1"]
-        repository += ["s3-uri-style=path", "s3-key=bench", f"s3-key-secret={self.secret}", "bundle=y", "retention-full=1"]
-        repository += [f"storage-port={self.endpoint.rsplit(':', 1)[1]}", "storage-verify-tls=n"]
-        lines = ["[global]", *(f"repo1-{option}" for option in repository), *(f"{kind}-path={own}" for kind in ("spool", "lock", "log"))]
-        lines += ["compress-type=zst", "compress-level=3", "process-max=4", "start-fast=y", "log-level-console=error"]
-        lines += ["archive-async=y", "archive-get-queue-max=1GiB", "archive-timeout=600"]
-        lines += ["[bench]", f"pg1-path={server.data}", f"pg1-socket-path={server.sock}", "pg1-user=postgres", ""]
-        config = own / "pgbackrest.conf"
-        config.write_text("\n".join(lines))
-        config.chmod(0o644)
-        return ["pgbackrest", f"--config={config}", "--stanza=bench"]
-
-    def back_up_peer(self) -> str:
-        server = copy_cluster(self.m, f"{self.scratch}/source")
-        try:
-            command = self.pgbackrest(server)
-            run(*command, "stanza-create", user=USER)
-            server.sql(f"alter system set archive_command = '{' '.join(command)} archive-push %p'")
-            server.sql("select pg_reload_conf()")
-            run(*command, "--type=full", "backup", user=USER)
-            hot = self.write_wal(server.sql)
-            # This closes the last segment, and waits until it is archived.
-            run(*command, "check", user=USER)
-            return hot
-        finally:
-            server.remove()
-
-    def wait_until_offsite(self, cluster: str) -> None:
-        written_at = datetime.now(UTC)
-
-        def has_arrived() -> bool:
-            point = (self.m.cli("cluster", "show", cluster)["offsite"] or {}).get("to")
-            return point is not None and datetime.fromisoformat(point) >= written_at
-
-        wait(f"the writes of {cluster} are off-site", has_arrived)
-
-    def back_up_ours(self) -> dict[str, str]:
-        key = Path(self.scratch, "key")
-        key.write_text(self.secret)
-        place = ["--endpoint", self.endpoint, "--bucket", "backups", "--prefix", "mainstay", "--ca-file", f"{self.certificates}/ca.crt"]
-        login = ["--access-key", "bench", "--secret-key-file", str(key)]
-        self.m.cli("storage", "add", "cloud", "--kind", "s3", "--offsite", "yes", *place, *login)
-        self.m.cli("backup", "control-plane", "--save-kit", self.kit)
-        hot = {}
-        for name in CLUSTERS:
-            self.m.cli("cluster", "pitr", "on", name, "--storage", "cloud")
-            self.wait_until_offsite(name)
-            wait("no operation runs", lambda: all(operation["finished_at"] for operation in self.m.cli("operation", "list")))
-            hot[name] = self.write_wal(self.sql[name])
-            self.wait_until_offsite(name)
+            turn_on_pitr(self.m, name)
+            self.hot[name] = write_wal(self.sql[name], gigabytes)
+            wait_until_offsite(self.m, name)
         self.m.cli("backup", "control-plane", "--now")
-        return hot
+        self.lose_machine()
+        run("cp", "-al", self.stored, self.saved)
 
     def lose_machine(self) -> None:
-        run(BIN, "down", "--engines", "--data-dir", self.data_dir)
+        run(self.m.program, "down", "--engines", "--data-dir", self.data_dir)
         shutil.rmtree(self.data_dir)
 
-    def recover_ours(self) -> tuple[float, int]:
+    def recover(self) -> tuple[float, int]:
         """Returns the seconds until all clusters answer, and the peak memory until the command has ended."""
         # The round before has written to the bucket.
-        shutil.rmtree(self.bucket)
-        run("cp", "-al", f"{self.scratch}/saved", self.bucket)
+        shutil.rmtree(self.stored)
+        run("cp", "-al", self.saved, self.stored)
         os.sync()
-        argv = [BIN, "recover", "--all", "--yes", "--key", self.kit, "--data-dir", self.data_dir]
-        log = Path(self.scratch, "recover.log")
+        argv = [self.m.program, "recover", "--all", "--yes", "--key", self.kit, "--data-dir", self.data_dir]
+        log = Path(self.m.dir, "recover.log")
         began = time.monotonic()
         with log.open("wb") as out, subprocess.Popen(argv, stdout=out, stderr=out) as process, ThreadPoolExecutor(1) as pool:
             try:
@@ -193,21 +126,37 @@ class Bench:
             finally:
                 process.kill()
         same(f"the exit code of {log.read_text()[-3000:]}", process.returncode, 0)
-        print(f"Mainstay: {seconds:.2f} s, {time.monotonic() - began:.2f} s until the command ended, {peak / 1e6:.0f} MB", flush=True)
+        print(f"{self.name}: {seconds:.2f} s, {time.monotonic() - began:.2f} s until the command ended, {peak / 1e6:.0f} MB", flush=True)
         for name, sql in self.sql.items():
             same(f"the data of {name}", (checksum(sql, "hot"), checksum(sql, COLD_TABLES[-1])), (self.hot[name], self.cold[name]))
         self.lose_machine()
         return seconds, peak
 
-    def restore_peer(self, server: RestoredServer) -> None:
-        run(*self.pgbackrest(server), "--archive-mode=off", "restore", user=USER)
+
+class Peer:
+    """pgBackRest, with a backup of a copy of one cluster."""
+
+    def __init__(self, scratch: str, bucket: Bucket, source: Mainstay, gigabytes: float) -> None:
+        self.scratch = scratch
+        self.bucket = bucket
+        server = copy_cluster(source, f"{scratch}/source")
+        try:
+            command = bucket.archive(server, PEER)
+            self.hot = write_wal(server.sql, gigabytes)
+            # This closes the last segment, and waits until it is archived.
+            run(*command, "check", user=USER)
+        finally:
+            server.remove()
+
+    def restore(self, server: RestoredServer) -> None:
+        run(*self.bucket.pgbackrest(server, PEER), "--archive-mode=off", "restore", user=USER)
         settings = [f"listen_addresses='{server.host}'", f"unix_socket_directories='{server.sock}'"]
         with open(f"{server.data}/postgresql.conf", "a") as file:
             file.write("\n".join([*settings, "shared_buffers=1GB", "max_wal_size=4GB", ""]))
         server.start()
         wait("the peer has recovered", lambda: serves(server.sql))
 
-    def recover_peer(self) -> float:
+    def recover(self) -> float:
         with ExitStack() as stack:
             servers = [RestoredServer(f"{self.scratch}/{name}") for name in CLUSTERS]
             for server in servers:
@@ -215,12 +164,38 @@ class Bench:
             os.sync()
             began = time.monotonic()
             with ThreadPoolExecutor(len(servers)) as pool:
-                list(pool.map(self.restore_peer, servers))
+                list(pool.map(self.restore, servers))
             seconds = time.monotonic() - began
             for server in servers:
-                same("the peer's data", checksum(server.sql, "hot"), self.peer_hot)
+                same("the peer's data", checksum(server.sql, "hot"), self.hot)
         print(f"pgBackRest: {seconds:.2f} s", flush=True)
         return seconds
+
+
+def measure(options: argparse.Namespace, gigabytes: float) -> tuple[dict[str, list[float]], dict[str, int]]:
+    """Returns each contestant's seconds in each round, and each build's peak memory."""
+    seconds: dict[str, list[float]] = defaultdict(list)
+    peaks: dict[str, int] = defaultdict(int)
+    with ExitStack() as stack:
+        scratch = stack.enter_context(Scratch())
+        bucket = Bucket(stack, scratch)
+        contestants: dict[str, Build | Peer] = {}
+        # One build after the other, so that the disk has the data of only one.
+        for name, program in builds(options).items():
+            contestants[name] = build = Build(name, stack.enter_context(Mainstay(scratch, FLAGS, program)), gigabytes)
+            if name == OURS:
+                contestants[PEER] = Peer(scratch, bucket, build.m, gigabytes)
+            build.back_up_and_lose(bucket, gigabytes)
+        print(f"\n{gigabytes:g} GB", flush=True)
+        for _ in range(options.rounds):
+            for name, contestant in shuffled(contestants):
+                if isinstance(contestant, Peer):
+                    seconds[name].append(contestant.recover())
+                else:
+                    took, peak = contestant.recover()
+                    seconds[name].append(took)
+                    peaks[name] = max(peaks[name], peak)
+    return seconds, peaks
 
 
 def spread(values: list[float]) -> str:
@@ -228,29 +203,21 @@ def spread(values: list[float]) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--sizes", type=float, nargs="+", default=SIZES, metavar="GB")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--scale", help="ignored; bench/run.sh gives it to every benchmark")
-    parser.add_argument("--write", action="store_true", help="put the table into docs/reference/benchmarks.md")
-    args = parser.parse_args()
+    args = parser(rounds=3, against=True, sizes=SIZES, description=__doc__).parse_args()
     # The servers are removed then too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    lines = ["| size | Mainstay, s | pgBackRest, s | Mainstay / pgBackRest | Mainstay's peak memory, MB |", "|---|---|---|---|---|"]
+    others = [PEER, *(name for name in builds(args) if name != OURS)]
+    head = ["size", "Mainstay, s", *(cell for name in others for cell in (f"{name}, s", f"Mainstay / {name}"))]
+    lines = [f"| {' | '.join(head)} | Mainstay's peak memory, MB |", "|---" * (len(head) + 1) + "|"]
     peaks: list[int] = []
     for size in args.sizes:
-        ours: list[float] = []
-        theirs: list[float] = []
-        with ExitStack() as stack:
-            bench = Bench(stack, size)
-            print(f"\n{size:g} GB", flush=True)
-            for _ in range(args.rounds):
-                seconds, peak = bench.recover_ours()
-                ours.append(seconds)
-                peaks.append(peak)
-                theirs.append(bench.recover_peer())
-        ratio = statistics.median(own / peer for own, peer in zip(ours, theirs, strict=True))
-        lines.append(f"| {size:g} GB | {spread(ours)} | {spread(theirs)} | {ratio:.2f} | {max(peaks[-args.rounds :]) / 1e6:.0f} |")
+        seconds, peak = measure(args, size)
+        peaks.append(peak[OURS])
+        cells = [f"{size:g} GB", spread(seconds[OURS])]
+        for name in others:
+            ratio = statistics.median(own / other for own, other in zip(seconds[OURS], seconds[name], strict=True))
+            cells += [spread(seconds[name]), f"{ratio:.2f}"]
+        lines.append(f"| {' | '.join(cells)} | {peak[OURS] / 1e6:.0f} |")
     mark = "disaster" if args.sizes == SIZES else None
     publish(mark, f"Recovery from S3, {ROUND_TRIP_MS} ms away, until the first query", lines, f"{args.rounds} round(s). {NOTE}")
     if max(peaks) > MOST_MEMORY:

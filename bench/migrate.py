@@ -88,33 +88,35 @@ def paused(m: Mainstay, source: Source, cluster: str) -> tuple[float, float]:
 
 
 def main() -> None:
-    a = arguments(3)
-    copies, pauses, told = {"Mainstay": []}, [], []
-    with Mainstay() as m, Scratch() as d:
+    a = arguments(3, against=True)
+    copies, pauses, told = {}, {OURS: []}, {}
+    with installations(a) as servers, Scratch() as d:
         source = Source(d, a.scale)
         peers = {"`pg_dump -j 2`, `pg_restore -j 2`, `vacuumdb -Z`": source.by_dump}
         if shutil.which("pgcopydb"):
             peers["pgcopydb"] = source.by_pgcopydb
         try:
             for i in range(a.rounds):
-                m.cli("cluster", "create", f"copy-{i}", "--engine", "postgres")
-                figure, done = source.into(m, f"copy-{i}", "--method", "once")
-                source.server.psql(done["to_allow_writes"])
-                copies["Mainstay"].append(figure)
-                m.drop(f"copy-{i}")
+                for name, m in shuffled(servers):
+                    m.cli("cluster", "create", f"copy-{i}", "--engine", "postgres")
+                    figure, done = source.into(m, f"copy-{i}", "--method", "once")
+                    source.server.psql(done["to_allow_writes"])
+                    copies.setdefault(name, []).append(figure)
+                    m.drop(f"copy-{i}")
                 for name, act in peers.items():
                     copies.setdefault(name, []).append(act())
             for i in range(a.rounds):
-                m.cli("cluster", "create", f"live-{i}", "--engine", "postgres")
-                pause, by_mainstay = paused(m, source, f"live-{i}")
-                pauses.append(pause)
-                told.append(by_mainstay)
-                m.drop(f"live-{i}")
+                for name, m in shuffled(servers):
+                    m.cli("cluster", "create", f"live-{i}", "--engine", "postgres")
+                    pause, by_mainstay = paused(m, source, f"live-{i}")
+                    pauses.setdefault(name, []).append(pause)
+                    told.setdefault(name, []).append(by_mainstay)
+                    m.drop(f"live-{i}")
         finally:
             source.server.stop()
     figures("Migration into a new cluster, writes stopped", copies, f"About {a.scale * 15} MB. Mainstay also stops writes and compares checksums of all rows; the backup after it is in its CPU time only.", "migrate")
-    note = f"The migration itself reports {statistics.median(told):.2f} s."
-    table("Pause of a live migration, seconds", {"longest time between two acknowledged writes": pauses}, note, "migrate-pause")
+    note = f"The longest time between two acknowledged writes. The migration itself reports {statistics.median(told[OURS]):.2f} s."
+    table("Pause of a live migration, seconds", pauses, note, "migrate-pause")
 
 
 main()

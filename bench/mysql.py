@@ -57,25 +57,28 @@ def deploy(engine: str, a: argparse.Namespace) -> None:
 
 def once(engine: str, a: argparse.Namespace, backups: dict[str, list[Figure]], restores: dict[str, list[Figure]]) -> None:
     """One full backup and its restore by everybody, each of whom has to bring back what there was."""
-    with Mainstay() as m, Scratch() as d:
-        m.cli("cluster", "create", "my-b", "--engine", engine)
-        # Repositories are made before anything is timed.
-        m.cli("backup", "create", "my-b")
-        like = Like(m, "my-b", d)
-        shop, raw = Ours(m, "my-b", like), Server(like)
+    with installations(a) as servers, Scratch() as d:
+        for m in servers.values():
+            m.cli("cluster", "create", "my-b", "--engine", engine)
+            # Repositories are made before anything is timed.
+            m.cli("backup", "create", "my-b")
+        like = Like(servers[OURS], "my-b", d)
+        raw = Server(like)
         raw.initialise()
         raw.start()
         raw.sql("create database app")
-        for side in (shop, raw):
-            fill(side, a.scale)
-        wanted = shop.sql(SUM)
-        same("rows by hand", raw.sql(SUM), wanted)
-        figure, backup = ours(m, lambda: m.cli("backup", "create", "my-b"))
-        figure["added"] = backup["copies"][0]["added_bytes"]
-        backups.setdefault("Mainstay", []).append(figure)
-        figure, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", "my-n"))
-        restores.setdefault("Mainstay", []).append(figure)
-        same("restored by Mainstay", Ours(m, "my-n", like).sql(SUM), wanted)
+        fill(raw, a.scale)
+        wanted = raw.sql(SUM)
+        for name, m in shuffled(servers):
+            shop = Ours(m, "my-b", like)
+            fill(shop, a.scale)
+            same(f"rows of {name}", shop.sql(SUM), wanted)
+            figure, backup = ours(m, lambda: m.cli("backup", "create", "my-b"))
+            figure["added"] = backup["copies"][0]["added_bytes"]
+            backups.setdefault(name, []).append(figure)
+            figure, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", "my-n"))
+            restores.setdefault(name, []).append(figure)
+            same(f"restored by {name}", Ours(m, "my-n", like).sql(SUM), wanted)
         for peer in (Copy(raw), Dump(raw)):
             backups.setdefault(peer.name, []).append(peer.backup())
             figure, server = peer.restore()
@@ -171,7 +174,9 @@ def load(engine: str, a: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    a = arguments(3, named=("engine", "what"))
+    a = arguments(3, named=("engine", "what"), against=True)
+    if a.against and a.what != "backup":
+        raise SystemExit(f"{a.engine}-{a.what} does not take --against")
     # Where the tests' own copies of the engines are, if they were fetched.
     folders = [os.environ.get("MAINSTAY_ENGINE_DIRS", ""), os.path.realpath(f"{ROOT}/.deps/{a.engine}")]
     os.environ["MAINSTAY_ENGINE_DIRS"] = ":".join(folder for folder in folders if folder)

@@ -191,8 +191,9 @@ def count_rounds(row: list[Figure]) -> str:
 
 
 def figures(title, rows, note="", mark=None):
-    """rows: name -> list of Figure, ours first. Seconds with the ratio round by round, bytes added, CPU, memory."""
-    first = next(iter(rows.values()))
+    """rows: name -> list of Figure. Seconds with the ratio round by round, bytes added, CPU, memory."""
+    first = rows[OURS]
+    rows = {OURS: first} | rows
     mid = lambda values, unit=1: f"{statistics.median(values) / unit:.3g}" if values else "-"
     lines = ["| | seconds, median (min to max) | Mainstay / this | adds, MB | CPU, s | peak memory, MB |", "|---|---|---|---|---|---|"]
     for name, row in rows.items():

@@ -1,7 +1,8 @@
 """What recovery costs in time and in bytes written, when one table of 10 MB has changed beside 30 cold ones.
 
-It needs root, an otherwise idle disk, and 4.3 times the size in free space. Each work must take its fast path. After it, the changed table
-and one cold table are compared, and all tables at the end. A work that fails is reported, and the others still run.
+It needs root, an otherwise idle disk, and 4.3 times the size in free space, or 6.5 times with --against. Each work must take its fast path.
+After it, the changed table and one cold table are compared, and all tables at the end. A work that fails is reported, and the others
+still run.
 """
 
 import argparse
@@ -20,7 +21,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from common import BIN, Mainstay, pg, publish, run, same
+from common import OURS, Mainstay, builds, installations, parser, pg, publish, run, same, shuffled
 from peers import USER, PgBackRest
 from recovery_setup import (
     CLUSTER,
@@ -31,8 +32,10 @@ from recovery_setup import (
     checksum,
     connect,
     copy_cluster,
+    create_cluster,
     file_system,
     frozen,
+    is_idle,
     load,
     until,
     written_bytes,
@@ -49,7 +52,6 @@ RESTORE = "restore in place"
 OUTAGE = "outage of `--delta`"
 REWIND = "rebuild a former primary"
 REWIND_VERIFIED = "rebuild a former primary, until it is verified"
-OURS = "Mainstay"
 PEERS = {BACKUP: "pgBackRest, incremental", RESTORE: "pgBackRest `--delta`", OUTAGE: "pgBackRest `--delta`", REWIND: "`pg_rewind`"}
 NOTE = (
     "Bytes are those that reached the device. Restores and rebuilds last until the server answers, also the peers'. "
@@ -79,32 +81,22 @@ def step_seconds(operation: Any) -> dict[str, float]:
     return {s["name"]: (datetime.fromisoformat(s["finished_at"]) - datetime.fromisoformat(s["started_at"])).total_seconds() for s in steps}
 
 
-class Bench:
-    """One size on one file system. Each name in WORKS is a method that runs one round."""
+def check(sql: Sql, hot: str, cold: str) -> None:
+    same("the changed table", checksum(sql, "hot"), hot)
+    same("a cold table", checksum(sql, random.choice(COLD_TABLES)), cold)
 
-    def __init__(self, stack: ExitStack, kind: str, gigabytes: float) -> None:
-        self.stack = stack
-        self.has_reflinks = kind == "xfs"
+
+class Meter:
+    """The costs on one file system, by work and contestant."""
+
+    def __init__(self, directory: str, servers: dict[str, Mainstay]) -> None:
+        self.directory = directory
+        self.servers = servers
         self.costs: dict[tuple[str, str], list[Cost]] = defaultdict(list)
-        self.directory = stack.enter_context(file_system(kind, gigabytes))
-        self.m = stack.enter_context(Mainstay(self.directory, FLAGS))
-        version = Path(pg("postgres")).parents[1].name
-        self.m.cli("cluster", "create", CLUSTER, "--engine=postgres", "--version", version, "--no-auto-failover")
-        self.sql = connect(self.m, CLUSTER)
-        load(self.sql, self.directory, gigabytes)
-        self.cold = checksum(self.sql, COLD_TABLES[0])
-        self.saved = self.peer_saved = change(self.sql)
-        self.peer = copy_cluster(self.m, f"{self.directory}/a")
-        stack.callback(self.peer.remove)
-        self.peer_replica: CopiedServer | None = None
-        self.pgbackrest = PgBackRest(self.directory, self.peer)
-        self.pgbackrest.backup()
-        time.sleep(SETTLE_SECONDS)
-        self.latest = self.m.cli("backup", "create", CLUSTER)
 
     @contextmanager
     def measure(self) -> Iterator[Cost]:
-        until("no operation runs", lambda: all(operation["finished_at"] for operation in self.m.cli("operation", "list")))
+        until("no operation runs", lambda: all(is_idle(m) for m in self.servers.values()))
         cost = Cost()
         written = written_bytes(self.directory)
         used = shutil.disk_usage(self.directory).used
@@ -114,9 +106,29 @@ class Bench:
         cost.written = written_bytes(self.directory) - written
         cost.space = shutil.disk_usage(self.directory).used - used
 
+    def record(self, work: str, who: str, cost: Cost) -> None:
+        self.costs[work, who].append(cost)
+        print(f"{work}, {who}: {cost}", flush=True)
+
+
+class Build:
+    """One build of Mainstay. Each name in WORKS is a method that runs one round."""
+
+    def __init__(self, meter: Meter, name: str, has_reflinks: bool, gigabytes: float) -> None:
+        self.meter = meter
+        self.name = name
+        self.m = meter.servers[name]
+        self.has_reflinks = has_reflinks
+        create_cluster(self.m, CLUSTER)
+        self.sql = connect(self.m, CLUSTER)
+        load(self.sql, meter.directory, gigabytes)
+        self.cold = checksum(self.sql, COLD_TABLES[0])
+        self.saved = change(self.sql)
+        self.latest: Any = None
+
     def command(self, kind: str, *args: str) -> tuple[Cost, Any]:
         """Returns the cost of a command, and the output of its operation."""
-        with self.measure() as cost:
+        with self.meter.measure() as cost:
             self.m.cli(*args)
         operation = self.m.cli("operation", "show", self.m.operation(kind)["id"])
         steps = step_seconds(operation)
@@ -124,14 +136,11 @@ class Bench:
         cost.seconds -= steps.get("safety_backup", 0)
         return cost, operation["output"]
 
-    def record(self, work: str, cost: Cost, of_peer: bool = False) -> None:
-        who = PEERS[work] if of_peer else OURS
-        self.costs[work, who].append(cost)
-        print(f"{work}, {who}: {cost}", flush=True)
+    def record(self, work: str, cost: Cost) -> None:
+        self.meter.record(work, self.name, cost)
 
     def check(self, sql: Sql, hot: str) -> None:
-        same("the changed table", checksum(sql, "hot"), hot)
-        same("a cold table", checksum(sql, random.choice(COLD_TABLES)), self.cold)
+        check(sql, hot, self.cold)
 
     def check_delta(self, output: Any) -> None:
         delta = output.get("delta")
@@ -141,16 +150,11 @@ class Bench:
         self.saved = change(self.sql)
         log = Path(self.m.dir, "up.log")
         logged = len(log.read_text())
-        with self.measure() as cost:
+        with self.meter.measure() as cost:
             self.latest = self.m.cli("backup", "create", CLUSTER)
         for phase, took in re.findall(r"((?:backup|repository): .*) took=(\S+)", log.read_text()[logged:]):
             print(f"  {phase}: {took}")
         self.record(BACKUP, cost)
-        self.peer_saved = change(self.peer.sql)
-        with self.measure() as cost:
-            figure = self.pgbackrest.backup()
-        cost.seconds = figure["seconds"]
-        self.record(BACKUP, cost, of_peer=True)
 
     def table(self) -> None:
         self.sql("drop table hot")
@@ -202,35 +206,6 @@ class Bench:
             delta = output["delta"]
             same(f"most files were compared ahead in {delta}", delta["compared_ahead_bytes"] > delta["kept_bytes"] / 2, True)
             self.record(OUTAGE, Cost(output["away_seconds"], cost.written))
-        change(self.peer.sql)
-        with self.measure() as cost:
-            self.peer.stop()
-            alone = self.pgbackrest.restore_delta()
-            self.peer.start()
-            until("the peer has recovered", lambda: self.peer.sql("select pg_is_in_recovery()") == "f")
-        print(f"  pgbackrest alone: {alone['seconds']:.2f}")
-        self.check(self.peer.sql, self.peer_saved)
-        self.record(RESTORE, cost, of_peer=True)
-        if flags:
-            self.record(OUTAGE, cost, of_peer=True)
-
-    def rewind(self) -> None:
-        replica = self.peer_replica or self.add_replicas()
-        self.rewind_ours()
-        self.rewind_peer(self.peer, replica)
-        self.peer, self.peer_replica = replica, self.peer
-
-    def add_replicas(self) -> CopiedServer:
-        self.peer.stop()
-        self.peer.configure()
-        shutil.rmtree(self.pgbackrest.repo)
-        replica = CopiedServer(self.peer.data, f"{self.directory}/b")
-        self.stack.callback(replica.remove)
-        replica.configure(self.peer)
-        self.peer.start()
-        replica.start()
-        self.m.cli("node", "add", CLUSTER)
-        return replica
 
     def check_replica(self, hot: str) -> None:
         sql = connect(self.m, CLUSTER, "read_only")
@@ -242,10 +217,12 @@ class Bench:
         nodes = self.m.cli("cluster", "show", CLUSTER)["nodes"]
         return {"verifying" if node.get("verifying") else node["status"] for node in nodes}
 
-    def rewind_ours(self) -> None:
+    def rewind(self) -> None:
+        if len(self.m.cli("cluster", "show", CLUSTER)["nodes"]) == 1:
+            self.m.cli("node", "add", CLUSTER)
         self.check_replica(change(self.sql))
         replica = next(node["name"] for node in self.m.cli("cluster", "show", CLUSTER)["nodes"] if node["role"] == "replica")
-        promote = [BIN, "node", "promote", CLUSTER, replica, "--allow-data-loss", "--yes"]
+        promote = [self.m.program, "node", "promote", CLUSTER, replica, "--allow-data-loss", "--yes"]
         with frozen(self.m.data_of(CLUSTER)):
             until("the replica is promoted", lambda: subprocess.run(promote, env=self.m.env, capture_output=True).returncode == 0)
         hot = change(self.sql)
@@ -259,13 +236,65 @@ class Bench:
         self.record(REWIND, cost)
         self.record(REWIND_VERIFIED, verified)
 
-    def rewind_peer(self, old: CopiedServer, new: CopiedServer) -> None:
+    def compare_all(self) -> None:
+        same("the cold tables", {checksum(self.sql, table) for table in COLD_TABLES}, {self.cold})
+
+
+class Peer:
+    """pgBackRest and pg_rewind, on a copy of a build's files. It has a method for each of the WORKS that they can do."""
+
+    def __init__(self, stack: ExitStack, source: Build) -> None:
+        self.stack = stack
+        self.meter = source.meter
+        self.cold = source.cold
+        self.saved = source.saved
+        self.server = copy_cluster(source.m, f"{self.meter.directory}/a")
+        stack.callback(self.server.remove)
+        self.replica: CopiedServer | None = None
+        self.pgbackrest = PgBackRest(self.meter.directory, self.server)
+        self.pgbackrest.backup()
+
+    def record(self, work: str, cost: Cost) -> None:
+        self.meter.record(work, PEERS[work], cost)
+
+    def backup(self) -> None:
+        self.saved = change(self.server.sql)
+        with self.meter.measure() as cost:
+            figure = self.pgbackrest.backup()
+        cost.seconds = figure["seconds"]
+        self.record(BACKUP, cost)
+
+    def restore(self) -> None:
+        change(self.server.sql)
+        with self.meter.measure() as cost:
+            self.server.stop()
+            alone = self.pgbackrest.restore_delta()
+            self.server.start()
+            until("the peer has recovered", lambda: self.server.sql("select pg_is_in_recovery()") == "f")
+        print(f"  pgbackrest alone: {alone['seconds']:.2f}")
+        check(self.server.sql, self.saved, self.cold)
+        self.record(RESTORE, cost)
+        self.record(OUTAGE, cost)
+
+    def add_replica(self) -> CopiedServer:
+        self.server.stop()
+        self.server.configure()
+        shutil.rmtree(self.pgbackrest.repo)
+        replica = CopiedServer(self.server.data, f"{self.meter.directory}/b")
+        self.stack.callback(replica.remove)
+        replica.configure(self.server)
+        self.server.start()
+        replica.start()
+        return replica
+
+    def rewind(self) -> None:
+        old, new = self.server, self.replica or self.add_replica()
         change(old.sql)
         new.catch_up(old)
         run(pg("pg_ctl"), "-D", old.data, "-m", "immediate", "stop", user=USER)
         new.sql("select pg_promote()")
         hot = change(new.sql)
-        with self.measure() as cost:
+        with self.meter.measure() as cost:
             # pg_rewind reads the new timeline from the control file.
             new.sql("checkpoint")
             began = time.monotonic()
@@ -274,50 +303,65 @@ class Bench:
             old.configure(new)
             old.start()
             old.catch_up(new)
-        self.check(old.sql, hot)
-        self.record(REWIND, cost, of_peer=True)
+        check(old.sql, hot, self.cold)
+        self.record(REWIND, cost)
+        self.server, self.replica = new, old
 
-    def compare_all(self) -> None:
-        same("the cold tables", {checksum(self.sql, table) for table in COLD_TABLES}, {self.cold})
+
+class Bench:
+    """One size on one file system."""
+
+    def __init__(self, stack: ExitStack, options: argparse.Namespace, kind: str, gigabytes: float) -> None:
+        directory = stack.enter_context(file_system(kind, gigabytes * len(builds(options))))
+        self.meter = Meter(directory, stack.enter_context(installations(options, directory, FLAGS)))
+        self.builds = {name: Build(self.meter, name, kind == "xfs", gigabytes) for name in self.meter.servers}
+        self.peer = Peer(stack, self.builds[OURS])
+        time.sleep(SETTLE_SECONDS)
+        for build in self.builds.values():
+            build.latest = build.m.cli("backup", "create", CLUSTER)
+
+    def size(self) -> int:
+        return int(self.builds[OURS].latest["data_bytes"])
 
     def row(self, work: str) -> str:
-        ours = self.costs[work, OURS]
+        ours = self.meter.costs[work, OURS]
         cost = median(ours)
-        size = self.latest["data_bytes"]
-        peer = ""
-        ratios = [f"writes {cost.written / size:.1%} of the size"]
-        if work in PEERS and (theirs := self.costs.get((work, PEERS[work]))):
-            peer = f"{PEERS[work]}: {median(theirs)}"
-            ratio = statistics.median(a.seconds / b.seconds for a, b in zip(ours, theirs, strict=False))
-            ratios.append(f"{ratio:.2f} of the peer's time")
+        others = []
+        ratios = [f"writes {cost.written / self.size():.1%} of the size"]
+        for who in [PEERS.get(work, ""), *self.builds]:
+            if who != OURS and (theirs := self.meter.costs.get((work, who))):
+                others.append(f"{who}: {median(theirs)}")
+                ratio = statistics.median(a.seconds / b.seconds for a, b in zip(ours, theirs, strict=False))
+                ratios.append(f"{ratio:.2f} of the {'other build' if who in self.builds else 'peer'}'s time")
         if work in COPIES:
-            ratios.append(f"takes {cost.space / size:z.1%} of the space")
-        return f"| {work} | {cost} | {peer} | {'; '.join(ratios)} |"
+            ratios.append(f"takes {cost.space / self.size():z.1%} of the space")
+        return f"| {work} | {cost} | {'; '.join(others)} | {'; '.join(ratios)} |"
 
     def run(self, works: list[str], rounds: int) -> list[str]:
         """Returns the failures."""
         failures = []
         for work, count in [*((work, rounds) for work in WORKS if work in works), ("compare_all", 1)]:
             began = time.monotonic()
+            current = ""
             try:
                 for _ in range(count):
-                    getattr(self, work)()
+                    for name, contestant in shuffled({**self.builds, "the peer": self.peer}):
+                        if hasattr(contestant, work):
+                            current = name
+                            getattr(contestant, work)()
             except (SystemExit, Exception) as error:
-                failures.append(f"{work}: {error!r}")
-                print("FAILED", failures[-1], Path(self.m.dir, "up.log").read_text()[-1500:], sep="\n")
+                failures.append(f"{work}, {current}: {error!r}")
+                log = Path(self.builds[current].m.dir, "up.log").read_text()[-1500:] if current in self.builds else ""
+                print("FAILED", failures[-1], log, sep="\n")
             print(f"  {work} took {time.monotonic() - began:.0f} s in all", flush=True)
         return failures
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--sizes", type=float, nargs="+", default=SIZES, metavar="GB")
-    parser.add_argument("--file-systems", nargs="+", choices=["ext4", "xfs"], default=["ext4", "xfs"])
-    parser.add_argument("--works", nargs="+", choices=WORKS, default=WORKS)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--scale", help="ignored; bench/run.sh gives it to every benchmark")
-    parser.add_argument("--write", action="store_true", help="put the tables into docs/reference/benchmarks.md")
-    args = parser.parse_args()
+    options = parser(rounds=3, against=True, sizes=SIZES, description=__doc__)
+    options.add_argument("--file-systems", nargs="+", choices=["ext4", "xfs"], default=["ext4", "xfs"])
+    options.add_argument("--works", nargs="+", choices=WORKS, default=WORKS)
+    args = options.parse_args()
     # The servers and the loop device are removed then too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     failures = []
@@ -326,14 +370,15 @@ def main() -> None:
         for size in args.sizes:
             began = time.monotonic()
             with ExitStack() as stack:
-                bench = Bench(stack, kind, size)
+                bench = Bench(stack, args, kind, size)
                 print(f"\n{size:g} GB on {kind}, set up in {time.monotonic() - began:.0f} s", flush=True)
                 failures += bench.run(args.works, args.rounds)
-            lines = ["| work | Mainstay | peer | ratios |", "|---|---|---|---|", *(bench.row(w) for w, who in bench.costs if who == OURS)]
-            title = f"Recovery of {bench.latest['data_bytes'] / 1e9:.1f} GB on {kind}"
+            rows = [bench.row(work) for work, who in bench.meter.costs if who == OURS]
+            lines = ["| work | Mainstay | peer | ratios |", "|---|---|---|---|", *rows]
+            title = f"Recovery of {bench.size() / 1e9:.1f} GB on {kind}"
             publish(f"recovery-{kind}-{size:g}gb" if size in SIZES else None, title, lines, f"Medians of {args.rounds} round(s). {NOTE}")
             for work in (TABLE, LATEST):
-                if costs := bench.costs.get((work, OURS)):
+                if costs := bench.meter.costs.get((work, OURS)):
                     seconds[work, size] = median(costs).seconds
                 if (work, size) in seconds and (work, size / 10) in seconds:
                     print(f"{work}: {seconds[work, size] / seconds[work, size / 10]:.2f} times as long at ten times the size")

@@ -79,6 +79,16 @@ def frozen(data: str) -> Iterator[None]:
         send(signal.SIGCONT)
 
 
+def is_idle(m: Mainstay) -> bool:
+    return all(operation["finished_at"] for operation in m.cli("operation", "list"))
+
+
+def create_cluster(m: Mainstay, name: str) -> None:
+    """Its version of PostgreSQL is that of the peers."""
+    version = Path(pg("postgres")).parents[1].name
+    m.cli("cluster", "create", name, "--engine=postgres", "--version", version, "--no-auto-failover")
+
+
 def connect(m: Mainstay, cluster: str, endpoint: str = "read_write") -> Sql:
     login = m.cli("cluster", "credentials", cluster) | m.cli("cluster", "show", cluster)["endpoints"][endpoint]
     argv = [pg("psql"), "-h", login["host"], "-p", str(login["port"]), "-U", login["user"], "-d", login["database"], "-XAtq"]

@@ -19,29 +19,35 @@ def answering(server, target, dir):
     return seconds
 
 
+def back_up(m, scale):
+    """A backup of the primary, and one of its replica."""
+    m.cli("cluster", "create", "pg-r", "--engine", "postgres", "--replicas", "1")
+    m.pgbench("pg-r", "-i", "-q", "-s", str(scale))
+    # A replica's backup has the log since the primary's last checkpoint too. The peers' backups have none.
+    with_log = m.cli("backup", "create", "pg-r")
+    m.cli("cluster", "backup-policy", "pg-r", "--from", "primary")
+    return m.cli("backup", "create", "pg-r"), with_log
+
+
 def main():
-    a = arguments(3)
-    rows, away, whole = {"Mainstay": []}, [], []
-    with Mainstay() as m, Scratch() as d:
-        m.cli("cluster", "create", "pg-r", "--engine", "postgres", "--replicas", "1")
-        m.pgbench("pg-r", "-i", "-q", "-s", str(a.scale))
+    a = arguments(3, against=True)
+    rows, of_replica, away, whole = {}, {}, {OURS: []}, {}
+    with installations(a) as servers, Scratch() as d:
+        backups = {name: back_up(m, a.scale) for name, m in servers.items()}
         raw = Postgres(d)
         try:
             raw.pgbench("-i", "-q", "-s", str(a.scale)); raw.psql("checkpoint")
-            # A replica's backup has the log since the primary's last checkpoint too, here that of all data. The peers' backups have none.
-            with_log = m.cli("backup", "create", "pg-r")
-            m.cli("cluster", "backup-policy", "pg-r", "--from", "primary")
-            b = m.cli("backup", "create", "pg-r")
             peers = [make(d, raw) for make in PEERS]
             for peer in peers:
                 peer.backup()
             for i in range(a.rounds):
-                for name, backup in (("Mainstay", b), (f"Mainstay, {with_log['data_bytes'] / 1e6:.0f} MB with a replica's log", with_log)):
-                    os.sync()
-                    figure, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", f"pg-n{i}"))
-                    rows.setdefault(name, []).append(figure); m.drop(f"pg-n{i}")
-                whole.append(m.timed("restore", "run", b["id"], "--to", "pg-r", "--yes")[0])
-                away.append(m.operation("restore_in_place")["output"]["away_seconds"])
+                for name, m in shuffled(servers):
+                    for results, backup in zip((rows, of_replica), backups[name]):
+                        os.sync()
+                        figure, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", f"pg-n{i}"))
+                        results.setdefault(name, []).append(figure); m.drop(f"pg-n{i}")
+                    whole.setdefault(name, []).append(m.timed("restore", "run", backups[name][0]["id"], "--to", "pg-r", "--yes")[0])
+                    away.setdefault(name, []).append(m.operation("restore_in_place")["output"]["away_seconds"])
                 for peer in random.sample(peers, len(peers)):
                     target = f"{d}/out"
                     os.sync()
@@ -50,8 +56,10 @@ def main():
                     rows.setdefault(peer.name, []).append(figure); shutil.rmtree(target)
         finally:
             raw.stop()
-    figures("Restore of PostgreSQL to a new cluster until it answers", rows, f"{b['data_bytes'] / 1e6:.0f} MB.", "restore")
-    table("Restore in place, seconds the service is away", {"Mainstay": away}, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole):.1f} s.", "restore-in-place")
+    plain, with_log = (f"{backup['data_bytes'] / 1e6:.0f} MB" for backup in backups[OURS])
+    figures("Restore of PostgreSQL to a new cluster until it answers", {f"Mainstay, {with_log} with a replica's log": of_replica[OURS]} | rows, f"{plain}.", "restore")
+    figures("Restore of a replica's backup", of_replica | {PgBackRest.name: rows[PgBackRest.name]}, f"{with_log}. The peer has no log to replay.")
+    table("Restore in place, seconds the service is away", away, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole[OURS]):.1f} s.", "restore-in-place")
 
 
 main()
