@@ -1,6 +1,6 @@
 """What recovery costs in time and in bytes written, when one table of 10 MB has changed beside 30 cold ones.
 
-It needs root, an otherwise idle disk, and 4.3 times the size in free space, or 6.5 times with --against. Each work must take its fast path.
+It needs root, an otherwise idle disk, and 5 times the size in free space, or 7.5 times with --against. Each work must take its fast path.
 After it, the changed table and one cold table are compared, and all tables at the end. A work that fails is reported, and the others
 still run.
 """
@@ -42,7 +42,8 @@ from recovery_setup import (
 )
 
 SIZES = [1, 10]
-WORKS = ["backup", "table", "copy", "restore", "rewind"]
+WORKS = ["backup", "table", "copy", "restore", "full", "rewind"]
+FULL = "first backup to a storage"
 BACKUP = "next backup"
 TABLE = "restore one table"
 LATEST = "copy `--latest`"
@@ -52,7 +53,13 @@ RESTORE = "restore in place"
 OUTAGE = "outage of `--delta`"
 REWIND = "rebuild a former primary"
 REWIND_VERIFIED = "rebuild a former primary, until it is verified"
-PEERS = {BACKUP: "pgBackRest, incremental", RESTORE: "pgBackRest `--delta`", OUTAGE: "pgBackRest `--delta`", REWIND: "`pg_rewind`"}
+PEERS = {
+    FULL: "pgBackRest, full",
+    BACKUP: "pgBackRest, incremental",
+    RESTORE: "pgBackRest `--delta`",
+    OUTAGE: "pgBackRest `--delta`",
+    REWIND: "`pg_rewind`",
+}
 NOTE = (
     "Bytes are those that reached the device. Restores and rebuilds last until the server answers, also the peers'. "
     "The safety backup counts in the bytes, but not in the time, except in that of an outage."
@@ -207,6 +214,13 @@ class Build:
             same(f"most files were compared ahead in {delta}", delta["compared_ahead_bytes"] > delta["kept_bytes"] / 2, True)
             self.record(OUTAGE, Cost(output["away_seconds"], cost.written))
 
+    def full(self) -> None:
+        storage = f"empty-{random.randrange(10**6)}"
+        self.m.cli("storage", "add", storage, "--kind", "local", "--path", f"{self.meter.directory}/{storage}")
+        with self.meter.measure() as cost:
+            self.m.cli("backup", "create", CLUSTER, "--storage", storage)
+        self.record(FULL, cost)
+
     def check_replica(self, hot: str) -> None:
         sql = connect(self.m, CLUSTER, "read_only")
         position = self.sql("select pg_current_wal_flush_lsn()")
@@ -275,6 +289,13 @@ class Peer:
         check(self.server.sql, self.saved, self.cold)
         self.record(RESTORE, cost)
         self.record(OUTAGE, cost)
+
+    def full(self) -> None:
+        self.pgbackrest.full = None
+        with self.meter.measure() as cost:
+            figure = self.pgbackrest.backup()
+        cost.seconds = figure["seconds"]
+        self.record(FULL, cost)
 
     def add_replica(self) -> CopiedServer:
         self.server.stop()
