@@ -1,6 +1,7 @@
 """What the benchmarks share: a Mainstay of their own, raw engines as peers, interleaved rounds, medians."""
 import argparse, json, os, pwd, random, re, shutil, signal, socket, statistics, subprocess, sys, tempfile, time, urllib.request
 from contextlib import ExitStack, contextmanager
+from datetime import datetime
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 BIN = os.environ.get("BIN", os.path.join(ROOT, "target/release/mainstay"))
@@ -36,6 +37,7 @@ def parser(rounds, scale=20, against=False, sizes=None, description=None):
         p.add_argument("--scale", type=int, default=scale, help="pgbench scale: about 15 MB each")
     if against:
         p.add_argument("--against", type=executable, metavar="PROGRAM", help="another build of Mainstay, which runs in the same rounds")
+        p.add_argument("--main-peer", action="store_true", help="run only the peer that the first table of benchmarks.md names")
         if not sizes:
             p.add_argument("--size", type=scale_of_size, dest="scale", default=scale, metavar="GB", help="the scale that gives about this size")
     p.add_argument("--write", action="store_true", help="put the table into docs/reference/benchmarks.md, where it has a mark for it")
@@ -67,6 +69,16 @@ def installations(options, parent=None, flags=()):
 def shuffled(contestants):
     """The items of a dict in the order of one round, so that no contestant always follows the same one."""
     return random.sample(list(contestants.items()), len(contestants))
+
+
+def step_seconds(steps):
+    """The seconds of each step of an operation that has run."""
+    ran = [step for step in steps if step["started_at"] and step["finished_at"]]
+    return {s["name"]: (datetime.fromisoformat(s["finished_at"]) - datetime.fromisoformat(s["started_at"])).total_seconds() for s in ran}
+
+
+def describe_steps(steps):
+    return ", ".join(f"{name} {seconds:.2f}" for name, seconds in step_seconds(steps).items() if seconds >= 0.05)
 
 
 def free_port(host="127.0.0.1"):

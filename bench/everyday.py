@@ -24,7 +24,7 @@ from recovery_setup import CLUSTER, copy_cluster, create_cluster
 
 # The settings that say where a server and its files are, and how it archives. All others must be those of Mainstay's node.
 PLACES = {"hba_file", "ident_file", "listen_addresses", "port", "unix_socket_directories", "unix_socket_permissions"}
-PLACES |= {"extension_destdir", "extension_control_path"}
+PLACES |= {"config_file", "data_directory", "extension_destdir", "extension_control_path"}
 ARCHIVING = {"archive_mode", "archive_command"}
 BULK_ROWS_PER_SCALE = 100_000
 SAMPLE_SECONDS = 0.5

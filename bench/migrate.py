@@ -1,7 +1,5 @@
 """A database copied from another server into a new cluster. Peers: the engine's own parallel dump and restore, and pgcopydb
 where it is installed. Then the pause of a live migration, for a client that writes to whichever side takes it."""
-from datetime import datetime
-
 from peers import *
 from promote import Sql, Writer
 
@@ -55,9 +53,11 @@ class Source:
         verb = ["migration", "start", cluster, "--from", place, "--tls", "off", "--trust-source", "--yes", *how]
         figure, done = ours(m, lambda: m.cli(*verb))
         # Clients do not wait for the backup that follows.
-        last = m.cli("migration", "show", cluster)["steps"][-1]
+        steps = m.cli("migration", "show", cluster)["steps"]
+        print(f"  {m.program}: {figure['seconds']:.2f} s; {describe_steps(steps)}", flush=True)
+        last = steps[-1]
         same("the last step", last["name"], "back_up")
-        figure["seconds"] -= (datetime.fromisoformat(last["finished_at"]) - datetime.fromisoformat(last["started_at"])).total_seconds()
+        figure["seconds"] -= step_seconds([last])["back_up"]
         same("copied by Mainstay", m.psql(cluster, SUM), self.sum)
         return figure, done
 
@@ -93,7 +93,7 @@ def main() -> None:
     with installations(a) as servers, Scratch() as d:
         source = Source(d, a.scale)
         peers = {"`pg_dump -j 2`, `pg_restore -j 2`, `vacuumdb -Z`": source.by_dump}
-        if shutil.which("pgcopydb"):
+        if shutil.which("pgcopydb") and not a.main_peer:
             peers["pgcopydb"] = source.by_pgcopydb
         try:
             for i in range(a.rounds):

@@ -2,6 +2,8 @@
 own tools. `mysql.py ENGINE deploy|backup|load`"""
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from mysql_peers import *
 
@@ -55,43 +57,53 @@ def deploy(engine: str, a: argparse.Namespace) -> None:
     table(f"New primary and replica of {TITLES[engine]}, seconds", {"Mainstay": ours_took, "by hand": by_hand}, mark=f"{engine}-deploy")
 
 
-def once(engine: str, a: argparse.Namespace, backups: dict[str, list[Figure]], restores: dict[str, list[Figure]]) -> None:
-    """One full backup and its restore by everybody, each of whom has to bring back what there was."""
-    with installations(a) as servers, Scratch() as d:
+def by_mainstay(m: Mainstay, like: Like, wanted: str) -> tuple[Figure, Figure]:
+    """A full backup to an empty storage, and its restore."""
+    storage = f"empty-{random.randrange(10**6)}"
+    m.cli("storage", "add", storage, "--kind", "local", "--path", f"{m.dir}/{storage}")
+    os.sync()
+    saved, backup = ours(m, lambda: m.cli("backup", "create", "my-b", "--storage", storage))
+    saved["added"] = backup["copies"][0]["added_bytes"]
+    os.sync()
+    restored, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", storage))
+    same(f"restored by {m.program}", Ours(m, storage, like).sql(SUM), wanted)
+    m.drop(storage)
+    return saved, restored
+
+
+def by_peer(peer: Copy | Dump, wanted: str) -> tuple[Figure, Figure]:
+    os.sync()
+    saved = peer.backup()
+    os.sync()
+    restored, server = peer.restore()
+    same(f"restored by {peer.name}", server.sql(SUM), wanted)
+    server.end()
+    return saved, restored
+
+
+def backup(engine: str, a: argparse.Namespace) -> None:
+    """In each round, everybody makes a full backup of the same rows, and has to bring them back."""
+    backups, restores = {}, {}
+    with installations(a, flags=["--disable-task=schedule,self_backup,scrub,drill"]) as servers, Scratch() as d:
         for m in servers.values():
             m.cli("cluster", "create", "my-b", "--engine", engine)
-            # Repositories are made before anything is timed.
-            m.cli("backup", "create", "my-b")
         like = Like(servers[OURS], "my-b", d)
         raw = Server(like)
         raw.initialise()
         raw.start()
         raw.sql("create database app")
-        fill(raw, a.scale)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(partial(fill, scale=a.scale), [raw, *(Ours(m, "my-b", like) for m in servers.values())]))
         wanted = raw.sql(SUM)
-        for name, m in shuffled(servers):
-            shop = Ours(m, "my-b", like)
-            fill(shop, a.scale)
-            same(f"rows of {name}", shop.sql(SUM), wanted)
-            figure, backup = ours(m, lambda: m.cli("backup", "create", "my-b"))
-            figure["added"] = backup["copies"][0]["added_bytes"]
-            backups.setdefault(name, []).append(figure)
-            figure, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", "my-n"))
-            restores.setdefault(name, []).append(figure)
-            same(f"restored by {name}", Ours(m, "my-n", like).sql(SUM), wanted)
-        for peer in (Copy(raw), Dump(raw)):
-            backups.setdefault(peer.name, []).append(peer.backup())
-            figure, server = peer.restore()
-            restores.setdefault(peer.name, []).append(figure)
-            same(f"restored by {peer.name}", server.sql(SUM), wanted)
-            server.end()
+        contestants = {name: partial(by_mainstay, m, like) for name, m in servers.items()}
+        contestants |= {peer.name: partial(by_peer, peer) for peer in [Copy(raw), Dump(raw)][: 1 if a.main_peer else None]}
+        for _ in range(a.rounds):
+            for name, contestant in shuffled(contestants):
+                saved, restored = contestant(wanted)
+                print(f"{name}: {saved['seconds']:.2f} s, {restored['seconds']:.2f} s", flush=True)
+                backups.setdefault(name, []).append(saved)
+                restores.setdefault(name, []).append(restored)
         raw.end()
-
-
-def backup(engine: str, a: argparse.Namespace) -> None:
-    backups, restores = {}, {}
-    for _ in range(a.rounds):
-        once(engine, a, backups, restores)
     size = f"About {a.scale * 15} MB."
     figures(f"{TITLES[engine]} backup", backups, f"{size} Mainstay reads every new byte back before the backup counts.", f"{engine}-backup")
     figures(f"{TITLES[engine]} restore until a new server answers", restores, f"{size} Mainstay checks and counts every table.", f"{engine}-restore")

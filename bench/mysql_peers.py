@@ -110,7 +110,7 @@ class Ours:
 
     def __init__(self, m: Mainstay, cluster: str, like: Like) -> None:
         c = m.cli("cluster", "credentials", cluster)
-        login = f"{like.home}/{cluster}.login"
+        login = f"{like.home}/{os.path.basename(m.dir)}-{cluster}.login"
         with open(os.open(login, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "w") as f:
             f.write(f'[client]\nuser="{c["user"]}"\npassword="{c["password"]}"\nhost={c["host"]}\nport={c["port"]}\n')
         self.client = [like.tool("mariadb", "mysql"), f"--defaults-file={login}", "-NB", c["database"]]

@@ -21,7 +21,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from common import OURS, Mainstay, builds, installations, parser, pg, publish, run, same, shuffled
+from common import OURS, Mainstay, builds, describe_steps, installations, parser, pg, publish, run, same, shuffled, step_seconds
 from peers import USER, PgBackRest
 from recovery_setup import (
     CLUSTER,
@@ -83,11 +83,6 @@ def median(costs: list[Cost]) -> Cost:
     return Cost(*(statistics.median(getattr(cost, name) for cost in costs) for name in ("seconds", "written", "space")))
 
 
-def step_seconds(operation: Any) -> dict[str, float]:
-    steps = [step for step in operation["steps"] if step["started_at"] and step["finished_at"]]
-    return {s["name"]: (datetime.fromisoformat(s["finished_at"]) - datetime.fromisoformat(s["started_at"])).total_seconds() for s in steps}
-
-
 def check(sql: Sql, hot: str, cold: str) -> None:
     same("the changed table", checksum(sql, "hot"), hot)
     same("a cold table", checksum(sql, random.choice(COLD_TABLES)), cold)
@@ -138,9 +133,8 @@ class Build:
         with self.meter.measure() as cost:
             self.m.cli(*args)
         operation = self.m.cli("operation", "show", self.m.operation(kind)["id"])
-        steps = step_seconds(operation)
-        print(f"  steps of {kind}:", ", ".join(f"{name} {seconds:.2f}" for name, seconds in steps.items() if seconds >= 0.05))
-        cost.seconds -= steps.get("safety_backup", 0)
+        print(f"  steps of {kind}: {describe_steps(operation['steps'])}")
+        cost.seconds -= step_seconds(operation["steps"]).get("safety_backup", 0)
         return cost, operation["output"]
 
     def record(self, work: str, cost: Cost) -> None:

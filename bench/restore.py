@@ -37,7 +37,7 @@ def main():
         raw = Postgres(d)
         try:
             raw.pgbench("-i", "-q", "-s", str(a.scale)); raw.psql("checkpoint")
-            peers = [make(d, raw) for make in PEERS]
+            peers = [make(d, raw) for make in ([PgBackRest] if a.main_peer else PEERS)]
             for peer in peers:
                 peer.backup()
             for i in range(a.rounds):
