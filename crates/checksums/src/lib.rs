@@ -48,7 +48,28 @@ const INITIAL_SUMS: [u32; LANES] = [
 /// PostgreSQL's checksum of a page: FNV-1a in 32 independent lanes, which the compiler vectorizes.
 /// The page's checksum field counts as zero, and the block number is mixed in last.
 #[inline(never)]
+#[allow(
+    unsafe_code,
+    reason = "Rust has no safe way to choose instructions at run time; the functions themselves are safe code"
+)]
 pub fn page(page: &[u8], number: u32) -> u16 {
+    // The instructions that every x86-64 processor has cannot multiply vectors of 32-bit words.
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx2") {
+        // SAFETY: The processor has the feature that the function is compiled for.
+        return unsafe { page_with_avx2(page, number) };
+    }
+    page_checksum(page, number)
+}
+
+#[cfg(target_arch = "x86_64")]
+#[target_feature(enable = "avx2")]
+fn page_with_avx2(page: &[u8], number: u32) -> u16 {
+    page_checksum(page, number)
+}
+
+#[inline(always)]
+fn page_checksum(page: &[u8], number: u32) -> u16 {
     let mut sums = INITIAL_SUMS;
     let (head, rest) = page.split_at(LANES * 4);
     let mut first = [0; LANES * 4];
@@ -57,7 +78,9 @@ pub fn page(page: &[u8], number: u32) -> u16 {
     first[8..10].fill(0);
     mix(&mut sums, &first);
     // The remaining rows follow, and then two rows of zeros that mix the last one in fully.
-    rest.chunks_exact(LANES * 4).for_each(|row| mix(&mut sums, row));
+    for row in rest.as_chunks().0 {
+        mix(&mut sums, row);
+    }
     mix(&mut sums, &[0; LANES * 4]);
     mix(&mut sums, &[0; LANES * 4]);
     let folded = sums.iter().fold(0u32, |folded, sum| folded ^ sum) ^ number;
@@ -66,9 +89,9 @@ pub fn page(page: &[u8], number: u32) -> u16 {
 }
 
 #[inline(always)]
-fn mix(sums: &mut [u32; LANES], row: &[u8]) {
-    for (sum, word) in sums.iter_mut().zip(row.chunks_exact(4)) {
-        let mixed = *sum ^ u32::from_le_bytes([word[0], word[1], word[2], word[3]]);
+fn mix(sums: &mut [u32; LANES], row: &[u8; LANES * 4]) {
+    for (sum, word) in sums.iter_mut().zip(row.as_chunks().0) {
+        let mixed = *sum ^ u32::from_le_bytes(*word);
         *sum = mixed.wrapping_mul(PRIME) ^ (mixed >> 17);
     }
 }

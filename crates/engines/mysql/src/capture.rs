@@ -128,9 +128,9 @@ impl SnapshotSource for BackupStream {
             return None;
         }
         let context = self.context.clone();
-        // Storages ask for a few kilobytes at a time.
+        // Some storages ask for a few kilobytes at a time. Larger reads bypass the buffer.
         let buffered =
-            |reader| Box::new(BufReader::with_capacity(1 << 20, reader)) as Box<dyn Read + Send>;
+            |reader| Box::new(BufReader::with_capacity(64 << 10, reader)) as Box<dyn Read + Send>;
         let open = Box::new(move || BackupToolReader::start(context).map(buffered));
         let kind = SourceEntryKind::File {
             size: None,

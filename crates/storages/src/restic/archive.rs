@@ -5,19 +5,12 @@
 //! To seal a chunk is to compress and encrypt it. A sealed chunk is a blob, and a pack is one
 //! stored object with many blobs.
 
-use super::{
-    blobs::Blobs,
-    chunker,
-    crypto::{BlobId, hash},
-    packer::Packer,
-    repo::Repo,
-    spool::Spool,
-};
+use super::{blobs::Blobs, chunker, crypto::BlobId, packer::Packer, repo::Repo, spool::Spool};
 use crate::{
     source::CountingReader,
     workers::{Workers, processors},
 };
-use mainstay_checksums::chunker::Chunker;
+use mainstay_checksums::{chunker::Chunker, sha256::digests};
 use mainstay_drivers::chunks::{ChunkHeader, ChunkId, ChunkIndex};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::repofile::BlobType;
@@ -223,33 +216,42 @@ impl<'a> Archiver<'a> {
     }
 }
 
-/// Hashes the batch's chunks, and seals the new ones. It runs on a worker thread.
+/// Hashes the batch's chunks, and seals the new ones. It runs on a worker thread. Content is stored
+/// only under the hash that is computed here, whatever its source claims.
 fn seal_batch(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
-    let mut chunks = Vec::<Chunk>::new();
-    let mut previous = &[][..];
-    for ChunkRange { range, source_header } in &batch.chunks {
-        let plain = &batch.bytes[range.clone()];
-        let chunk = match (source_header, chunks.last()) {
-            (Some(header), _) if !header.has_content => find_omitted(blobs, header)?,
-            // Files of databases have long runs of zeros.
-            (_, Some(last)) if plain == previous => {
-                Chunk { id: last.id, size: last.size, content: ChunkContent::Stored }
-            }
-            _ => seal_if_new(blobs, plain)?,
+    // Files of databases have long runs of zeros, so a chunk that repeats the one before is neither
+    // hashed nor sealed. Omitted chunks are empty here.
+    let mut distinct: Vec<&[u8]> = vec![];
+    let mut numbers = vec![];
+    for chunk in &batch.chunks {
+        let plain = &batch.bytes[chunk.range.clone()];
+        if distinct.last() != Some(&plain) {
+            distinct.push(plain);
+        }
+        numbers.push(distinct.len() - 1);
+    }
+    let ids = digests(&distinct);
+    let mut chunks = vec![];
+    let mut previous = None;
+    for (ChunkRange { source_header, .. }, number) in batch.chunks.iter().zip(numbers) {
+        let id = ids[number];
+        let plain = distinct[number];
+        let is_repeat = previous.replace(number) == Some(number);
+        let chunk = match source_header {
+            Some(header) if !header.has_content => find_omitted(blobs, header)?,
+            _ if is_repeat => Chunk { id, size: plain.len() as u32, content: ChunkContent::Stored },
+            _ => seal_if_new(blobs, id, plain)?,
         };
         if source_header.is_some_and(|header| header.id != chunk.id) {
             return Err(invalid_chunk("does not match its hash"));
         }
         chunks.push(chunk);
-        previous = plain;
     }
     Ok(chunks)
 }
 
-/// Hashes a chunk, and seals it unless the repository has it. Content is stored only under the hash
-/// that is computed here, whatever its source claims.
-fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
-    let id = hash(plain);
+/// Seals a chunk with the hash `id`, unless the repository has it.
+fn seal_if_new(blobs: &Blobs, id: BlobId, plain: &[u8]) -> Result<Chunk> {
     let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
     let content = if is_new {
         ChunkContent::Sealed(blobs.repo.cipher.seal_blob(plain)?)

@@ -11,7 +11,6 @@ use crate::{
     workers::{Workers, processors},
 };
 use bytes::Bytes;
-use mainstay_checksums::sha256::LANES;
 use mainstay_drivers::{
     delta::ChunkChecksum,
     progress::Progress,
@@ -264,7 +263,7 @@ impl BatchSlice {
     }
 }
 
-/// Returns the verified content of all blobs of the slice. Blobs of one size are opened in groups.
+/// Returns the verified content of all blobs of the slice. Blobs are opened in groups.
 /// A blob that was not fetched or is damaged is read again from any good copy.
 fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     let mut packs = vec![];
@@ -281,16 +280,18 @@ fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     let mut offset = 0;
     let mut next = 0;
     while let Some(&(blob, sealed)) = stored.get(next) {
-        if let Some(size) =
-            lanes::open_group(&blobs.repo.cipher, &stored[next..], &mut plain[offset..])
+        // A repeat of the previous blob is copied. Files of databases have long runs of zeros.
+        let is_repeat = next > 0 && stored[next - 1].0.id == blob.id;
+        if !is_repeat
+            && let Some(group) =
+                lanes::open_group(&blobs.repo.cipher, &stored[next..], &mut plain[offset..])
         {
-            offset += size;
-            next += LANES;
+            offset += group.iter().map(|(blob, _)| blob.size() as usize).sum::<usize>();
+            next += group.len();
             continue;
         }
         let size = blob.size() as usize;
-        // A repeat of the previous blob is copied. Files of databases have long runs of zeros.
-        if next > 0 && stored[next - 1].0.id == blob.id {
+        if is_repeat {
             plain.copy_within(offset - size..offset, offset);
         } else {
             let target = &mut plain[offset..offset + size];
@@ -341,11 +342,14 @@ impl Pipeline<'_> {
         let fetched = Arc::new(fetched);
         let mut first = 0;
         let mut size = 0;
+        let mut blobs = 0;
         for (number, step) in batch.steps.iter().enumerate() {
             if let Step::Blob(blob, _) = step {
                 size += blob.size();
+                blobs += 1;
             }
-            if size >= SLICE_BYTES || number + 1 == batch.steps.len() {
+            // Two blobs are hashed faster together.
+            if (size >= SLICE_BYTES && blobs >= 2) || number + 1 == batch.steps.len() {
                 let slice = BatchSlice {
                     batch: batch.clone(),
                     fetched: fetched.clone(),
@@ -354,6 +358,7 @@ impl Pipeline<'_> {
                 };
                 first = number + 1;
                 size = 0;
+                blobs = 0;
                 self.decoders
                     .push(slice)?
                     .map_or(Ok(()), |(slice, plain)| self.writer.write(&slice, &plain))?;

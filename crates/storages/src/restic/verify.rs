@@ -15,7 +15,7 @@ use super::{
     snapshots::{self, ParsedSnapshot},
 };
 use crate::{source::JobTracker, workers::Workers};
-use mainstay_checksums::sha256::LANES;
+use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::{progress::Progress, storage::ScrubDepth};
 use mainstay_model::{Error, ErrorKind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
@@ -26,9 +26,8 @@ use std::{
 
 /// The number of reading threads. Each has a whole pack in memory.
 const READERS: usize = 2;
-/// The size of the buffer in which [`LANES`] blobs are opened together. Blobs that do not fit are
-/// opened one by one.
-const GROUP_BYTES: usize = 1 << 20;
+/// The size of the buffer in which blobs are opened together. Larger blobs are opened one by one.
+const GROUP_BYTES: usize = 4 << 20;
 
 /// Verifies one snapshot, and returns the number of bytes that were checked.
 pub fn verify(
@@ -254,8 +253,8 @@ fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     let mut group = vec![0; GROUP_BYTES];
     let mut next = 0;
     while let Some(&(blob, sealed)) = stored.get(next) {
-        if lanes::open_group(&repo.cipher, &stored[next..], &mut group).is_some() {
-            next += LANES;
+        if let Some(opened) = lanes::open_group(&repo.cipher, &stored[next..], &mut group) {
+            next += opened.len();
             continue;
         }
         let sealed = sealed

@@ -3,7 +3,6 @@
 
 use super::layout::{Layout, LayoutFile};
 use crate::node::locks::cancelled;
-use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::sha256::{LANES, digests};
 use mainstay_drivers::{
     delta::ChunkChecksum, direct_reader::DirectReader, engine::RestoreHooks, progress::Progress,
@@ -135,18 +134,13 @@ fn total_size(chunks: &[ChunkChecksum]) -> u64 {
 
 /// Returns for each chunk whether it is equal to its part of `bytes`.
 fn equal_chunks(chunks: &[ChunkChecksum], mut bytes: &[u8]) -> Vec<bool> {
-    // Exactly `LANES` chunks of equal size can be hashed in parallel, which is faster.
-    let fills_lanes = chunks.len() == LANES
-        && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
-    if fills_lanes && let Some(hashes) = digests(bytes) {
-        return chunks.iter().zip(hashes).map(|(chunk, hash)| chunk.sha256 == hash).collect();
-    }
-    let is_next_equal = |chunk: &ChunkChecksum| {
+    let next_part = |chunk: &ChunkChecksum| {
         let (part, rest) = bytes.split_at(bytes.len().min(chunk.size as usize));
         bytes = rest;
-        digest(&SHA256, part).as_ref() == chunk.sha256.as_slice()
+        part
     };
-    chunks.iter().map(is_next_equal).collect()
+    let parts: Vec<&[u8]> = chunks.iter().map(next_part).collect();
+    chunks.iter().zip(digests(&parts)).map(|(chunk, hash)| chunk.sha256 == hash).collect()
 }
 
 /// A sink that drops its bytes, as only the engine's check in front of it needs them.

@@ -3,7 +3,6 @@
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 use super::{compare::Comparer, layout::Layout, patch::Patch};
-use mainstay_checksums::sha256::{LANES, digests};
 use mainstay_drivers::{
     delta::ChunkChecksum,
     progress::Progress,
@@ -26,20 +25,6 @@ fn layout(root: &Path, paths: &[&str], size: usize) -> Result<Layout> {
 
 fn content(size: usize) -> Vec<u8> {
     (0..size).map(|n| (n % 251) as u8).collect()
-}
-
-#[test]
-fn lanes_give_the_digests_of_the_library() {
-    for size in [64, 192, 64 << 10] {
-        let bytes = content(LANES * size);
-        let wanted: Vec<[u8; 32]> =
-            bytes.chunks(size).map(|part| Sha256::digest(part).into()).collect();
-        assert!(
-            digests(&bytes).is_none_or(|found| found.to_vec() == wanted),
-            "parts of {size} bytes"
-        );
-    }
-    assert_eq!(digests(&content(LANES * 65)), None);
 }
 
 #[test]

@@ -54,14 +54,21 @@ impl PageCheckedFile {
         PageCheckedFile { checker, ..self }
     }
 
-    /// Reads like [`FileExt::read_at`]. With a checker, the bytes come from a buffer of verified
-    /// pages.
+    /// Reads like [`FileExt::read_at`]. With a checker, parts of pages come from a buffer of
+    /// verified pages.
     pub fn read_at(&mut self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let Some(checker) = &self.checker else { return self.file.read_at(buf, offset) };
         let is_buffered = |buffer: &[u8], buffer_offset: u64| {
             (buffer_offset..buffer_offset + buffer.len() as u64).contains(&offset)
         };
         if !is_buffered(&self.buffer, self.buffer_offset) {
+            // Whole pages are verified where they are, which saves a copy.
+            let whole_bytes = buf.len() - buf.len() % checker.page_bytes;
+            if whole_bytes > 0 && offset.is_multiple_of(checker.page_bytes as u64) {
+                let length = read_fully(&self.file, &mut buf[..whole_bytes], offset)?;
+                checker.check_pages(&self.file, &mut buf[..length], offset)?;
+                return Ok(length);
+            }
             self.buffer_offset = offset - offset % checker.page_bytes as u64;
             fill_buffer(&self.file, &mut self.buffer, self.buffer_offset)?;
             checker.check_pages(&self.file, &mut self.buffer, self.buffer_offset)?;
@@ -83,6 +90,13 @@ fn fill_buffer(file: &File, buffer: &mut Vec<u8>, offset: u64) -> io::Result<()>
         // Without optimisation, `resize` takes longer than the read.
         *buffer = vec![0; wanted];
     }
+    let filled = read_fully(file, buffer, offset)?;
+    buffer.truncate(filled);
+    Ok(())
+}
+
+/// Reads until `buffer` is full or the file ends, and returns the number of bytes.
+fn read_fully(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
         match file.read_at(&mut buffer[filled..], offset + filled as u64) {
@@ -92,8 +106,7 @@ fn fill_buffer(file: &File, buffer: &mut Vec<u8>, offset: u64) -> io::Result<()>
             Err(e) => return Err(e),
         }
     }
-    buffer.truncate(filled);
-    Ok(())
+    Ok(filled)
 }
 
 impl PageChecker {
@@ -200,7 +213,16 @@ mod tests {
         page
     }
 
+    /// Reads in parts of pages and in whole pages, which must find the same damage.
     fn read(content: &[u8], first_block: u32) -> Vec<DamagedPage> {
+        let damaged = read_in_steps(content, first_block, 5003);
+        for step in [10_007, 3 * PAGE, 32 * PAGE] {
+            assert_eq!(read_in_steps(content, first_block, step), damaged, "steps of {step}");
+        }
+        damaged
+    }
+
+    fn read_in_steps(content: &[u8], first_block: u32, step: usize) -> Vec<DamagedPage> {
         let ledger = Arc::new(Ledger::default());
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(content).unwrap();
@@ -213,7 +235,7 @@ mod tests {
         };
         let mut checked = PageCheckedFile::new(file).with_page_checker(Some(checker));
         let mut out = vec![];
-        let mut buf = vec![0; 10_007];
+        let mut buf = vec![0; step];
         while let n @ 1.. = checked.read_at(&mut buf, out.len() as u64).unwrap() {
             out.extend_from_slice(&buf[..n]);
         }

@@ -122,7 +122,7 @@ fn take_u64(rest: &mut &[u8]) -> Option<u64> {
 
 /// Computes the checksum of each piece of a byte stream.
 pub(super) struct PieceHasher {
-    piece_bytes: u64,
+    pub piece_bytes: u64,
     /// The number of bytes of the current piece so far. `sum` is their checksum.
     filled: u64,
     sum: u32,

@@ -22,6 +22,7 @@ use std::{
 pub(super) struct FullFileReader {
     file: PageCheckedFile,
     remaining: u64,
+    /// The checksum so far, unless it is combined from those of the `pieces`.
     crc32c: u32,
     entry: ManifestEntry,
     may_shrink: bool,
@@ -89,15 +90,17 @@ impl FullFileReader {
     pub(super) fn finish_if_read(&mut self) {
         if self.remaining == 0 && !self.ticket.is_done {
             self.entry.sum = FileChecksum::crc32c(self.crc32c);
+            if let Some(hasher) = self.pieces.take() {
+                let piece_bytes = hasher.piece_bytes;
+                let pieces = PieceChecksums { size: self.entry.size, sums: hasher.finish() };
+                self.entry.sum = pieces.sum(piece_bytes);
+                self.entry.pieces = Some(pieces);
+            }
             let actual =
                 self.sha256.take().map_or_else(|| self.entry.sum.clone(), FileChecksum::sha256);
             if self.expected.as_ref().is_some_and(|expected| *expected != actual) {
                 self.ticket.ledger.fail_as_different(&self.entry.path);
             }
-            self.entry.pieces = self
-                .pieces
-                .take()
-                .map(|hasher| PieceChecksums { size: self.entry.size, sums: hasher.finish() });
             self.ticket.complete(Some(self.entry.clone()));
         }
     }
@@ -121,9 +124,11 @@ impl Read for FullFileReader {
             buf[..max_length].fill(0);
             length = max_length;
         }
-        self.crc32c = crc32c::crc32c_append(self.crc32c, &buf[..length]);
+        match &mut self.pieces {
+            Some(hasher) => hasher.update(&buf[..length]),
+            None => self.crc32c = crc32c::crc32c_append(self.crc32c, &buf[..length]),
+        }
         self.sha256.iter_mut().for_each(|hash| hash.update(&buf[..length]));
-        self.pieces.iter_mut().for_each(|hasher| hasher.update(&buf[..length]));
         self.remaining -= length as u64;
         self.finish_if_read();
         Ok(length)
