@@ -232,6 +232,8 @@ pub struct App {
     /// The trials of definitions that checks of migrations have started, and not yet returned.
     pub(crate) migration_trials:
         SharedMap<migration_trials::TrialKey, migration_trials::RunningTrial>,
+    /// The last trial for each target cluster, if it passed and no migration has relied on it yet.
+    pub(crate) passed_trials: SharedMap<ClusterId, migration_trials::PassedTrial>,
     /// The clusters whose backups changed, so that the retention task checks them for expired
     /// backups next.
     pub retention_due: dirty::DirtyClusters,
@@ -417,6 +419,7 @@ impl App {
             firewalls: Default::default(),
             machine_plans: SharedMap::new(),
             migration_trials: SharedMap::new(),
+            passed_trials: SharedMap::new(),
             retention_due: Default::default(),
             probe_changes: tokio::sync::broadcast::channel(1024).0,
             wal_uploads: Default::default(),

@@ -8,5 +8,8 @@ use tokio::time::Instant;
 /// The target cluster, and a hash of what is tried there.
 pub(crate) type TrialKey = (ClusterId, String);
 
+/// The hash of what a trial has tried without finding an obstacle, and the time of its end.
+pub(crate) type PassedTrial = (String, Instant);
+
 /// A trial that several requests can wait for. It gives its result, and the time of its end.
 pub(crate) type RunningTrial = Shared<BoxFuture<'static, (Result<Vec<MigrationCheck>>, Instant)>>;

@@ -125,8 +125,8 @@ pub async fn check(
     Ok(checked)
 }
 
-/// Runs the quick checks. Only these are in the hash: the operation begins with a trial of its own,
-/// so its start needs none.
+/// Runs the quick checks. Only these are in the hash: unless a check has just tried the
+/// definitions, the operation begins with a trial of its own.
 async fn check_without_trial(
     app: &App,
     project: &ProjectId,
@@ -247,6 +247,10 @@ pub async fn start(
         return Err(Error::new(ErrorKind::Stale, ErrorCode::Stale, sentence));
     }
     migration::require_no_blockers(&survey.checks)?;
+    let plan = topology::load(app, &cluster.id).await?.primary_plan()?;
+    let verb =
+        TryDefinitions { plan, source: state.source.clone(), options: state.options.clone() };
+    state.has_trial &= !trial::take_passed(app, &verb);
     // The password is stored as an encrypted secret, and not in the state of the operation.
     let password =
         state.source.as_mut().map(|s| std::mem::replace(&mut s.password, Secret::new("")));

@@ -224,6 +224,35 @@ async fn refused_definitions_stop_a_migration_before_it_touches_the_source() {
 }
 
 #[tokio::test]
+async fn a_migration_relies_on_a_trial_only_if_it_has_just_passed_for_its_source() {
+    for is_same_source in [true, false] {
+        let world = World::new().await.unwrap();
+        let control = world.start_control().await.unwrap();
+        world.clients.set_idle(true);
+        let app = &control.app;
+        let scenario = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
+        scenario.prepare(&world, &control).await.unwrap();
+        let project = project(app).await.unwrap().id;
+        let wanted = request(&place(app), scenario.1);
+        let hash = migrations::check(app, &project, &wanted).await.unwrap().hash;
+        if !is_same_source {
+            let mut other = request(&place(app), scenario.1);
+            other.source.as_mut().unwrap().user = "other".into();
+            migrations::check(app, &project, &other).await.unwrap();
+        }
+        let (_, id) =
+            migrations::start(app, &test_actor(), &project, &wanted, &hash).await.unwrap();
+        let done = await_end(&app.runner, &id).await.unwrap();
+        assert_eq!(done.status, ExecutionStatus::Succeeded, "{}", done.sentence);
+        let trial = done.steps.iter().find(|step| step.name == "try_definitions").unwrap();
+        let has_trial = trial.started_at.is_some();
+        assert_eq!(has_trial, !is_same_source);
+        assert_eq!(migrated_rows(&world, app).await.unwrap(), ROWS);
+        control.close().await;
+    }
+}
+
+#[tokio::test]
 async fn a_failed_move_of_messages_is_not_undone_and_can_be_skipped() {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();

@@ -3,7 +3,7 @@
 
 use super::super::{
     connect::{Session, as_owner, sql},
-    migration::checksum::{self, COLUMNS, Checksum, Columns, SETTINGS},
+    migration::checksum::{self, COLUMNS, Checksum, Columns, RowHash, SETTINGS},
 };
 use super::staging::IS_STAGED;
 use crate::{cells::Cells, names::Name, reader::Reader};
@@ -40,7 +40,8 @@ pub(super) async fn compare(
         let table: &str = row.cell(0)?;
         let is_forced: bool = row.cell(3)?;
         let name = sanitize(if schema.is_some() { row.cell(1)? } else { table });
-        let query = checksum::query(&format!("ONLY {table}"), &parse_columns(row.cell(2)?)?);
+        let query =
+            checksum::query(&format!("ONLY {table}"), &parse_columns(row.cell(2)?)?, RowHash::Md5);
         // Policies would hide rows from the owner. No client uses the copy yet.
         let unforce = if is_forced {
             format!("ALTER TABLE ONLY {table} NO FORCE ROW LEVEL SECURITY")
@@ -71,6 +72,7 @@ pub(super) async fn compare_large_objects(backup: &Session, cluster: &Session) -
     let query = checksum::query(
         PAGES,
         &parse_columns(r#"{"written": ["loid", "pageno", "data"], "generated": []}"#)?,
+        RowHash::Md5,
     );
     for session in [backup, cluster] {
         session.batch_execute(SETTINGS).await.map_err(sql(ACTION))?;

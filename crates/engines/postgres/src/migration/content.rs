@@ -2,7 +2,7 @@
 
 use super::{
     IS_USER_SCHEMA, NOT_IN_EXTENSION,
-    checksum::{self, COLUMNS, Checksum, Columns, hash_sum},
+    checksum::{self, COLUMNS, Checksum, Columns, RowHash},
     login::Login,
     psql_session::{PsqlSession, SessionPair},
 };
@@ -93,11 +93,12 @@ async fn read_checksum(
     session: &mut PsqlSession,
     parts: Vec<String>,
     columns: &Columns,
+    hash: RowHash,
 ) -> Result<Checksum> {
     let mut total = Checksum::default();
     for from in parts {
         let part: Checksum =
-            session.query_json(&format!("{};", checksum::query(&from, columns))).await?;
+            session.query_json(&format!("{};", checksum::query(&from, columns, hash))).await?;
         total.rows = total.rows.wrapping_add(part.rows);
         total.written = total.written.wrapping_add(part.written);
         total.generated = total.generated.wrapping_add(part.generated);
@@ -115,7 +116,7 @@ fn large_objects_query() -> String {
     UNION ALL SELECT object, start + bytes, length(data), md5(data)
       FROM piece, lo_get(object, start + bytes, 1048576) data WHERE bytes = 1048576)
 SELECT json_build_array(count(*) FILTER (WHERE start = 0), {}) FROM piece;",
-        hash_sum("concat_ws(' ', object, start, hash)")
+        RowHash::Md5.sum("concat_ws(' ', object, start, hash)")
     )
 }
 
@@ -149,6 +150,7 @@ pub(super) struct Comparison {
     pub sides: SessionPair,
     source_major: u32,
     cluster_major: u32,
+    hash: RowHash,
     migrated: MigratedData,
     differences: Vec<String>,
 }
@@ -166,8 +168,16 @@ impl Comparison {
         if source_major < SHORTEST_FLOATS_SINCE {
             sides.query_text("SET extra_float_digits = 0;").await?;
         }
+        let mut hash = RowHash::Md5;
+        if source_major.min(cluster_major) >= RowHash::BUILT_IN_SINCE {
+            let (in_source, in_cluster) = sides.query_json::<String>(RowHash::PROBE).await?;
+            if in_source == in_cluster {
+                hash = RowHash::BuiltIn;
+            }
+        }
         Ok(Comparison {
             sides,
+            hash,
             source_major,
             cluster_major,
             migrated: MigratedData { rows: Some(0), ..MigratedData::default() },
@@ -190,12 +200,14 @@ impl Comparison {
                 read_checksum(
                     &mut self.sides.source,
                     table_parts(name, table, self.source_major),
-                    &table.columns
+                    &table.columns,
+                    self.hash
                 ),
                 read_checksum(
                     &mut self.sides.cluster,
                     table_parts(name, copy, self.cluster_major),
-                    &table.columns
+                    &table.columns,
+                    self.hash
                 )
             )?;
             self.compare_checksums(&display_name(name), table.is_view, at_source, at_cluster);

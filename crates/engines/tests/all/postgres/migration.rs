@@ -186,6 +186,33 @@ async fn source_and_target(fixture: &Fixture) -> (Node, Node, &dyn Migrator) {
     (old, new, fixture.engine.capabilities().migration.unwrap())
 }
 
+/// Databases of one encoding are compared by another hash than those of two.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_row_is_found_in_any_encoding() {
+    const ROWS: &str = "TRUNCATE t; INSERT INTO t VALUES (1, 'bär'), (2, ''), (3, NULL)";
+    let fixture = postgres_fixture().await;
+    let old = fixture.primary("old").await;
+    let new = fixture.primary("new").await;
+    let migration = fixture.engine.capabilities().migration.unwrap();
+    run(&new, "CREATE TABLE t (n int, word text)").await;
+    for (name, encoding) in [("same", "UTF8"), ("west", "LATIN1")] {
+        let options = format!("ENCODING '{encoding}' LOCALE_PROVIDER libc LOCALE 'C'");
+        run(&old, &format!("CREATE DATABASE {name} TEMPLATE template0 {options}")).await;
+        let mut other = old.clone();
+        other.plan.accounts.user.database = Some(name.into());
+        run(&other, &format!("CREATE TABLE t (n int, word text); {ROWS}")).await;
+        let from = source(&other);
+        let mark = migration.stop_writes(&new, &from).await.unwrap();
+        run(&new, ROWS).await;
+        assert_eq!(migration.compare(&new, &from, &mark, false).await.unwrap().rows, Some(3));
+        for change in ["word = 'bar' WHERE n = 1", "word = NULL WHERE n = 2", "n = 4 - n"] {
+            run(&new, &format!("{ROWS}; UPDATE t SET {change}")).await;
+            let differs = migration.compare(&new, &from, &mark, false).await.unwrap_err();
+            assert!(differs.message.contains("public.t has other values"), "{name}: {differs:?}");
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_large_object_stops_the_checks() {
     let fixture = postgres_fixture().await;

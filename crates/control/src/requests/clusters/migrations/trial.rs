@@ -1,6 +1,10 @@
 //! Starts the trial of a migration's definitions for a check, and collects its result.
 
-use crate::{App, app::migration_trials::RunningTrial, plan::clusters::migration};
+use crate::{
+    App,
+    app::migration_trials::{PassedTrial, RunningTrial, TrialKey},
+    plan::clusters::migration,
+};
 use futures::FutureExt;
 use mainstay_model::{
     Error, Result,
@@ -15,6 +19,8 @@ use tokio::time::Instant;
 const MAX_WAIT: Duration = Duration::from_secs(40);
 /// A result that nobody has collected for this long is outdated.
 const MAX_AGE: Duration = Duration::from_secs(600);
+/// A migration that starts later than this after a trial repeats it, as the source may have changed.
+const MAX_AGE_AT_START: Duration = Duration::from_secs(10);
 
 /// Returns the checks of the trial, or `None` if it is still running. A result is returned to
 /// those that wait for it, and the next check starts a new trial.
@@ -23,9 +29,8 @@ pub(super) async fn result(
     primary: &Node,
     verb: TryDefinitions,
 ) -> Result<Option<Vec<MigrationCheck>>> {
-    let source = verb.source.as_ref().map(|s| (&s.host, s.port, &s.database, &s.user, &s.options));
-    let input = format!("{source:?} {:?} {:?}", verb.options, verb.plan.settings);
-    let key = (verb.plan.cluster.clone(), migration::hash(&[&input], &[]));
+    let key = key(&verb);
+    app.passed_trials.remove(&key.0);
     let is_current = |trial: &RunningTrial| match trial.clone().now_or_never() {
         Some((_, ended_at)) => ended_at.elapsed() < MAX_AGE,
         None => true,
@@ -38,12 +43,42 @@ pub(super) async fn result(
             trial
         }
     };
-    let Ok((outcome, _)) = tokio::time::timeout(MAX_WAIT, trial).await else { return Ok(None) };
+    let Ok((outcome, ended_at)) = tokio::time::timeout(MAX_WAIT, trial).await else {
+        return Ok(None);
+    };
     app.migration_trials.remove(&key);
+    if outcome.as_deref().is_ok_and(is_passed) {
+        let (cluster, input) = key;
+        app.passed_trials.set(cluster, (input, ended_at));
+    }
     Ok(Some(outcome.unwrap_or_else(|e| {
         let detail = format!("the definitions could not be tried: {}", e.message);
         vec![MigrationCheck::stop(TRIAL_CHECK, detail, "remove the cause, and check again")]
     })))
+}
+
+/// Whether a check has just tried the same source with success, so that the migration need not try
+/// it again. Each trial counts only once.
+pub(super) fn take_passed(app: &App, verb: &TryDefinitions) -> bool {
+    let (cluster, input) = key(verb);
+    let passed = app.passed_trials.get(&cluster);
+    app.passed_trials.remove(&cluster);
+    let is_current =
+        |(tried, ended_at): PassedTrial| tried == input && ended_at.elapsed() < MAX_AGE_AT_START;
+    // The key does not tell one dump from another.
+    verb.source.is_some() && passed.is_some_and(is_current)
+}
+
+fn key(verb: &TryDefinitions) -> TrialKey {
+    let source = verb.source.as_ref().map(|s| (&s.host, s.port, &s.database, &s.user, &s.options));
+    let input = format!("{source:?} {:?} {:?}", verb.options, verb.plan.settings);
+    (verb.plan.cluster.clone(), migration::hash(&[&input], &[]))
+}
+
+/// A check with the trial's own name says that the trial could not run.
+fn is_passed(checks: &[MigrationCheck]) -> bool {
+    migration::require_no_blockers(checks).is_ok()
+        && checks.iter().all(|check| check.name != TRIAL_CHECK)
 }
 
 fn start(app: &App, primary: &Node, verb: TryDefinitions) -> Result<RunningTrial> {
