@@ -43,6 +43,8 @@ const MAX_CLOCK_SKEW_SECONDS: f64 = 86_400.0;
 /// How many repositories are listed at once. A listing mostly waits for the storage, but needs
 /// memory for the repository's index.
 const CONCURRENT_LISTINGS: usize = 3;
+/// How many backups of one repository are described at once. Each takes three requests.
+const CONCURRENT_DESCRIPTIONS: usize = 4;
 const MAX_DESCRIPTION_CHARS: usize = 500;
 
 /// Lists everything that `key` can open.
@@ -188,16 +190,20 @@ fn set_name_and_content(
 /// Describes the backups, oldest first, each with the cluster's name at that time.
 async fn describe_backups(
     storage: &dyn Storage,
-    snapshots: Vec<Snapshot>,
+    mut snapshots: Vec<Snapshot>,
     cluster: &ClusterId,
     now: Time,
 ) -> Result<Vec<(String, DiscoveredBackup)>> {
     let mut backups = Vec::new();
     let mut test_verdicts = test_results::load_test_results(storage, &snapshots, cluster).await?;
-    for snapshot in snapshots.into_iter().filter(|snapshot| {
+    snapshots.retain(|snapshot| {
         !matches!(snapshot.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND | BUILD_KIND)
-    }) {
-        let described = storage.describe(&snapshot.id).await;
+    });
+    let requests: Vec<_> =
+        snapshots.iter().map(|snapshot| storage.describe(&snapshot.id)).collect();
+    let descriptions: Vec<_> =
+        stream::iter(requests).buffered(CONCURRENT_DESCRIPTIONS).collect().await;
+    for (snapshot, described) in snapshots.into_iter().zip(descriptions) {
         let name = sanitize_label(&snapshot.label.cluster_name);
         let tested = test_verdicts.remove(&snapshot.label.backup).map(|verdict| match verdict {
             TestVerdict::Passed => verdict,

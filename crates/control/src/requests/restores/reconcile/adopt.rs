@@ -2,7 +2,10 @@
 
 use crate::{
     requests::restores::reconcile::{
-        findings::{ReconcileReport, RepositoriesByStorage, open_repository, path_project_id},
+        findings::{
+            ReconcileReport, RepositoriesByStorage, open_repository, path_project_id,
+            search_concurrently,
+        },
         lineages,
     },
     services::{
@@ -29,6 +32,13 @@ use std::collections::HashSet;
 pub type SnapshotCheck =
     fn(&Snapshot, Result<SnapshotDescription>, &ClusterId, Time) -> DiscoveredBackup;
 
+/// A damaged snapshot that the search of a repository has found.
+struct Damage {
+    at: Option<Time>,
+    what: String,
+    why: String,
+}
+
 /// Adds records for the backups that the storages have and the database lacks. A cluster's lineage
 /// is extended first, as only backups of that lineage are adopted. Storages that do not respond are
 /// named in the report.
@@ -41,30 +51,16 @@ pub(crate) async fn adopt_from_storages(
     report: &mut ReconcileReport,
 ) -> Result<()> {
     let clusters = store::clusters::all_alive(&mut *database.read().await?).await?;
+    let mut searches = vec![];
     for cluster in &clusters {
-        let repository = (
-            path_project_id(&mut *database.read().await?, &cluster.project, &cluster.id).await?,
-            cluster.id.clone(),
-        );
+        searches.push(search_cluster(database, storages, contents, cluster, check_snapshot, now));
+    }
+    for (cluster, searched) in clusters.iter().zip(search_concurrently(searches).await?) {
         let mut by_storage = vec![];
-        for (id, _) in contents.iter().filter(|(_, present)| present.contains(&repository)) {
-            let row = store::storages::get(&mut *database.read().await?, id).await?;
-            let discovered = match open_repository(database, storages, &cluster.id, &row).await {
-                Ok(Some(storage)) => {
-                    unlisted_backups(
-                        database,
-                        storage.as_ref(),
-                        cluster,
-                        &row,
-                        check_snapshot,
-                        now,
-                        report,
-                    )
-                    .await
-                }
-                Ok(None) => Ok(vec![]),
-                Err(e) => Err(e),
-            };
+        for (row, damage, discovered) in searched {
+            for Damage { at, what, why } in damage {
+                report.note_damage(&row, &cluster.id, at, &what, &why);
+            }
             match discovered {
                 Ok(discovered) => by_storage.push((row, discovered)),
                 Err(e) => report.note_unread(&row, Some(cluster), e),
@@ -83,6 +79,46 @@ pub(crate) async fn adopt_from_storages(
     Ok(())
 }
 
+/// What the search of one storage has found for a cluster.
+type Searched = (StorageRow, Vec<Damage>, Result<Vec<(BackupKind, DiscoveredBackup)>>);
+
+/// Searches each storage that has a repository of the cluster.
+async fn search_cluster(
+    database: &Store,
+    storages: &dyn Storages,
+    contents: &RepositoriesByStorage,
+    cluster: &Cluster,
+    check_snapshot: SnapshotCheck,
+    now: Time,
+) -> Result<Vec<Searched>> {
+    let project =
+        path_project_id(&mut *database.read().await?, &cluster.project, &cluster.id).await?;
+    let repository = (project, cluster.id.clone());
+    let mut searched = vec![];
+    for (id, _) in contents.iter().filter(|(_, present)| present.contains(&repository)) {
+        let row = store::storages::get(&mut *database.read().await?, id).await?;
+        let mut damage = vec![];
+        let discovered = match open_repository(database, storages, &cluster.id, &row).await {
+            Ok(Some(storage)) => {
+                unlisted_backups(
+                    database,
+                    storage.as_ref(),
+                    cluster,
+                    &row,
+                    check_snapshot,
+                    now,
+                    &mut damage,
+                )
+                .await
+            }
+            Ok(None) => Ok(vec![]),
+            Err(e) => Err(e),
+        };
+        searched.push((row, damage, discovered));
+    }
+    Ok(searched)
+}
+
 /// Returns the backups in the storage that are not listed as good copies, oldest first. Deleted
 /// backups stay deleted.
 async fn unlisted_backups(
@@ -92,7 +128,7 @@ async fn unlisted_backups(
     row: &StorageRow,
     check_snapshot: SnapshotCheck,
     now: Time,
-    report: &mut ReconcileReport,
+    damage: &mut Vec<Damage>,
 ) -> Result<Vec<(BackupKind, DiscoveredBackup)>> {
     let mut tx = database.begin_write().await?;
     let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
@@ -106,15 +142,10 @@ async fn unlisted_backups(
         |b: &Backup| matches!(b.status, BackupStatus::Deleting | BackupStatus::Expired);
     let mut discovered = vec![];
     let SnapshotListing { snapshots: listed, damaged } = storage.list_with_damage().await?;
-    damaged.iter().for_each(|e| {
-        report.note_damage(
-            row,
-            &cluster.id,
-            None,
-            "a backup or a part of the WAL archive",
-            &e.message,
-        )
-    });
+    for e in damaged {
+        let what = "a backup or a part of the WAL archive".into();
+        damage.push(Damage { at: None, what, why: e.message });
+    }
     let mut tests = test_results::load_test_results(storage, &listed, &cluster.id).await?;
     clear_suspicion_if_tested(database, &known, &tests).await?;
     for snapshot in listed {
@@ -138,13 +169,11 @@ async fn unlisted_backups(
             None => {
                 discovered.push((kind, DiscoveredBackup { tested: tests.remove(id), ..backup }))
             }
-            Some(why) => report.note_damage(
-                row,
-                &cluster.id,
-                Some(backup.created_at),
-                &format!("backup {id}"),
-                why,
-            ),
+            Some(why) => damage.push(Damage {
+                at: Some(backup.created_at),
+                what: format!("backup {id}"),
+                why: why.clone(),
+            }),
         }
     }
     Ok(discovered)

@@ -1,6 +1,7 @@
 //! The findings of reconciling a restored database, and access to the storages during that.
 
 use crate::services::storages::{self, repositories};
+use futures::{StreamExt, TryStreamExt, stream};
 use mainstay_drivers::{
     engine::Chunking,
     storage::{RepositoryKeys, RepositoryRef, Storage, Storages},
@@ -197,6 +198,15 @@ pub(crate) async fn path_project_id(
 ) -> Result<ProjectId> {
     let stored = store::kv::get(conn, &repositories::path_project_entry(cluster)).await?;
     Ok(stored.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
+}
+
+/// Runs searches of repositories a few at a time, and returns their results in the same order. A
+/// search mostly waits for the storage, but needs memory for the repository's index.
+pub(super) async fn search_concurrently<T>(
+    searches: Vec<impl Future<Output = Result<T>>>,
+) -> Result<Vec<T>> {
+    const CONCURRENT_SEARCHES: usize = 3;
+    stream::iter(searches).buffered(CONCURRENT_SEARCHES).try_collect().await
 }
 
 /// Opens the cluster's repository in this storage. `None` if there is no repository, or the

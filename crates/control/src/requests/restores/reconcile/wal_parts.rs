@@ -5,9 +5,10 @@ use crate::{
     requests::restores::reconcile::findings::{self, ReconcileReport, RepositoriesByStorage},
     services::backups::wal_catalogue,
 };
+use futures::FutureExt;
 use mainstay_drivers::{storage::Storages, wal_archive::scan_wal_parts};
 use mainstay_model::{
-    ClusterId, OptionalExtension, Result, StorageId, cluster::Cluster, wal::WalPart,
+    ClusterId, OptionalExtension, Result, StorageId, Time, cluster::Cluster, wal::WalPart,
 };
 use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ pub(super) async fn sync_from_storages(
             .into_iter()
             .map(|cluster| cluster.id),
     );
+    let mut repositories = vec![];
     for id in ids {
         let Some(cluster) =
             store::clusters::get(&mut *database.read().await?, &id).await.optional()?
@@ -45,34 +47,51 @@ pub(super) async fn sync_from_storages(
                 continue;
             }
             let row = store::storages::get(&mut *database.read().await?, storage).await?;
-            if let Err(e) = search(database, storages, &cluster, &row, report).await {
-                report.note_unread(&row, Some(&cluster), e);
+            repositories.push((cluster.clone(), row));
+        }
+    }
+    let mut searches = vec![];
+    for (cluster, row) in &repositories {
+        searches.push(search(database, storages, cluster, row).map(Ok));
+    }
+    let results = findings::search_concurrently(searches).await?;
+    for ((cluster, row), result) in repositories.iter().zip(results) {
+        match result {
+            Ok((count, damaged)) => {
+                report.log_parts += count;
+                for (at, why) in damaged {
+                    report.note_damage(
+                        row,
+                        &cluster.id,
+                        Some(at),
+                        "a part of the WAL archive",
+                        &why,
+                    );
+                }
             }
+            Err(e) => report.note_unread(row, Some(cluster), e),
         }
     }
     Ok(())
 }
 
-/// Scans the cluster's repository in this storage, records the parts that it has, and reports
-/// damaged ones.
+/// Scans the cluster's repository in this storage, and records the parts that it has. Returns the
+/// number of new records, and the time and the fault of each damaged part.
 async fn search(
     database: &Store,
     storages: &dyn Storages,
     cluster: &Cluster,
     row: &StorageRow,
-    report: &mut ReconcileReport,
-) -> Result<()> {
+) -> Result<(u64, Vec<(Time, String)>)> {
     let (found, damaged) =
         match findings::open_repository(database, storages, &cluster.id, row).await? {
             Some(storage) => scan_wal_parts(storage.as_ref(), &cluster.id).await?,
             None => Default::default(),
         };
-    damaged.iter().for_each(|(at, why)| {
-        report.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why)
-    });
     let mut tx = database.begin_write().await?;
-    report.log_parts += wal_catalogue::sync_parts(&mut tx, &cluster.id, &row.id, found).await?;
-    store::commit(tx).await
+    let count = wal_catalogue::sync_parts(&mut tx, &cluster.id, &row.id, found).await?;
+    store::commit(tx).await?;
+    Ok((count, damaged))
 }
 
 /// Marks the cluster's parts in a storage without its repository as damaged. They stay listed, as
