@@ -219,7 +219,7 @@ pub struct SetStorage {
     pub password_file: Option<PathBuf>,
 }
 
-/// Get back backups that somebody deleted or overwrote in a bucket with versioning or object lock
+/// Get back backups that were deleted or overwritten in a bucket with versioning or object lock
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The objects that the bucket had at that time become current again. Newer objects stay. `mainstay storage check` suggests

@@ -59,12 +59,12 @@ pub(super) async fn check_is_empty(node: &Node) -> Result<MigrationCheck> {
             let Some(admin) = connect_if_exists(node).await? else {
                 return Ok(MigrationCheck::ok(NAME, format!("{database} is created")));
             };
-            (database, COUNT_OBJECTS, "give another name with --into", admin)
+            (database, COUNT_OBJECTS, "give the further database another name", admin)
         }
         None => (
             "the database of the cluster".to_string(),
             COUNT_RELATIONS,
-            "create a new cluster for the migration, or a further database with --into",
+            "create a new cluster for the migration, or migrate into a further database",
             connect_target(node).await?,
         ),
     };

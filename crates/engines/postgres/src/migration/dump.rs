@@ -115,7 +115,7 @@ pub(super) async fn try_definitions(
         Some(locale) => locale::check(node, locale).await?,
         None => MigrationCheck::ok(
             "locale",
-            "the dump names no locale, so the database keeps the cluster's; pg_dump --create or -Fc names the source's",
+            "the dump names no locale, so the database keeps the cluster's; a dump in the custom format names the source's",
         ),
     });
     let fix = "if the application needs it, add it in another way after the load";
