@@ -276,6 +276,7 @@ table! {
     CopyStoppedData => copy_stopped_data,
     RemoveStoppedCopy => remove_stopped_copy,
     CopySnapshot => copy_snapshot,
+    ShortenReplicaBackup => shorten_replica_backup,
     VerifySnapshot => verify_snapshot,
     LockSnapshot => lock_snapshot,
     CopyWalPart => copy_wal_part,

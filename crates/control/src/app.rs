@@ -55,7 +55,10 @@ use shared_map::SharedMap;
 use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -529,7 +532,7 @@ impl App {
 /// Sends an RPC request to the responsible agent with the step's operation ID and generation, and
 /// reports its progress.
 pub(crate) fn call_agent<V: Verb>(cx: &StepContext<App>, verb: V) -> PendingReply<'_, V::Reply> {
-    PendingReply::new(perform_in_step(cx, None, Box::new(verb)))
+    PendingReply::new(perform_in_step(cx, None, Box::new(verb), None))
 }
 
 /// Like `call_agent`, but on the given host. `None` is the first host.
@@ -538,7 +541,17 @@ pub(crate) fn call_agent_on<'a, V: Verb>(
     host: Option<&'a HostId>,
     verb: V,
 ) -> PendingReply<'a, V::Reply> {
-    PendingReply::new(perform_in_step(cx, Some(cx.app.agent.on(host)), Box::new(verb)))
+    PendingReply::new(perform_in_step(cx, Some(cx.app.agent.on(host)), Box::new(verb), None))
+}
+
+/// Like `call_agent`, for a call beside other work of the step. A step shows one progress at a time,
+/// so this call reports none while `is_muted` is set.
+pub(crate) fn call_agent_beside<'a, V: Verb>(
+    cx: &'a StepContext<App>,
+    verb: V,
+    is_muted: &'a AtomicBool,
+) -> PendingReply<'a, V::Reply> {
+    PendingReply::new(perform_in_step(cx, None, Box::new(verb), Some(is_muted)))
 }
 
 /// Sends the request to `chosen_agent`, or else to the agent that is responsible for the verb.
@@ -546,10 +559,15 @@ fn perform_in_step<'a>(
     cx: &'a StepContext<App>,
     chosen_agent: Option<agents::HostAgent<'a>>,
     verb: Box<dyn ErasedVerb>,
+    is_muted: Option<&'a AtomicBool>,
 ) -> BoxFuture<'a, Result<String>> {
     Box::pin(async move {
         let operation = cx.operation.as_str();
-        let progress = Box::new(move |sample: ProgressSample| report_progress(cx, &sample));
+        let progress = Box::new(move |sample: ProgressSample| {
+            if !is_muted.is_some_and(|is_muted| is_muted.load(Ordering::Relaxed)) {
+                report_progress(cx, &sample);
+            }
+        });
         let reply = match chosen_agent {
             Some(agent) => agent.perform_erased(operation, cx.generation, &*verb, progress),
             None => cx.app.agent.perform_erased(operation, cx.generation, &*verb, progress),

@@ -9,7 +9,10 @@ use crate::{
     storage::{FileSink, SnapshotSource},
 };
 use async_trait::async_trait;
-use mainstay_model::backup::{BackupMetadata, Check};
+use mainstay_model::{
+    backup::{BackupMetadata, Check},
+    node::WalPosition,
+};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -23,6 +26,12 @@ pub trait Backups: Send + Sync {
     /// Entries come in path order. Late entries (WAL, backup label) may block until earlier ones
     /// were read to their end. Dropping the source releases everything that it holds on the server.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>>;
+
+    /// Runs on the primary before a replica is backed up. If that backup would hold much log for its
+    /// size, it writes a checkpoint, and returns the position that the replica has to reach first.
+    async fn shorten_replica_backup(&self, _primary: &Node) -> Result<Option<WalPosition>> {
+        Ok(None)
+    }
 
     /// A caveat for users, in whole sentences, if backups do not contain all data.
     fn caveat(&self) -> Option<&'static str> {

@@ -5,7 +5,7 @@ use crate::{
     progress::Progress,
     storage::{Snapshot, Storage},
 };
-use mainstay_model::{Error, ErrorKind};
+use mainstay_model::{Error, ErrorKind, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,6 +21,8 @@ pub enum ScrubDepth {
     /// storage tracks that.
     #[serde(rename = "Unread")]
     DataNotRecentlyRead,
+    /// Like `DataNotRecentlyRead`, but skips only what was read at this time or later.
+    DataNotReadSince(Time),
 }
 
 /// The snapshots of a repository, and the snapshot records that could not be read.

@@ -370,7 +370,8 @@ pub trait Storage: Send + Sync {
     }
 
     /// Checks one snapshot, and returns how many bytes were read and found good. An
-    /// [`ErrorKind::Integrity`] error names the damage.
+    /// [`ErrorKind::Integrity`] error names the damage. It uses all CPUs, unless `progress` is
+    /// marked as background work.
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64>;
 
     /// Checks these snapshots, and whatever else in the repository can be checked with them. Damage

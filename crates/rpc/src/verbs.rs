@@ -153,7 +153,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         FetchBundle::NAME | ResolveRecipes::NAME | StoreBundles::NAME => 6,
         CheckStorageReach::NAME | DetachNodeLocally::NAME => 6,
         TakeOverJobs::NAME => 5,
-        CreateExtensionInSchema::NAME => 6,
+        CreateExtensionInSchema::NAME | ShortenReplicaBackup::NAME => 6,
         CheckMissingRows::NAME | FindMissingRows::NAME => 6,
         CommitMissingRows::NAME | EndMissingRows::NAME => 6,
         ListImportedLogins::NAME

@@ -29,13 +29,15 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Result, backup::BackupMetadata, node::NodeObservation,
+    Error, ErrorCode, ErrorKind, Result,
+    backup::BackupMetadata,
+    node::{NodeObservation, WalPosition},
 };
 use mainstay_rpc::verbs::{
     CaptureBackup, CheckStorage, CopySnapshot, DeleteOutcome, DeleteSnapshots, Done, EnsureKeys,
     GetBackupMetadata, GetManualCommands, GetRepositoryUsage, GroupBarrier, LagLimits,
-    LimitStorage, ListSnapshots, LockSnapshot, RemoveRepository, SnapshotLock,
-    SnapshotVerification, VerifySnapshot,
+    LimitStorage, ListSnapshots, LockSnapshot, RemoveRepository, ShortenReplicaBackup,
+    SnapshotLock, SnapshotVerification, VerifySnapshot,
 };
 use std::{
     sync::Arc,
@@ -302,11 +304,24 @@ impl Agent {
         Ok(Box::new(MemberSource { source, member }))
     }
 
+    /// It changes no data, so it takes no lock.
+    pub(crate) async fn shorten_replica_backup(
+        &self,
+        verb: ShortenReplicaBackup,
+        _: &CallContext,
+    ) -> Result<Option<WalPosition>> {
+        let node = self.node(&verb.plan).await?;
+        self.backups(&verb.plan.engine)?.shorten_replica_backup(&node).await
+    }
+
     pub(crate) async fn verify_snapshot(
         &self,
         verb: VerifySnapshot,
         context: &CallContext,
     ) -> Result<SnapshotVerification> {
+        if !verb.is_for_restore {
+            context.progress.set_background();
+        }
         let bytes = self
             .open_repository(&verb.repository)
             .await?

@@ -59,6 +59,7 @@ impl Agent {
         let stored = storage.put(&verb.label, Box::new(source), &context.progress).await?;
         // The new snapshot shares data with earlier ones, which no scrub reads, so it is verified
         // now. The next backup stores damaged data again.
+        context.progress.set_background();
         if let Err(e) = storage.verify(&stored.snapshot, ScrubDepth::Data, &context.progress).await
         {
             let _ = storage.delete(&[stored.snapshot]).await;

@@ -323,6 +323,7 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
         repository: host.world.repository(&host.cluster),
         snapshot: stored.snapshot,
         depth: ScrubDepth::Data,
+        is_for_restore: false,
     };
     assert_eq!(host.expect_error(verify).await.kind, ErrorKind::Integrity);
 }

@@ -9,7 +9,7 @@ use crate::{
     Postgres,
     access::ADMIN,
     amcheck::amcheck,
-    capture::{MANIFEST, PIECES, source::capture},
+    capture::{MANIFEST, PIECES, primary_checkpoint, source::capture},
     collations,
     connect::{Session, connect_admin, ident, sql, try_connect_admin},
     edition::{self, Edition},
@@ -38,6 +38,7 @@ use mainstay_drivers::{
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check, NAMES_CHECK},
+    node::WalPosition,
 };
 use std::{
     path::{Path, PathBuf},
@@ -64,6 +65,10 @@ impl Backups for Postgres {
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, None, progress).await
+    }
+
+    async fn shorten_replica_backup(&self, primary: &Node) -> Result<Option<WalPosition>> {
+        primary_checkpoint::write_if_much_wal(primary).await
     }
 
     async fn check_compatible(&self, node: &Node, metadata: &BackupMetadata) -> Result<()> {

@@ -15,6 +15,7 @@ use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, StorageId,
     backup::{BackupMetadata, RestoreStep},
     history::Provenance,
+    node::WalPosition,
 };
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -63,6 +64,9 @@ verbs! {
         /// The nodes of a cold backup, which are read instead of `plan`. For the first host only.
         #[serde(default)] cold: Option<ColdSources>,
     } -> Vec<Result<StoredSnapshot, Error>> where on plan.id, using capture_repositories;
+    /// Lets the primary write a checkpoint if a replica's backup would hold much log without one.
+    /// Returns the position after that checkpoint.
+    ShortenReplicaBackup { plan: NodePlan } -> Option<WalPosition> where on plan.id;
     /// Fails unless the node's data can be part of a cold backup, and returns its size. With
     /// `copy_after`, the host needs space for a copy of it and for that many further bytes.
     CheckColdBackup { plan: NodePlan, copy_after: Option<u64> } -> u64 where on plan.id;
@@ -74,8 +78,14 @@ verbs! {
     /// metadata.
     CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> StoredSnapshot;
     /// Checks the integrity of one stored snapshot, and fails if it is damaged. `depth` says
-    /// whether only its structure is checked, or its data is read too.
-    VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: ScrubDepth } -> SnapshotVerification;
+    /// whether only its structure is checked, or its data is read too. The check leaves one CPU to
+    /// the databases, unless a restore waits for it.
+    VerifySnapshot {
+        repository: RepositoryRef,
+        snapshot: String,
+        depth: ScrubDepth,
+        #[serde(default)] is_for_restore: bool,
+    } -> SnapshotVerification;
     /// Copies a part of a WAL archive to another storage, under the ID `part`.
     CopyWalPart as "CopyLog" { from: RepositoryRef, snapshot: String, to: RepositoryRef, part: BackupId } -> StoredSnapshot;
     /// Checks the integrity of these snapshots, and reports the damaged ones. `depth` says whether

@@ -125,7 +125,7 @@ impl Storage for Snapshots {
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::Background, move |snapshot_dir, abandoned| {
+        self.run(PoolLane::for_reading(&progress), move |snapshot_dir, abandoned| {
             get::verify(snapshot_dir, &snapshot, depth, &progress, abandoned)
         })
         .await

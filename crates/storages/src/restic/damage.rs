@@ -6,12 +6,12 @@
 //! - Suspect: another pack was found damaged, and this one was not read since.
 //! - Sound: it was read or written since the last damage, or no damage is known.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use rustic_core::Id;
-use std::collections::{HashMap, HashSet};
-
-/// How long after a full read a pack counts as recently read.
-const RECENT_READ_WINDOW: SignedDuration = SignedDuration::from_hours(1);
+use std::{
+    collections::{HashMap, HashSet},
+    ops::RangeInclusive,
+};
 
 #[derive(Default)]
 pub struct Damage {
@@ -69,11 +69,9 @@ impl Damage {
         self.read_at.insert(pack, now);
     }
 
-    /// Whether the pack was read so recently that verifying another snapshot can skip it.
-    pub fn was_read_recently(&self, pack: &Id, now: Timestamp) -> bool {
-        self.read_at.get(pack).is_some_and(|read_at| {
-            (SignedDuration::ZERO..RECENT_READ_WINDOW).contains(&now.duration_since(*read_at))
-        })
+    /// Whether the pack's last full read was in this period.
+    pub fn was_read_in(&self, pack: &Id, period: RangeInclusive<Timestamp>) -> bool {
+        self.read_at.get(pack).is_some_and(|read_at| period.contains(read_at))
     }
 
     /// Forgets the packs that were deleted, to free memory.

@@ -326,7 +326,7 @@ impl Storage for Restic {
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::Background, move |repo, abandoned| {
+        self.run(PoolLane::for_reading(&progress), move |repo, abandoned| {
             traffic::with_read_progress(repo, &progress, || {
                 verify::verify(repo, &snapshot, depth, &progress, abandoned)
             })

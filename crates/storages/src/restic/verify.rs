@@ -24,6 +24,8 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
+/// How long after a full read a pack counts as recently read.
+const RECENT_READ_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 /// The number of reading threads. Each has a whole pack in memory.
 const READERS: usize = 2;
 /// The size of the buffer in which blobs are opened together. Larger blobs are opened one by one.
@@ -166,10 +168,16 @@ impl PackVerifier {
     ) -> Result<bool> {
         let repo: &Repo = &blobs.repo;
         let index: &Index = &blobs.index;
+        let since = match depth {
+            ScrubDepth::Structure | ScrubDepth::Data => None,
+            ScrubDepth::DataNotRecentlyRead => Some(repo.now() - RECENT_READ_WINDOW),
+            ScrubDepth::DataNotReadSince(time) => {
+                Some(Timestamp::from_microsecond(time.micros()).map_err(Error::internal)?)
+            }
+        };
         let is_known = |id: &Id| {
-            self.good.contains(id)
-                || depth == ScrubDepth::DataNotRecentlyRead
-                    && repo.state.damage.lock().was_read_recently(id, repo.now())
+            let was_read = |since| repo.state.damage.lock().was_read_in(id, since..=repo.now());
+            self.good.contains(id) || since.is_some_and(was_read)
         };
         let unread: Vec<&Pack> = index
             .packs

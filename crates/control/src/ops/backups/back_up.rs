@@ -49,7 +49,7 @@ use mainstay_model::{
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{
     CancelCalls, CaptureBackup, CopySnapshot, GroupBarrier, IncrementalBase, LagLimits,
-    WaitForPosition,
+    ShortenReplicaBackup, WaitForPosition,
 };
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter};
@@ -237,11 +237,27 @@ async fn choose_source(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     });
     for replica in candidates {
         if reaches_position(cx, &topology, replica, &position).await {
+            shorten_replica_backup(cx, &topology, replica).await;
             state.source = Some(replica.id.clone());
             return Ok(());
         }
     }
     Ok(())
+}
+
+/// Lets the primary write a checkpoint if the backup would otherwise hold much log, and waits until
+/// the replica has it. The backup is complete without that, so a failure is only logged.
+async fn shorten_replica_backup(
+    cx: &StepContext<App>,
+    topology: &Topology,
+    replica: &mainstay_model::node::Node,
+) {
+    let Ok(plan) = topology.primary_plan() else { return };
+    match call_agent(cx, ShortenReplicaBackup { plan }).await {
+        Ok(Some(position)) => _ = reaches_position(cx, topology, replica, &position).await,
+        Ok(None) => {}
+        Err(e) => tracing::debug!("the primary wrote no checkpoint before the backup: {e}"),
+    }
 }
 
 /// Whether the replica reaches the primary's current position. The backup must contain everything

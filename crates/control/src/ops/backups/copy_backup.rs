@@ -187,6 +187,7 @@ async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
             repository: to,
             snapshot: stored.snapshot.clone(),
             depth: back_up::DEPTH,
+            is_for_restore: false,
         };
         call_agent(cx, verb).await?;
         state.siblings = shared_damage::find_repaired(cx, &backup, &state.storage).await?;
@@ -198,12 +199,13 @@ async fn copy(cx: &StepContext<App>, state: &mut State) -> Result<()> {
 /// Reads the damaged copy again. If it is still damaged, it is deleted, and the storage will not
 /// reuse its damaged data.
 async fn delete_damaged_copy(cx: &StepContext<App>, to: &RepositoryRef, old: &str) -> Result<()> {
-    match call_agent(
-        cx,
-        VerifySnapshot { repository: to.clone(), snapshot: old.into(), depth: back_up::DEPTH },
-    )
-    .await
-    {
+    let verb = VerifySnapshot {
+        repository: to.clone(),
+        snapshot: old.into(),
+        depth: back_up::DEPTH,
+        is_for_restore: false,
+    };
+    match call_agent(cx, verb).await {
         Ok(_) => return Ok(()),
         Err(e) if !means_damage(&e) => return Err(e),
         Err(_) => {}

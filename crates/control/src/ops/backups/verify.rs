@@ -166,7 +166,9 @@ async fn verify_copy(
     let repository = repositories::repository_of_backup(&cx.app, backup, &copy.storage)
         .await
         .map_err(|e| explain_removed_storage(copy, e))?;
-    Ok(call_agent(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
+    let verb =
+        VerifySnapshot { repository, snapshot, depth: back_up::DEPTH, is_for_restore: false };
+    Ok(call_agent(cx, verb).await?.bytes)
 }
 
 /// Reads all that the storage has of the cluster, and returns the result for this copy.

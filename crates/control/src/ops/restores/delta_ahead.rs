@@ -6,7 +6,7 @@
 
 use crate::{
     App,
-    app::call_agent,
+    app::{call_agent, call_agent_beside},
     ops::{backups::child_backup, restores::restore_in_place as in_place, submit::label},
     plan::{
         backups::base_backup,
@@ -25,9 +25,10 @@ use mainstay_model::{
     node::Node,
 };
 use mainstay_operations::StepContext;
-use mainstay_rpc::verbs::{CheckDelta, CompareAhead, DiscardComparison};
+use mainstay_rpc::verbs::{CheckDelta, CompareAhead, DiscardComparison, PrepareStop};
 use mainstay_store::{self as store, Paging, restores::RestoreFilter};
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::AtomicBool;
 
 /// The safety backup has little to read if its base is younger than this.
 const FRESH_SECONDS: f64 = 300.0;
@@ -45,9 +46,66 @@ pub(super) fn staged_label(cx: &StepContext<App>) -> String {
     label("restored", &cx.operation)
 }
 
-/// Prepares the restore to shorten the outage: makes a fresh base for the safety backup, and
-/// compares each node's files with the backup. Returns [`Staged`] if it has instead restored the
-/// backup next to the primary's data.
+/// Compares each node's files with the backup, and fetches what differs. It reports no progress
+/// while `is_muted` is set.
+pub(super) async fn compare(
+    cx: &StepContext<App>,
+    state: &in_place::State,
+    topology: &Topology,
+    has_safety_backup: bool,
+    is_muted: &AtomicBool,
+) -> Result<()> {
+    // What an interrupted attempt has fetched would count as used space.
+    discard_comparisons(cx, topology).await;
+    let backup = backups::get(&cx.app, &state.backup).await?;
+    let primary = topology.node(&state.node)?;
+    let support = workload(cx, state, topology, primary, &backup, has_safety_backup).await?.support;
+    // A file with unwritten changes would change after its comparison, and be read in the outage.
+    if support.ahead.is_some() {
+        let flushed =
+            call_agent_beside(cx, PrepareStop { plan: topology.plan(primary)? }, is_muted);
+        if let Err(e) = flushed.await {
+            tracing::debug!("{} wrote no checkpoint before the comparison: {e}", primary.name);
+        }
+    }
+    // The primary comes last, so that few of its files change before the stop.
+    let replicas = if support.restores_replicas { topology.replicas().collect() } else { vec![] };
+    for replica in replicas {
+        match compare_node(cx, state, topology, replica, &backup, has_safety_backup, is_muted).await
+        {
+            Err(e) if cx.is_cancelled() => return Err(e),
+            Err(e) => tracing::warn!(
+                inside = e.internal_detail,
+                "the files of {} are compared only after the stop: {e}",
+                replica.name
+            ),
+            Ok(()) => {}
+        }
+    }
+    compare_node(cx, state, topology, primary, &backup, has_safety_backup, is_muted).await
+}
+
+/// Does nothing unless a comparison is the preparation that suits the node.
+async fn compare_node(
+    cx: &StepContext<App>,
+    state: &in_place::State,
+    topology: &Topology,
+    node: &Node,
+    backup: &Backup,
+    has_safety_backup: bool,
+    is_muted: &AtomicBool,
+) -> Result<()> {
+    let workload = workload(cx, state, topology, node, backup, has_safety_backup).await?;
+    let Preparation::Compare { prefetch_bytes } = workload.preparation() else { return Ok(()) };
+    let (repository, snapshot) = backups::good_copy(&cx.app, backup, Some(&state.storage)).await?;
+    let plan = topology.plan(node)?;
+    let is_replica = node.id != state.node;
+    let verb = CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes };
+    call_agent_beside(cx, verb, is_muted).await.map(drop)
+}
+
+/// Makes a fresh base for the safety backup. If the engine cannot compare files, it also restores
+/// the backup next to the primary's data, and returns [`Staged`].
 pub(super) async fn prepare(
     cx: &StepContext<App>,
     state: &mut in_place::State,
@@ -56,7 +114,6 @@ pub(super) async fn prepare(
 ) -> Result<Option<Staged>> {
     // What an interrupted attempt has left would count as used space.
     destroy::delete_own_directory(cx, &state.node, staged_label(cx)).await?;
-    discard_comparisons(cx, topology).await;
     let backup = backups::get(&cx.app, &state.backup).await?;
     let primary = topology.node(&state.node)?;
     let support = workload(cx, state, topology, primary, &backup, has_safety_backup).await?.support;
@@ -70,50 +127,15 @@ pub(super) async fn prepare(
             Ok(()) => {}
         }
     }
-    // The primary comes last, so that few of its files change before the stop.
-    let replicas = if support.restores_replicas { topology.replicas().collect() } else { vec![] };
-    for replica in replicas {
-        match prepare_node(cx, state, topology, replica, &backup, has_safety_backup).await {
-            Err(e) if cx.is_cancelled() => return Err(e),
-            Err(e) => tracing::warn!(
-                inside = e.internal_detail,
-                "the files of {} are compared only after the stop: {e}",
-                replica.name
-            ),
-            Ok(_) => {}
-        }
-    }
-    let preparation =
-        prepare_node(cx, state, topology, primary, &backup, has_safety_backup).await?;
-    if preparation != Preparation::Stage {
+    // The new base may have taken space on the same disk.
+    let workload = workload(cx, state, topology, primary, &backup, has_safety_backup).await?;
+    if workload.preparation() != Preparation::Stage {
         return Ok(None);
     }
     let restored = in_place::restore(cx, state, topology, None).await;
     // A failed attempt must not leave the users behind either, as the next one may not stage.
     let returning = std::mem::take(&mut state.returning);
     restored.map(|()| Some(Staged { returning }))
-}
-
-/// Returns the preparation that suits the node, and performs it if it is a comparison.
-async fn prepare_node(
-    cx: &StepContext<App>,
-    state: &in_place::State,
-    topology: &Topology,
-    node: &Node,
-    backup: &Backup,
-    has_safety_backup: bool,
-) -> Result<Preparation> {
-    let preparation =
-        workload(cx, state, topology, node, backup, has_safety_backup).await?.preparation();
-    if let Preparation::Compare { prefetch_bytes } = preparation {
-        let (repository, snapshot) =
-            backups::good_copy(&cx.app, backup, Some(&state.storage)).await?;
-        let plan = topology.plan(node)?;
-        let is_replica = node.id != state.node;
-        call_agent(cx, CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes })
-            .await?;
-    }
-    Ok(preparation)
 }
 
 /// Collects the facts from which the preparation of this node is chosen.

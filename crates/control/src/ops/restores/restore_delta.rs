@@ -45,6 +45,7 @@ use mainstay_rpc::verbs::{
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -75,8 +76,8 @@ pub const SAFETY_BACKUP: &str = "safety_backup";
 const FORWARD: &str = "past the point of no return; the old data is in the safety backup";
 
 steps! {
-    Check = effect("check", "Read the backup, and what the safety backup will reuse", no_undo("only looks")),
-    Prepare = effect("prepare", "Compare and fetch while the cluster serves", undo).added(),
+    Check = effect("check", "Read the backup and compare the files while the cluster serves", undo),
+    Prepare = effect("prepare", "Do ahead what shortens the outage", undo).added(),
     Mark = db("mark", "Mark the cluster as restoring", undo).disrupts(),
     Hold = effect("hold", "Pause client connections", undo),
     SafetyBackup = effect(SAFETY_BACKUP, "Stop all writes and back up the current data", undo),
@@ -118,7 +119,7 @@ impl Operation for DeltaRestore {
         let aside = label("empty", &cx.operation);
         let shared = match step {
             Effect::Check => {
-                return read_backups(cx, base, &topology, state.skip_safety_backup).await;
+                return read_and_compare(cx, base, &topology, state.skip_safety_backup).await;
             }
             Effect::Prepare => {
                 let result =
@@ -199,11 +200,14 @@ impl Operation for DeltaRestore {
 
     async fn undo(&self, step: UndoEffect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let shared = match step {
-            UndoEffect::Prepare => {
+            UndoEffect::Check => {
                 let topology = topology::load(&cx.app, &state.base.cluster).await?;
+                delta_ahead::discard_comparisons(cx, &topology).await;
+                return Ok(());
+            }
+            UndoEffect::Prepare => {
                 let label = delta_ahead::staged_label(cx);
                 let dropped = destroy::delete_own_directory(cx, &state.base.node, label).await;
-                delta_ahead::discard_comparisons(cx, &topology).await;
                 // A host that does not answer holds up the rollback only if it is known to have
                 // staged data.
                 return if state.staged.is_some() { dropped } else { Ok(()) };
@@ -282,16 +286,36 @@ impl Operation for DeltaRestore {
     }
 }
 
-/// Reads all of the backup and its WAL, and the newest backup, whose data the safety backup reuses.
-/// Damage must be found while clients are still served, and before any file is changed.
-async fn read_backups(
+/// Does both at once, as the reading waits for the processors, and the comparison for the disk.
+async fn read_and_compare(
     cx: &StepContext<App>,
     state: &mut in_place::State,
     topology: &Topology,
     skips_safety_backup: bool,
 ) -> Result<()> {
     placement::place_hostless(&cx.app, topology, |_| true).await?;
+    let before = state.clone();
+    let is_reading = AtomicBool::new(true);
+    let reading = async {
+        let read = read_backups(cx, state, skips_safety_backup).await;
+        is_reading.store(false, Ordering::Relaxed);
+        read
+    };
+    let comparing = delta_ahead::compare(cx, &before, topology, !skips_safety_backup, &is_reading);
+    let (read, compared) = tokio::join!(Box::pin(reading), Box::pin(comparing));
+    read?;
+    compared.map_err(|e| e.with_hint("no data was changed"))
+}
+
+/// Reads all of the backup and its WAL, and the newest backup, whose data the safety backup reuses.
+/// Damage must be found while clients are still served, and before any file is changed.
+async fn read_backups(
+    cx: &StepContext<App>,
+    state: &mut in_place::State,
+    skips_safety_backup: bool,
+) -> Result<()> {
     let backup = backups::get(&cx.app, &state.backup).await?;
+    let started_at = cx.app.now();
     let read = read_copy(cx, &backup, Some(&state.storage), ScrubDepth::Data).await;
     state.refused = Refused::by(&read, &state.storage, None);
     read.map_err(|e| e.with_hint("no data was changed"))?;
@@ -303,6 +327,7 @@ async fn read_backups(
                     repository: replay.repository.clone(),
                     snapshot,
                     depth: ScrubDepth::Data,
+                    is_for_restore: true,
                 },
             )
             .await?;
@@ -310,8 +335,9 @@ async fn read_backups(
     }
     let newest = cx.app.last_good_backup(&state.cluster).await?;
     if let Some(newest) = newest.filter(|newest| !skips_safety_backup && newest.id != backup.id) {
-        // The storage notes which data is damaged, so that the safety backup stores it anew.
-        match read_copy(cx, &newest, None, ScrubDepth::Data).await {
+        // The storage notes which data is damaged, so that the safety backup stores it anew. Most
+        // of its data is that of the backup above.
+        match read_copy(cx, &newest, None, ScrubDepth::DataNotReadSince(started_at)).await {
             Err(e) if cx.is_cancelled() => return Err(e),
             Err(e) => tracing::warn!(
                 inside = e.internal_detail,
@@ -331,7 +357,9 @@ async fn read_copy(
     depth: ScrubDepth,
 ) -> Result<()> {
     let (repository, snapshot) = backups::good_copy(&cx.app, backup, storage).await?;
-    call_agent(cx, VerifySnapshot { repository, snapshot, depth }).await.map(drop)
+    call_agent(cx, VerifySnapshot { repository, snapshot, depth, is_for_restore: true })
+        .await
+        .map(drop)
 }
 
 /// Cuts off the clients, backs up the current data, and reads that backup. It is the only way back,

@@ -106,6 +106,7 @@ async fn open_with_recovery_keys(
             repository: repository.clone(),
             snapshot,
             depth: ScrubDepth::Structure,
+            is_for_restore: false,
         })
         .await?;
     Ok(repository.storage.name)

@@ -22,6 +22,7 @@ mod ledger;
 pub(crate) mod manifest;
 pub(crate) mod pages;
 pub(crate) mod pieces;
+pub(crate) mod primary_checkpoint;
 mod readers;
 pub(crate) mod source;
 mod trailer;

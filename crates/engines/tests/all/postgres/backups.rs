@@ -100,6 +100,27 @@ async fn a_backup_from_a_replica_comes_back_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replicas_backup_lacks_the_wal_of_a_bulk_load() {
+    const LOAD: &str =
+        "CREATE TABLE bulk AS SELECT repeat('x', 1000) FROM generate_series(1, 80000)";
+    let fixture = postgres_fixture().await;
+    let primary = primary_with_tables(&fixture).await;
+    let replica = fixture.replica(&primary, 2).await;
+    let backups = fixture.backups();
+    assert_eq!(backups.shorten_replica_backup(&primary).await.unwrap(), None, "the WAL is short");
+    client(&primary).await.batch_execute(LOAD).await.unwrap();
+    let position = backups.shorten_replica_backup(&primary).await.unwrap().unwrap();
+    let timeout = Duration::from_secs(60);
+    fixture.failover().wait_for_position(&replica, &position, timeout).await.unwrap();
+    assert_eq!(backups.shorten_replica_backup(&primary).await.unwrap(), None, "it is short again");
+    client(&primary).await.batch_execute("DROP TABLE bulk").await.unwrap();
+    back_up_and_restore(&fixture, &primary, &replica, "target").await;
+    let query = "SELECT (redo_lsn - '0/0')::bigint FROM pg_control_checkpoint()";
+    let start: i64 = admin(&replica).await.query_one(query, &[]).await.unwrap().get(0);
+    assert!(start.unsigned_abs() + (1 << 20) > position.bytes, "the backup began at {start}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let fixture = postgres_fixture().await;
     let node = primary_with_tables(&fixture).await;

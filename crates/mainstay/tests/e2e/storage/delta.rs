@@ -353,6 +353,26 @@ fn is_stuck(m: &Mainstay, operation: &str) -> bool {
 }
 
 #[test]
+fn a_damaged_chunk_that_the_restore_does_not_need_stops_it_before_the_outage() {
+    let m = Mainstay::start_with(&[]);
+    shop(&m, COLD_ROWS, &[]);
+    let place = m.dir.join("other");
+    m.cli(&["storage", "add", "other", "--kind", "local", "--path", place.to_str().unwrap()]);
+    let backup = m.cli(&["backup", "create", "shop", "--storage", "other"]);
+    change(&m);
+    let wanted = dump(&m, "shop");
+    let started_at = m.psql("shop", "select pg_postmaster_start_time()");
+    let pack = files(&place).into_iter().max_by_key(|file| file.metadata().unwrap().len()).unwrap();
+    let mut bytes = fs::read(&pack).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(pack, bytes).unwrap();
+    refused(&m, &backup, &["--delta"], "no data was changed");
+    assert_eq!(m.psql("shop", "select pg_postmaster_start_time()"), started_at);
+    assert_eq!(dump(&m, "shop"), wanted);
+}
+
+#[test]
 fn the_safety_backup_is_the_way_out_of_a_damaged_backup() {
     let pauses = tempfile::tempdir().unwrap();
     let mut m = Mainstay::start_with(&["--pause-dir", pauses.path().to_str().unwrap()]);

@@ -38,6 +38,23 @@ async fn after_a_verification_one_backup_replaces_all_damaged_packs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_verification_skips_only_the_packs_that_were_read_since_its_time() {
+    let repo = local_repo(PAGES).await;
+    let source = source_from([file("a", noise(1, 3 << 20))]);
+    let stored = repo.storage.put(&label(), source, &no_progress()).await.unwrap();
+    let verify = async |depth| repo.storage.verify(&stored.snapshot, depth, &no_progress()).await;
+    let before = jiff::Timestamp::now().into();
+    verify(ScrubDepth::Data).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    let after = jiff::Timestamp::now().into();
+    let largest = repo.packs().into_iter().max_by_key(|pack| pack.metadata().unwrap().len());
+    flip_bit(&largest.unwrap(), 100_000);
+    verify(ScrubDepth::DataNotReadSince(before)).await.expect("the pack is not read again");
+    let damage = verify(ScrubDepth::DataNotReadSince(after)).await.unwrap_err();
+    assert_eq!(damage.kind, ErrorKind::Integrity);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_failed_restore_no_backup_builds_on_damage_that_it_did_not_reach() {
     let repo = local_repo(PAGES).await;
     let stored = put(&repo).await.unwrap();
