@@ -7,6 +7,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 BIN = os.environ.get("BIN", os.path.join(ROOT, "target/release/mainstay"))
 OURS = "Mainstay"
 GB_PER_SCALE = 0.015
+MOST_MEMORY = 512e6
 
 
 def executable(path):

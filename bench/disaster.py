@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from common import OURS, Mainstay, Scratch, address, builds, parser, pg, publish, run, same, shuffled
+from common import MOST_MEMORY, OURS, Mainstay, Scratch, address, builds, parser, pg, publish, run, same, shuffled
 from offsite import FLAGS, ROUND_TRIP_MS, TIMEOUT_SECONDS, Bucket, turn_on_pitr, wait, wait_until_offsite
 from peers import USER
 from recovery_setup import (
@@ -38,7 +38,6 @@ from recovery_setup import (
 SIZES = [1, 10]
 PEER = "pgBackRest"
 CLUSTERS = [CLUSTER, "billing"]
-MOST_MEMORY = 512e6
 NOTE = "Two clusters, with a tenth of their size in WAL. Only Mainstay decrypts, checks the pages, and recovers its own database first."
 
 

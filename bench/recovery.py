@@ -21,7 +21,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from common import OURS, Mainstay, builds, describe_steps, installations, parser, pg, publish, run, same, shuffled, step_seconds
+from common import MOST_MEMORY, OURS, Mainstay, builds, describe_steps, installations, parser, pg, publish, run, same, shuffled, step_seconds
 from peers import USER, PgBackRest
 from recovery_setup import (
     CLUSTER,
@@ -388,10 +388,14 @@ def main() -> None:
                 bench = Bench(stack, args, kind, size)
                 print(f"\n{size:g} GB on {kind}, set up in {time.monotonic() - began:.0f} s", flush=True)
                 failures += bench.run(args.works, args.rounds)
+                memory = bench.builds[OURS].m.peak_memory()
+            if memory > MOST_MEMORY:
+                failures.append(f"Mainstay used {memory / 1e6:.0f} MB, more than {MOST_MEMORY / 1e6:.0f} MB")
             rows = [bench.row(work) for work, who in bench.meter.costs if who == OURS]
             lines = ["| work | Mainstay | peer | ratios |", "|---|---|---|---|", *rows]
             title = f"Recovery of {bench.size() / 1e9:.1f} GB on {kind}"
-            publish(f"recovery-{kind}-{size:g}gb" if size in SIZES else None, title, lines, f"Medians of {args.rounds} round(s). {NOTE}")
+            note = f"Medians of {args.rounds} round(s). Mainstay's peak memory: {memory / 1e6:.0f} MB. {NOTE}"
+            publish(f"recovery-{kind}-{size:g}gb" if size in SIZES else None, title, lines, note)
             for work in (TABLE, LATEST):
                 if costs := bench.meter.costs.get((work, OURS)):
                     seconds[work, size] = median(costs).seconds
