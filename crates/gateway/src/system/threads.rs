@@ -2,7 +2,12 @@
 //! polls its sockets itself. In a work-stealing runtime, one thread polls all sockets and wakes
 //! another for most messages, which costs more than the copy.
 
+use rustix::process::{getpriority_process, setpriority_process};
 use std::{io, sync::Arc, thread};
+use thread_priority::{
+    NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy,
+    set_thread_priority_and_policy, thread_native_id,
+};
 use tokio::{
     net::TcpStream,
     runtime::{Builder, Handle},
@@ -10,6 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 const MAX_THREADS: usize = 16;
+const BATCH: ThreadSchedulePolicy = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Batch);
 
 pub(crate) struct Threads {
     /// Each connection holds a clone, so the count of clones is the load.
@@ -26,9 +32,10 @@ impl Threads {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let stop = threads.stop.clone();
             threads.runtimes.push(Arc::new(runtime.handle().clone()));
-            thread::Builder::new()
-                .name("connections".into())
-                .spawn(move || runtime.block_on(stop.cancelled()))?;
+            thread::Builder::new().name("connections".into()).spawn(move || {
+                stop_preempting();
+                runtime.block_on(stop.cancelled())
+            })?;
         }
         Ok(threads)
     }
@@ -58,8 +65,34 @@ impl Threads {
     }
 }
 
+/// Keeps the calling thread from interrupting others when it wakes (`SCHED_BATCH`), without changing
+/// its share of the processors. With the gateway's high priority, each message would interrupt the
+/// database that has sent it, which costs a busy host an eighth of its queries.
+fn stop_preempting() {
+    let Ok(nice) = getpriority_process(None) else { return };
+    // The library sets the policy and then a nice value. It fails at the highest one without root,
+    // and with root that one can be undone.
+    let _ = set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Max, BATCH);
+    let _ = setpriority_process(None, nice);
+}
+
 impl Drop for Threads {
     fn drop(&mut self) {
         self.stop.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_threads_are_batch_jobs_with_the_priority_of_the_gateway() {
+        let threads = Threads::start().unwrap();
+        let scheduling = async {
+            (thread_priority::thread_schedule_policy().unwrap(), getpriority_process(None).unwrap())
+        };
+        let found = threads.runtimes[0].spawn(scheduling).await.unwrap();
+        assert_eq!(found, (BATCH, getpriority_process(None).unwrap()));
     }
 }
