@@ -112,7 +112,9 @@ class Mainstay:
         os.chmod(self.dir, 0o755)
         self.url = f"http://127.0.0.1:{free_port()}"
         self.log = open(self.dir + "/up.log", "ab")
-        self.proc = subprocess.Popen([self.program, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *self.flags], stdout=self.log, stderr=self.log)
+        # Another build installs its own engines, as it may not be able to run those that this one has fetched.
+        env = {name: value for name, value in os.environ.items() if self.program == BIN or name != "MAINSTAY_ENGINE_DIRS"}
+        self.proc = subprocess.Popen([self.program, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *self.flags], env=env, stdout=self.log, stderr=self.log)
         for _ in range(600):
             try:
                 if urllib.request.urlopen(self.url + "/readyz", timeout=1).status == 200:

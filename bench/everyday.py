@@ -26,6 +26,8 @@ from recovery_setup import CLUSTER, copy_cluster, create_cluster
 PLACES = {"hba_file", "ident_file", "listen_addresses", "port", "unix_socket_directories", "unix_socket_permissions"}
 PLACES |= {"config_file", "data_directory", "extension_destdir", "extension_control_path"}
 ARCHIVING = {"archive_mode", "archive_command"}
+# Mainstay sets this by the free space, which changes during the set-up.
+BY_FREE_SPACE = {"temp_file_limit"}
 BULK_ROWS_PER_SCALE = 100_000
 SAMPLE_SECONDS = 0.5
 
@@ -45,7 +47,7 @@ class Contestant(ABC):
 
     def settings(self) -> set[str]:
         lines = self.sql("select name, setting from pg_settings").splitlines()
-        return {line for line in lines if line.partition("|")[0] not in PLACES | ARCHIVING}
+        return {line for line in lines if line.partition("|")[0] not in PLACES | ARCHIVING | BY_FREE_SPACE}
 
     @abstractmethod
     def restore_point(self) -> float:

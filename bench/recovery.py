@@ -21,7 +21,21 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from common import MOST_MEMORY, OURS, Mainstay, builds, describe_steps, installations, parser, pg, publish, run, same, shuffled, step_seconds
+from common import (
+    MOST_MEMORY,
+    OURS,
+    Mainstay,
+    builds,
+    describe_steps,
+    installations,
+    parser,
+    pg,
+    publish,
+    run,
+    same,
+    shuffled,
+    step_seconds,
+)
 from peers import USER, PgBackRest
 from recovery_setup import (
     CLUSTER,
@@ -139,6 +153,7 @@ class Build:
 
     def record(self, work: str, cost: Cost) -> None:
         self.meter.record(work, self.name, cost)
+        print(f"  peak memory so far: {self.m.peak_memory() / 1e6:.0f} MB")
 
     def check(self, sql: Sql, hot: str) -> None:
         check(sql, hot, self.cold)

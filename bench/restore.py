@@ -23,7 +23,7 @@ def back_up(m, scale):
     """A backup of the primary, and one of its replica."""
     m.cli("cluster", "create", "pg-r", "--engine", "postgres", "--replicas", "1")
     m.pgbench("pg-r", "-i", "-q", "-s", str(scale))
-    # A replica's backup has the log since the primary's last checkpoint too. The peers' backups have none.
+    # The primary has written no checkpoint since the load.
     with_log = m.cli("backup", "create", "pg-r")
     m.cli("cluster", "backup-policy", "pg-r", "--from", "primary")
     return m.cli("backup", "create", "pg-r"), with_log
@@ -57,8 +57,8 @@ def main():
         finally:
             raw.stop()
     plain, with_log = (f"{backup['data_bytes'] / 1e6:.0f} MB" for backup in backups[OURS])
-    figures("Restore of PostgreSQL to a new cluster until it answers", {f"Mainstay, {with_log} with a replica's log": of_replica[OURS]} | rows, f"{plain}.", "restore")
-    figures("Restore of a replica's backup", of_replica | {PgBackRest.name: rows[PgBackRest.name]}, f"{with_log}. The peer has no log to replay.")
+    figures("Restore of PostgreSQL to a new cluster until it answers", rows, f"{plain}.", "restore")
+    figures("Restore of a replica's backup", of_replica | {PgBackRest.name: rows[PgBackRest.name]}, f"{with_log}, right after a bulk load.", "restore-of-replica")
     table("Restore in place, seconds the service is away", away, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole[OURS]):.1f} s.", "restore-in-place")
 
 
