@@ -101,20 +101,18 @@ class Contents(unittest.TestCase):
         self.assertCountEqual(re.findall(r"`(\w+)`", " ".join(rows)), kinds)
 
     def test_quoted_figures_agree_with_their_sources(self) -> None:
-        promotion = figures("## Planned promotion", column=1)[0]
-        restore = figures("<!-- restore -->", column=2, row="pgBackRest")[0]
-        replay = figures("<!-- restore -->", column=1, row="Mainstay, 630 MB")[0]
-        peer = figures("<!-- restore -->", column=1, row="pgBackRest")[0]
-        mysql = figures("<!-- mysql-restore -->", column=2, row="`CLONE`")[0]
-        endpoint = figures("<!-- endpoint -->", column=3)
+        def ratio(row: str) -> str:
+            """That of the largest size, which is the last of the rows with this name."""
+            return f"{figures('## Mainstay and its peers', column=3, row=row)[-1]:.2f}"
+
         memory = max(figures("<!-- terabyte -->", column=1))
         lease = re.findall(r"DEFAULT_LEASE_MS: u64 = (\w+)", (ROOT / "crates/model/src/leader.rs").read_text())[0]
         quotes = [
-            ("README.md", f"writes for {promotion:.2f} s"),
-            ("README.md", f"A restore takes {restore:.1f} times"),
-            ("README.md", f"or {replay / peer:.1f} times with much WAL"),
-            ("README.md", f"MySQL restore takes {mysql:.1f} times"),
-            ("README.md", f"{min(endpoint):.2f} to {max(endpoint):.2f} of HAProxy"),
+            ("README.md", f"a full backup of 10 GB {ratio('full backup')}, a restore of 1 GB {ratio('[restore of')},"),
+            ("README.md", f"a lost machine with 10 GB {ratio('`recover')}."),
+            ("README.md", f"1 GB {ratio('[MariaDB backup')}, and its restore {ratio('MariaDB restore')}."),
+            ("README.md", f"1 GB {ratio('MySQL backup')}, and its restore {ratio('MySQL restore')}."),
+            ("README.md", f"writes {ratio('[writes')}, and new connections {ratio('new connections')}."),
             ("README.md", f"cut off {int(lease) / 1000:g} s"),
             ("docs/backups/backup-storage.md", f"about {round(memory, -2):.0f} MB of memory"),
         ]
