@@ -2,6 +2,8 @@
 //! crate that wires implementations together. The commands that need only the REST API are in
 //! `mainstay_cli`.
 
+#[cfg(target_env = "gnu")]
+mod allocator;
 mod demo;
 mod local;
 mod recovery;
@@ -29,6 +31,8 @@ use std::path::PathBuf;
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("MAINSTAY_VERSION_SUFFIX"));
 
 fn main() {
+    #[cfg(target_env = "gnu")]
+    allocator::limit_kept_memory();
     let exit = match mainstay_cli::parse_args(VERSION) {
         Ok(args) => start(args),
         Err(exit) => exit,

@@ -160,8 +160,9 @@ fn run_jobs<I, O>(jobs: &Receiver<Job<I, O>>, work: &Work<I, O>, processor: Proc
     for job in jobs {
         job.is_on_spare.store(is_spare, Ordering::Relaxed);
         let start = Instant::now();
-        if let Some(input) = job.input.upgrade() {
-            let _ = job.reply.send(work(&input));
+        // The input is released before the reply, so that its owner can reuse its buffers.
+        if let Some(result) = job.input.upgrade().map(|input| work(&input)) {
+            let _ = job.reply.send(result);
         }
         if is_spare && start.elapsed() > SPARE_BUSY_THRESHOLD {
             thread::sleep(SPARE_PAUSE);

@@ -139,6 +139,15 @@ struct OpenPack {
 
 type ClosedPack = (Bytes, Vec<IndexBlob>);
 
+/// Empties the buffer of an uploaded pack for the next one, which saves a page fault for every
+/// 4 KiB. Returns `None` if the buffer is still in use, or is that of one large blob.
+fn reclaim_buffer(pack: Arc<ClosedPack>) -> Option<Vec<u8>> {
+    let (bytes, _) = Arc::into_inner(pack)?;
+    let mut buffer = Vec::from(bytes.try_into_mut().ok()?);
+    buffer.clear();
+    (buffer.capacity() == MAX_READ_BYTES as usize).then_some(buffer)
+}
+
 /// Collects blobs into packs, and writes index files for the uploaded packs.
 pub struct Packer {
     uploader: Arc<Uploader>,
@@ -224,7 +233,9 @@ impl Packer {
     /// Ends the data blobs, which frees memory for the trees.
     pub fn end_data(&mut self) -> Result<()> {
         self.added.freeze();
-        self.close_pack()
+        self.close_pack()?;
+        self.open_pack = OpenPack::default();
+        Ok(())
     }
 
     /// Waits until all blobs are uploaded and indexed.
@@ -247,9 +258,10 @@ impl Packer {
         let header = self.uploader.repo.cipher.seal(&header::encode(&blobs))?;
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(&(header.len() as u32).to_le_bytes());
-        self.uploads
-            .push((bytes.into(), blobs))?
-            .map_or(Ok(()), |(pack, id)| self.add_to_index(id, &pack.1))
+        let Some((uploaded, id)) = self.uploads.push((bytes.into(), blobs))? else { return Ok(()) };
+        self.add_to_index(id, &uploaded.1)?;
+        self.open_pack.bytes = reclaim_buffer(uploaded).unwrap_or_default();
+        Ok(())
     }
 
     fn add_to_index(&mut self, id: Id, blobs: &[IndexBlob]) -> Result<()> {
