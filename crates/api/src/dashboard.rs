@@ -21,10 +21,21 @@ struct Files;
 
 const INDEX: &str = "index.html";
 
-/// Paths of the dashboard's pages. The dashboard handles the paths below a project itself.
+/// The paths of the dashboard's pages outside a project.
 const PAGES: [&str; 8] =
     ["/", "/sign-in", "/sign-in/sso", "/welcome", "/me", "/users", "/sso", "/cli-login"];
-const PROJECT_PREFIX: &str = "/p/";
+/// The pages below `/p/PROJECT`.
+#[rustfmt::skip]
+const PROJECT_PAGES: [&str; 12] = [
+    "alerts", "audit", "backups", "bin", "clusters", "groups", "hosts", "members", "operations",
+    "recovery", "storages", "tokens",
+];
+/// The pages below `/p/PROJECT/clusters/CLUSTER`.
+#[rustfmt::skip]
+const CLUSTER_PAGES: [&str; 16] = [
+    "access", "activity", "audit", "backups", "data", "databases", "indices", "logs", "metrics",
+    "nodes", "queues", "restores", "settings", "terminal", "topics", "users",
+];
 
 /// Serves all paths outside the API: the manual, a file of the dashboard, or its page. For an
 /// unknown path, browsers get the page with status 404, and programs an error.
@@ -58,11 +69,19 @@ async fn page(method: Method, uri: Uri, headers: HeaderMap) -> Response {
     }
 }
 
+/// Whether the dashboard has a page at this path. Projects and clusters are not looked up, as only
+/// those who have signed in may learn their names.
 fn is_page(path: &str) -> bool {
-    !path.contains("//")
-        && (path.starts_with(PROJECT_PREFIX)
-            || PAGES.contains(&path)
-            || PAGES.contains(&path.trim_end_matches('/')))
+    if path.contains("//") {
+        return false;
+    }
+    let trimmed = path.trim_end_matches('/');
+    match trimmed.split('/').collect::<Vec<_>>()[..] {
+        ["", "p", _] | ["", "p", _, "clusters", _] => true,
+        ["", "p", _, page] => PROJECT_PAGES.contains(&page),
+        ["", "p", _, "clusters", _, page] => CLUSTER_PAGES.contains(&page),
+        _ => PAGES.contains(&path) || PAGES.contains(&trimmed),
+    }
 }
 
 fn index(request_headers: &HeaderMap) -> Response {
@@ -109,6 +128,9 @@ mod tests {
             "/nothing",
             "/p",
             "/p//",
+            "/p/default/nothing",
+            "/p/default/hosts/db1",
+            "/p/default/clusters/shop/nothing",
             "/assets/none.js",
             "/../Cargo.toml",
             "/..%2f..%2fCargo.toml",
@@ -133,20 +155,22 @@ mod tests {
         );
     }
 
-    /// The top-level paths in the router of the dashboard.
     #[tokio::test]
     async fn every_address_of_the_page_is_served() {
         let router = include_str!("../../../web/src/router.tsx");
-        let top = |route: &&str| {
-            ["root", "shell"]
-                .iter()
-                .any(|parent| route.contains(&format!("getParentRoute: () => {parent},")))
+        let full_path = |route: &str| {
+            let prefix = match route.split_once("getParentRoute: () => ")?.1.split_once(',')?.0 {
+                "root" | "shell" => "",
+                "projectRoute" => "/p/default",
+                "clusterRoute" => "/p/default/clusters/shop",
+                other => panic!("the path of the route {other} is unknown"),
+            };
+            let path = route.split_once("path: '")?.1.split_once('\'')?.0.replace('$', "");
+            Some(format!("{prefix}{path}"))
         };
-        let path =
-            |route: &str| Some(route.split_once("path: '")?.1.split_once('\'')?.0.replace('$', ""));
         let paths: Vec<String> =
-            router.split("createRoute({").skip(1).filter(top).filter_map(path).collect();
-        assert!(paths.len() >= 5, "{paths:?}");
+            router.split("createRoute({").skip(1).filter_map(full_path).collect();
+        assert!(paths.len() >= PAGES.len() + PROJECT_PAGES.len() + CLUSTER_PAGES.len());
         for path in paths {
             assert_eq!(get(&path).await.status(), 200, "{path}");
         }
