@@ -13,6 +13,10 @@ pub struct Alert {
     /// What is wrong, such as `backup_overdue` or `disk_full`.
     #[schema(value_type = AlertKind)]
     pub kind: OpenEnum<AlertKind>,
+    /// `critical` if this kind of alert can mean that a cluster does not serve, and otherwise
+    /// `warning`. Older servers leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub severity: Option<String>,
     /// `open` while the problem exists, `cleared` after the problem is resolved.
     pub state: String,
     /// Type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`,

@@ -175,4 +175,12 @@ mod tests {
             assert_eq!(get(&path).await.status(), 200, "{path}");
         }
     }
+
+    #[test]
+    fn the_dashboard_calls_the_same_alerts_critical() {
+        let kinds = mainstay_model::alert::AlertKind::CRITICAL;
+        let list = kinds.map(|kind| format!("'{}'", kind.as_str())).join(", ");
+        let source = include_str!("../../../web/src/shared/lib/outages.ts");
+        assert!(source.contains(&format!("OUTAGES = [{list}]")), "{list}");
+    }
 }

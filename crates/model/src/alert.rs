@@ -173,6 +173,17 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
+    /// The kinds that say why a cluster does not serve, the worst first. All others are warnings.
+    pub const CRITICAL: [AlertKind; 7] = [
+        AlertKind::PrimaryLost,
+        AlertKind::DiskFull,
+        AlertKind::DataDamaged,
+        AlertKind::WritesBlocked,
+        AlertKind::LimitReached,
+        AlertKind::HostUnreachable,
+        AlertKind::NodeDown,
+    ];
+
     /// The kind's name in the API, such as `backup_overdue`.
     pub fn as_str(self) -> &'static str {
         match self {

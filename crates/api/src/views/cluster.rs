@@ -315,9 +315,11 @@ pub fn point_in_time(view: pitr::View) -> dto::PointInTime {
 pub fn alert(stored: mainstay_model::alert::Alert) -> dto::Alert {
     let condition = stored.condition;
     let Message { text: sentence, actions, times } = condition.message().with_times();
+    let is_critical = mainstay_model::alert::AlertKind::CRITICAL.contains(&condition.kind);
     dto::Alert {
         id: stored.id.to_string(),
         kind: OpenEnum::Known(condition.kind),
+        severity: Some(if is_critical { "critical" } else { "warning" }.into()),
         state: if stored.cleared_at.is_some() { "cleared".into() } else { "open".into() },
         object_kind: condition.object_kind,
         object: condition.object,

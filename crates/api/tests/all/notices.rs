@@ -177,6 +177,7 @@ async fn an_alert_is_seen_acknowledged_and_cleared() {
     );
     assert_eq!(s.get(&format!("/alerts/{id}")).await, seen);
     assert_eq!(seen["manual_path"], "/docs/run/alerts#storage_unwell");
+    assert_eq!(seen["severity"], "warning");
     let states = |list: &Value| {
         list["items"]
             .as_array()

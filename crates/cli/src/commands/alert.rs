@@ -76,7 +76,7 @@ impl Row for Threshold {
 impl Row for Alert {
     const EMPTY_MESSAGE: &'static str = "no alerts";
     const HEADER: &'static [&'static str] =
-        &["id", "kind", "object", "since", "state", "acknowledged by", "message"];
+        &["id", "kind", "object", "since", "state", "acknowledged by", "severity", "message"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -85,6 +85,7 @@ impl Row for Alert {
             local_time(self.raised_at),
             self.state.clone(),
             self.acknowledged_by.clone().unwrap_or_else(|| "-".into()),
+            self.severity.clone().unwrap_or_else(|| "-".into()),
             self.sentence.clone(),
         ]
     }
@@ -96,6 +97,7 @@ impl Show for WithLinks<'_, Alert> {
         let mut fields = vec![
             ("id", alert.id.clone()),
             ("kind", variant_name(&alert.kind)),
+            ("severity", alert.severity.clone().unwrap_or_else(|| "-".into())),
             ("object", format!("{} {}", alert.object_kind, alert.object_name)),
             ("message", alert.sentence.clone()),
             ("state", alert.state.clone()),
