@@ -4,8 +4,9 @@ use crate::{connection::SessionClient, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Queries are truncated to this many characters.
-pub const MAX_QUERY_CHARS: usize = 2_000;
+/// Queries are truncated to this many characters. Object mappers name every column before the
+/// tables and conditions, which takes several thousand.
+pub const MAX_QUERY_CHARS: usize = 8_000;
 /// The most sessions of one node that are listed. Idle ones are left out first.
 pub const MAX_SESSIONS: usize = 500;
 /// The most prepared transactions of one node that are listed.
