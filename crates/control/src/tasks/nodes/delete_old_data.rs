@@ -29,17 +29,15 @@ pub async fn all(app: &App) -> Result<()> {
         let topology = cache.get(&old_data.cluster);
         let (Some(topology), Some(risk)) = (topology, &old_data.risk) else { continue };
         let Ok(node) = topology.node(&old_data.node) else { continue };
+        let path = format!("nodes/{}/{}", node.id, old_data.label);
         let message = format!(
-            "the old data of {risk}. It is kept in the directory {} next to the data of the node until {until}; copy what you need from it",
-            old_data.label
+            "the old data of {risk}. It is kept until {until} in {path}, below Mainstay's data directory on the node's host; copy what you need from it"
         );
         // A node has one alert, which names all its directories.
         match conditions.iter_mut().find(|condition| condition.object == node.id.as_str()) {
             Some(condition) => {
-                condition.sentence = format!(
-                    "{}. The directory {} is kept until {until}",
-                    condition.sentence, old_data.label
-                )
+                condition.sentence =
+                    format!("{}. The directory {path} is kept until {until}", condition.sentence)
             }
             None => conditions.push(AlertCondition::for_node(
                 &topology.cluster,
