@@ -169,6 +169,10 @@ impl Backups for Postgres {
             "chmod 0700 DIR/data".into(),
             "# postgres must be able to enter DIR and every folder above it.".into(),
             "chmod 0711 DIR".into(),
+            format!(
+                "# {bin} is the directory of Debian's package. For another PostgreSQL {major}, such as one in the folder engines \
+                 of Mainstay's data directory, use the directory of its programs."
+            ),
             format!("{AS_POSTGRES} {bin}/pg_verifybackup DIR/data"),
             "# The user postgres can connect without a password, over a socket that only postgres and root can open.".into(),
             "sed -i 's/^local .*/local all all trust/' DIR/data/pg_hba.conf".into(),
