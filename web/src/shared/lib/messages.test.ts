@@ -1,9 +1,17 @@
 import { expect, it } from 'vitest';
 import type { Action } from '~/api/schema';
-import { asSentence, isCommand, localTimes, piecesOf, plainText, withActions } from './messages';
+import { asSentence, firstSentence, isCommand, localTimes, piecesOf, plainText, withActions } from './messages';
 
 const now = Date.parse('2026-11-20T13:00:00Z');
 const clock = { timeZone: 'Europe/Berlin' };
+
+it.each([
+  ['shop is behind. Its storage is full. Free some space', 'shop is behind.'],
+  ['version 17.2 of db.example.org is old; update it', 'version 17.2 of db.example.org is old; update it'],
+  ['it said "Denied. Try later" at `a. B`. Check the key', 'it said "Denied. Try later" at `a. B`.'],
+])('finds the first sentence of: %s', (text, first) => {
+  expect(firstSentence(text)).toBe(first);
+});
 
 it('shows the moments inside a sentence in the reader’s zone', () => {
   expect(localTimes('data since 2026-11-20T02:14:07.264773Z is replaced', now, clock)).toBe('data since 03:14 today is replaced');

@@ -23,6 +23,12 @@ export const withActions = (texts: readonly string[] = [], messages: readonly Se
 /** Returns the actions whose command occurs in the text. This is for texts that share one list of actions. */
 export const quotedIn = (text: string, actions: readonly Action[] = []): Action[] => actions.filter((action) => text.includes(action.command));
 
+/** Returns the first sentence of a text. A full stop in code or in quotes, or before a lowercase word, does not end it. */
+export function firstSentence(text: string): string {
+  const end = [...text.matchAll(/`[^`]*`|"[^"]*"|\.(?= [A-Z])/g)].find(([match]) => match === '.');
+  return end ? text.slice(0, end.index + 1) : text;
+}
+
 /** Replaces the UTC timestamps in a text of the server by times in the reader's zone. */
 export function localTimes(text: string, now = serverNow(), clock: Clock = {}): string {
   return text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g, (at) => moment(Date.parse(at), now, clock));

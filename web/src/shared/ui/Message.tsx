@@ -1,9 +1,10 @@
-import { Fragment, useContext } from 'react';
+import { Fragment, useContext, useState } from 'react';
+import { Anchor } from '@mantine/core';
 import { Link, useParams } from '@tanstack/react-router';
 import { isProblem } from '~/api/problem';
 import type { Action } from '~/api/schema';
 import { actionText, controlOf, linkOf, optionText } from '~/shared/lib/actions';
-import { isCommand, piecesOf, sentenceOf, type Piece, type ServerText } from '~/shared/lib/messages';
+import { firstSentence, isCommand, piecesOf, sentenceOf, type Piece, type ServerText } from '~/shared/lib/messages';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { CopyButton } from './CopyField';
 import { LeaveDialog } from './leave';
@@ -12,6 +13,21 @@ import classes from './Message.module.css';
 /** A sentence of the server, with a link for each of its actions. */
 export function Message(message: ServerText) {
   return <Pieces pieces={sentenceOf(message)} cluster={message.cluster} />;
+}
+
+/** Like `Message`, but shows only the first sentence and the actions until the reader asks for more. */
+export function BriefMessage(message: ServerText) {
+  const [isExpanded, setIsExpanded] = useState(false);
+  const first = firstSentence(message.text);
+  if (first === message.text) return <Message {...message} />;
+  return (
+    <>
+      <Message {...message} text={isExpanded ? message.text : first} />{' '}
+      <Anchor component="button" type="button" inherit aria-expanded={isExpanded} onClick={() => setIsExpanded(!isExpanded)}>
+        {isExpanded ? 'Less' : 'More'}
+      </Anchor>
+    </>
+  );
 }
 
 /** Like `Message`, but adds no capital and no full stop, for use inside a line. */

@@ -7,13 +7,13 @@ import { clusterRemediesQuery, Remedies } from '~/features/operations';
 import { actorName } from '~/shared/lib/actor';
 import { alertKind } from '~/shared/lib/alertKind';
 import { asSentence } from '~/shared/lib/messages';
-import { REPAIRABLE } from '~/shared/lib/outages';
+import { OUTAGES, REPAIRABLE } from '~/shared/lib/outages';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ManualLink } from '~/shared/ui/ManualLink';
-import { Message } from '~/shared/ui/Message';
+import { BriefMessage, Message } from '~/shared/ui/Message';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -157,6 +157,8 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
   const acknowledge = useAcknowledge(project);
   const [expanded, setExpanded] = useState(false);
   const clusterToRepair = a.state !== 'cleared' && REPAIRABLE.includes(a.kind) ? a.cluster : undefined;
+  // The later sentences about an outage say what was lost, which nobody should have to ask for.
+  const Text = OUTAGES.includes(a.kind) ? Message : BriefMessage;
   return (
     <li className={classes.row}>
       <span className={classes.badge}>
@@ -164,7 +166,7 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
       </span>
       <div className={classes.text}>
         <h2 className={classes.title}>{alertKind(a.kind)}</h2>
-        <Message text={a.sentence} actions={a.actions} cluster={a.cluster} />
+        <Text text={a.sentence} actions={a.actions} cluster={a.cluster} />
         <span className={classes.detail}>
           <About project={project} alert={a} /> · since <Time at={a.raised_at} />
           {a.cleared_at ? (

@@ -7,7 +7,7 @@ import { clusterOperationsQuery, clusterRemediesQuery, doneText, ObjectBar, only
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { ManualLink } from '~/shared/ui/ManualLink';
-import { Message } from '~/shared/ui/Message';
+import { BriefMessage, Message } from '~/shared/ui/Message';
 import { active } from '~/shared/ui/OperationBar';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -40,7 +40,7 @@ export function Banners({ project, cluster: c }: Props) {
       <Sentence tone={p.tone} banner action={p.buttons.length > 0 || more ? <Group gap="xs">{p.buttons.map(button)}{more}</Group> : undefined}>
         {p.title ? <strong style={{ display: 'block' }}>{p.title}</strong> : null}
         <span>
-          <Message text={p.text} actions={p.actions} /> <ManualLink path={p.manualPath} />
+          {p.title && p.tone === 'warn' ? <BriefMessage text={p.text} actions={p.actions} /> : <Message text={p.text} actions={p.actions} />} <ManualLink path={p.manualPath} />
         </span>
       </Sentence>
     ),
