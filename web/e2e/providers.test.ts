@@ -28,7 +28,8 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
 
   beforeAll(async () => {
     await cloud.start();
-    cloud.install('postgres@18');
+    // The wizard prefers this version, as it gets Debian's security fixes.
+    cloud.install('postgres@17');
     world = new World(cloud.server);
     await world.open();
   });
