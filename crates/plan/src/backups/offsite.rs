@@ -17,6 +17,8 @@ pub const WAL_MAX_AGE_SECONDS: f64 = 300.0;
 /// A new cluster or storage has this long for its first upload, and for Mainstay's own backup,
 /// before an alert is raised.
 const GRACE_SECONDS: f64 = 900.0;
+/// How long a rehearsal waits for the first off-site backup of a new cluster or storage.
+pub const FIRST_BACKUP_SECONDS: f64 = 120.0;
 /// The last writes of a stopped cluster have this long to get off-site before an alert is raised.
 const STOP_GRACE_SECONDS: f64 = 60.0;
 
@@ -223,6 +225,20 @@ impl Assessment {
         self.offsite.as_ref().ok().filter(|point| now.seconds_since(point.at) > limit)
     }
 
+    /// How long the cluster has had to get its data off-site.
+    fn seconds_since_set_up(&self, cluster: &Cluster, now: Time) -> f64 {
+        now.seconds_since(cluster.created_at.max(self.storage_added_at))
+    }
+
+    /// Whether the restore point is missing only because the cluster or its storage is new, so that
+    /// the backups for it are still to come.
+    pub fn awaits_first_backup(&self, cluster: &Cluster, now: Time) -> bool {
+        matches!(self.offsite, Err(Obstacle::NoBackup | Obstacle::OwnBackupMissing))
+            && cluster.desired_state == DesiredState::Running
+            && self.max_age_seconds().is_some()
+            && (0.0..FIRST_BACKUP_SECONDS).contains(&self.seconds_since_set_up(cluster, now))
+    }
+
     /// The text of the alert about data that the loss of this machine would lose. `None` if no
     /// alert is due. A cluster that is not meant to have off-site backups gets only a finding of
     /// `doctor`.
@@ -242,8 +258,7 @@ impl Assessment {
             return None;
         }
         let limit = self.max_age_seconds()?;
-        // The time that the cluster has had to get its data off-site.
-        let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));
+        let age = self.seconds_since_set_up(cluster, now);
         let loss = match &self.offsite {
             Ok(_) => format!(
                 "all writes to cluster {} since {}",

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    plan::storages::location,
+    plan::{backups::offsite::FIRST_BACKUP_SECONDS, storages::location},
     requests::{restores::disaster, storages::contents},
     services::{
         backups::{offsite, self_backup},
@@ -75,7 +75,8 @@ async fn require_offsite_storage(app: &App) -> Result<()> {
     Err(Error::conflict(ErrorCode::NoBackups, why).with_action(add))
 }
 
-/// Requests a rehearsal, which begins within seconds. Fails if one is requested or running already.
+/// Requests a rehearsal, which begins within seconds, or after the first backups of new clusters.
+/// Fails if one is requested or running already.
 pub async fn request(app: &App) -> Result<Rehearsals> {
     require_offsite_storage(app).await?;
     change(app, |rehearsals| match rehearsals.requested_at.replace(app.now()) {
@@ -116,12 +117,26 @@ pub async fn schedule(
     .await
 }
 
+/// Whether a cluster's first off-site backup is still to come, without which a rehearsal fails.
+async fn awaits_first_backups(app: &App) -> Result<bool> {
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let assessments = offsite::assess(app, &Vec::from_iter(&clusters)).await?;
+    Ok(clusters.iter().any(|cluster| {
+        let assessment = assessments.get(&cluster.id);
+        assessment.is_some_and(|assessment| assessment.awaits_first_backup(cluster, app.now()))
+    }))
+}
+
 /// Returns whether a rehearsal is requested or due. If so, it records that rehearsal as running,
 /// and moves the schedule on.
 pub async fn begin_if_due(app: &App) -> Result<bool> {
     let current = list(app).await?;
     let now = app.now();
-    if current.requested_at.is_none() && current.next_at.is_none_or(|at| at > now) {
+    let scheduled_at = current.next_at.filter(|at| *at <= now);
+    let Some(due_at) = current.requested_at.or(scheduled_at) else { return Ok(false) };
+    // New clusters must not put a rehearsal off for ever.
+    let may_wait = now.seconds_since(due_at).abs() < FIRST_BACKUP_SECONDS;
+    if may_wait && awaits_first_backups(app).await? {
         return Ok(false);
     }
     change(app, |rehearsals| {

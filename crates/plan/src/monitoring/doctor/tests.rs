@@ -141,6 +141,23 @@ fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
 }
 
 #[test]
+fn only_a_new_cluster_or_storage_awaits_its_first_backup() {
+    let new = cluster("new");
+    let old = Cluster { created_at: NOW.plus_days(-9), ..cluster("old") };
+    let missing = blocked(Obstacle::NoBackup).unwrap();
+    assert!(missing.awaits_first_backup(&new, NOW));
+    assert!(blocked(Obstacle::OwnBackupMissing).unwrap().awaits_first_backup(&new, NOW));
+    assert!(Assessment { storage_added_at: NOW, ..missing.clone() }.awaits_first_backup(&old, NOW));
+
+    assert!(!missing.awaits_first_backup(&old, NOW));
+    assert!(!missing.awaits_first_backup(&new, NOW.plus_seconds(120)));
+    assert!(!missing.awaits_first_backup(&new, NOW.plus_days(-1)), "the clock was set back");
+    assert!(!Assessment { interval_seconds: None, ..missing }.awaits_first_backup(&new, NOW));
+    assert!(!blocked(Obstacle::KitNotSaved).unwrap().awaits_first_backup(&new, NOW));
+    assert!(!offsite(NOW).awaits_first_backup(&new, NOW));
+}
+
+#[test]
 fn last_writes_that_stay_on_the_machine_after_a_stop_raise_the_alert() {
     let stopped = Cluster { desired_state: DesiredState::Stopped, ..cluster("shop") };
     let alert = |seconds: i64| {
@@ -169,6 +186,11 @@ fn backups() {
         ),
         (
             |_| {},
+            |f| f.offsite = blocked(Obstacle::NoBackup),
+            "backups_only_local: backup list shop",
+        ),
+        (
+            |c| c.created_at = NOW.plus_days(-1),
             |f| f.offsite = blocked(Obstacle::NoBackup),
             "backups_only_local: storage use cloud --cluster shop",
         ),
