@@ -225,15 +225,31 @@ impl Inventory {
         ))
     }
 
+    /// The suspicious backups with later data than `point`, of the history that was live at `until`.
+    /// The Redis family tells the time of its data in whole seconds, so the start of the backups
+    /// breaks a tie.
+    pub fn suspicious_after(
+        &self,
+        point: Option<&RestorePoint>,
+        until: Option<Time>,
+    ) -> impl Iterator<Item = &Backup> {
+        let rank = point.map(|point| {
+            let base = self.backups.iter().find(|backup| backup.id == point.backup);
+            (point.at, base.map(|backup| backup.created_at))
+        });
+        self.backups.iter().filter(move |backup| {
+            backup.verification == Verification::Suspicious
+                && Some((backup.data_as_of(), Some(backup.created_at))) > rank
+                && self.is_live(backup, until)
+        })
+    }
+
     /// Sentences about data that is newer than the newest restore point, and why it is not used.
     pub fn describe_unusable_data(&self) -> Vec<String> {
-        let newest = self.newest().map_or(Time(i64::MIN), |point| point.at);
+        let point = self.newest();
+        let newest = point.as_ref().map_or(Time(i64::MIN), |point| point.at);
         let mut sentences = vec![];
-        for backup in self.backups.iter().filter(|backup| {
-            backup.data_as_of() > newest
-                && backup.verification == Verification::Suspicious
-                && self.is_live(backup, None)
-        }) {
+        for backup in self.suspicious_after(point.as_ref(), None) {
             sentences.push(format!(
                 "the newer backup {} from {} is suspicious, and is not used",
                 backup.id,

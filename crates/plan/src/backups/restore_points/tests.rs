@@ -62,6 +62,21 @@ fn suspicious_and_safety_backups_are_not_chosen_over_good_ones() {
 }
 
 #[test]
+fn of_two_backups_with_data_of_one_second_the_later_one_is_newer() {
+    let in_second = |started_micros: u16, verification| {
+        let mut backup = far(50 + u64::from(started_micros));
+        backup.created_at = Time(at(50).micros() + i64::from(started_micros));
+        backup.metadata.as_mut().unwrap().as_of = Some(at(50));
+        Backup { verification, ..backup }
+    };
+    for (suspicious_start, sentences) in [(1, 0), (3, 1)] {
+        let good = in_second(2, Verification::Verified);
+        let suspicious = in_second(suspicious_start, Verification::Suspicious);
+        assert_eq!(offsite(&[good, suspicious], &[]).describe_unusable_data().len(), sentences);
+    }
+}
+
+#[test]
 fn a_restore_of_older_data_is_told_what_is_newer() {
     let name = ClusterName::parse("shop").unwrap();
     let inventory = offsite(&[far(50)], &[part(&FAR, "a", 0, 300)]);

@@ -10,11 +10,7 @@ use crate::{
     },
     requests::restores::reconcile::findings::Gaps,
 };
-use mainstay_model::{
-    Time,
-    backup::{Backup, Verification},
-    cluster::Cluster,
-};
+use mainstay_model::{Time, backup::Backup, cluster::Cluster};
 
 /// Says why the point `best` is, or may be, older than the data that was off-site, a sentence for
 /// each reason. There are none if it is exactly at the requested time `until`.
@@ -37,12 +33,8 @@ pub(super) fn describe_shortfalls(
     let all = gaps.shortfalls.iter().chain(&gaps.damage);
     let own = all.filter(|gap| gap.cluster == cluster.id && matters(gap.at));
     let mut sentences: Vec<String> = own.map(|gap| gap.sentence.clone()).collect();
-    let newer = inventory.backups.iter().filter(|backup| {
-        backup.verification == Verification::Suspicious
-            && backup.is_restorable()
-            && backup.data_as_of() > best.at
-            && inventory.is_live(backup, until)
-    });
+    let newer =
+        inventory.suspicious_after(Some(best), until).filter(|backup| backup.is_restorable());
     if let Some(Backup { id, .. }) = newer.max_by_key(|backup| backup.data_as_of()) {
         sentences.push(format!(
             "the newer backup {id} is suspicious, and has not passed a restore test; when Mainstay \
