@@ -6,18 +6,19 @@ use crate::{
     plan::{backups::offsite::FIRST_BACKUP_SECONDS, storages::location},
     requests::{restores::disaster, storages::contents},
     services::{
-        backups::{offsite, self_backup},
+        backups::{offsite, restore_tests::new_test_record, self_backup},
         monitoring::alerts,
         people::projects,
     },
 };
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message, Result, Time,
+    ActionKind, BackupId, Error, ErrorCode, Message, OptionalExtension, Result, Time,
     alert::{AlertCondition, AlertKind},
-    rehearsal::{Rehearsal, Rehearsals, RehearsedCluster},
+    rehearsal::{Rehearsal, RehearsalResult, Rehearsals, RehearsedCluster},
+    restore_test::{RestoreTestOutcome, RestoreTestRecord},
 };
 use mainstay_operations::Tx;
-use mainstay_store as store;
+use mainstay_store::{self as store, Paging};
 
 const STORE_KEY: &str = "rehearsals";
 const REPORTS_KEPT: usize = 24;
@@ -208,6 +209,24 @@ async fn compare_offsite_storages(app: &App) -> Result<()> {
     Ok(())
 }
 
+/// Records a restore test for each cluster that has passed and has none yet. Later rehearsals record
+/// none, so that they neither overrule a failed test nor put off the next one.
+async fn record_first_restore_tests(app: &App, report: &Rehearsal) -> Result<()> {
+    let one_row = Paging { limit: 1, ..Paging::default() };
+    let mut tx = app.store.begin_write().await?;
+    for row in report.clusters.iter().filter(|row| row.result == RehearsalResult::Passed) {
+        let Some(id) = row.backup.as_deref().and_then(BackupId::parse) else { continue };
+        let Some(backup) = store::backups::get(&mut tx, &id).await.optional()? else { continue };
+        let earlier = store::restore_test_results::list(&mut tx, &backup.cluster, &one_row).await?;
+        if earlier.items.is_empty() {
+            let test = new_test_record(app, &backup, RestoreTestOutcome::Passed, row.seconds, None);
+            let test = RestoreTestRecord { checks: row.checks.clone(), ..test };
+            store::restore_test_results::insert(&mut tx, &test).await?;
+        }
+    }
+    store::commit(tx).await
+}
+
 /// Stores the report, and raises or clears the alert.
 pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     if let Err(e) = compare_offsite_storages(app).await {
@@ -219,6 +238,7 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     if report.error.is_none() {
         add_what_is_missing(app, &mut report).await?;
     }
+    record_first_restore_tests(app, &report).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
         let show = ActionKind::ShowRehearsal.target(&report.id);

@@ -39,6 +39,9 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     assert_eq!(report["passed"], true, "{report}");
     assert!(report["clusters"][1]["checks"].to_string().contains("has-rows"), "{report}");
     assert!(report["clusters"][1]["loss_seconds"].as_f64().unwrap() < 60.0, "{report}");
+    let summary = &m.cli(&["cluster", "show", "shop"])["recoverability"];
+    assert_eq!(summary["last_drill_seconds"], report["clusters"][1]["seconds"], "{summary}");
+    assert!(summary["last_drill_at"].is_string(), "{summary}");
     load.wait_for_writes(10);
     load.end();
 
