@@ -188,9 +188,18 @@ impl Mainstay {
 
     /// Returns the peak resident memory of `up`.
     pub fn peak_mib(&self) -> u64 {
+        self.status_mib("VmHWM:")
+    }
+
+    /// The pages of the program that are in memory, of which a development build has many more.
+    pub fn program_mib(&self) -> u64 {
+        self.status_mib("RssFile:")
+    }
+
+    fn status_mib(&self, field: &str) -> u64 {
         let pid = self.up.as_ref().expect("up runs").id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find(|l| l.starts_with("VmHWM:")).unwrap();
+        let line = status.lines().find(|l| l.starts_with(field)).unwrap();
         line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10
     }
 
