@@ -232,7 +232,7 @@ impl Assessment {
 
     /// Whether the restore point is missing only because the cluster or its storage is new, so that
     /// the backups for it are still to come.
-    pub fn awaits_first_backup(&self, cluster: &Cluster, now: Time) -> bool {
+    pub fn expects_first_backup(&self, cluster: &Cluster, now: Time) -> bool {
         matches!(self.offsite, Err(Obstacle::NoBackup | Obstacle::OwnBackupMissing))
             && cluster.desired_state == DesiredState::Running
             && self.max_age_seconds().is_some()

@@ -119,12 +119,12 @@ pub async fn schedule(
 }
 
 /// Whether a cluster's first off-site backup is still to come, without which a rehearsal fails.
-async fn awaits_first_backups(app: &App) -> Result<bool> {
+async fn expects_first_backups(app: &App) -> Result<bool> {
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     let assessments = offsite::assess(app, &Vec::from_iter(&clusters)).await?;
     Ok(clusters.iter().any(|cluster| {
         let assessment = assessments.get(&cluster.id);
-        assessment.is_some_and(|assessment| assessment.awaits_first_backup(cluster, app.now()))
+        assessment.is_some_and(|assessment| assessment.expects_first_backup(cluster, app.now()))
     }))
 }
 
@@ -137,7 +137,7 @@ pub async fn begin_if_due(app: &App) -> Result<bool> {
     let Some(due_at) = current.requested_at.or(scheduled_at) else { return Ok(false) };
     // New clusters must not put a rehearsal off for ever.
     let may_wait = now.seconds_since(due_at).abs() < FIRST_BACKUP_SECONDS;
-    if may_wait && awaits_first_backups(app).await? {
+    if may_wait && expects_first_backups(app).await? {
         return Ok(false);
     }
     change(app, |rehearsals| {

@@ -86,7 +86,7 @@ pub fn backups_only_local(facts: &ClusterFacts) -> Option<Gap> {
     let use_storage = ActionKind::UseStorage.on(name).target(&assessment.storage);
     let point = match &assessment.offsite {
         Ok(point) => point,
-        Err(Obstacle::NoBackup) if assessment.awaits_first_backup(facts.cluster, facts.now) => {
+        Err(Obstacle::NoBackup) if assessment.expects_first_backup(facts.cluster, facts.now) => {
             let gap = Gap::new("its first off-site backup is not finished yet; give it a minute");
             return Some(gap.advise_in(facts.project, ActionKind::ShowBackups.on(name)));
         }

@@ -141,20 +141,22 @@ fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
 }
 
 #[test]
-fn only_a_new_cluster_or_storage_awaits_its_first_backup() {
+fn only_a_new_cluster_or_storage_expects_its_first_backup() {
     let new = cluster("new");
     let old = Cluster { created_at: NOW.plus_days(-9), ..cluster("old") };
     let missing = blocked(Obstacle::NoBackup).unwrap();
-    assert!(missing.awaits_first_backup(&new, NOW));
-    assert!(blocked(Obstacle::OwnBackupMissing).unwrap().awaits_first_backup(&new, NOW));
-    assert!(Assessment { storage_added_at: NOW, ..missing.clone() }.awaits_first_backup(&old, NOW));
+    assert!(missing.expects_first_backup(&new, NOW));
+    assert!(blocked(Obstacle::OwnBackupMissing).unwrap().expects_first_backup(&new, NOW));
+    assert!(
+        Assessment { storage_added_at: NOW, ..missing.clone() }.expects_first_backup(&old, NOW)
+    );
 
-    assert!(!missing.awaits_first_backup(&old, NOW));
-    assert!(!missing.awaits_first_backup(&new, NOW.plus_seconds(120)));
-    assert!(!missing.awaits_first_backup(&new, NOW.plus_days(-1)), "the clock was set back");
-    assert!(!Assessment { interval_seconds: None, ..missing }.awaits_first_backup(&new, NOW));
-    assert!(!blocked(Obstacle::KitNotSaved).unwrap().awaits_first_backup(&new, NOW));
-    assert!(!offsite(NOW).awaits_first_backup(&new, NOW));
+    assert!(!missing.expects_first_backup(&old, NOW));
+    assert!(!missing.expects_first_backup(&new, NOW.plus_seconds(120)));
+    assert!(!missing.expects_first_backup(&new, NOW.plus_days(-1)), "the clock was set back");
+    assert!(!Assessment { interval_seconds: None, ..missing }.expects_first_backup(&new, NOW));
+    assert!(!blocked(Obstacle::KitNotSaved).unwrap().expects_first_backup(&new, NOW));
+    assert!(!offsite(NOW).expects_first_backup(&new, NOW));
 }
 
 #[test]
