@@ -135,7 +135,7 @@ pub async fn begin_if_due(app: &App) -> Result<bool> {
     let now = app.now();
     let scheduled_at = current.next_at.filter(|at| *at <= now);
     let Some(due_at) = current.requested_at.or(scheduled_at) else { return Ok(false) };
-    // New clusters must not put a rehearsal off for ever.
+    // New clusters must not delay a rehearsal without limit.
     let may_wait = now.seconds_since(due_at).abs() < FIRST_BACKUP_SECONDS;
     if may_wait && expects_first_backups(app).await? {
         return Ok(false);
@@ -238,7 +238,13 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     if report.error.is_none() {
         add_what_is_missing(app, &mut report).await?;
     }
-    record_first_restore_tests(app, &report).await?;
+    // Without its report, the rehearsal would stay requested and run again.
+    if let Err(e) = record_first_restore_tests(app, &report).await {
+        tracing::warn!(
+            inside = e.internal_detail,
+            "the rehearsal could not be recorded as a restore test: {e}"
+        );
+    }
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
         let show = ActionKind::ShowRehearsal.target(&report.id);
