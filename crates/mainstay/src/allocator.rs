@@ -1,7 +1,7 @@
 //! Makes glibc's allocator give large buffers back to the system.
 //!
 //! By default, glibc raises its thresholds to the largest buffer that was freed, which is a pack of
-//! a backup. Each arena then keeps several packs for good, and each new thread may get another
+//! a backup. Each arena then keeps several freed packs, and each new thread may get another
 //! arena, so the process would grow with every backup.
 
 /// A buffer of this size has its own mapping, which ends when the buffer is freed. It is above the
