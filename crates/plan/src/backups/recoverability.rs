@@ -148,24 +148,19 @@ fn describe_three_two_one(locations: &[&CopyLocation]) -> String {
             "All backups of the last {RECENT_DAYS} days are on this host. Add off-site storage."
         );
     }
-    let offsite_region = offsite.iter().find_map(|c| c.region.as_deref());
     let count = copies.len() + 1;
     let kinds = copies.iter().map(|c| c.kind.as_str()).chain([LOCAL_KIND]).collect::<BTreeSet<_>>();
-    let missing = [
-        (count < 3).then_some("one more copy"),
-        offsite_region
-            .is_none()
-            .then_some("a region label on the off-site storage (`storage set --region`)"),
-    ];
-    let missing: Vec<&str> = missing.into_iter().flatten().collect();
     let summary = format!(
         "{count} copies including the live data, on {} ({})",
         format_kind_count(kinds.len()),
         Vec::from_iter(kinds).join(", ")
     );
-    match offsite_region {
-        Some(region) if missing.is_empty() => format!("3-2-1: {summary}, one in {region}."),
-        _ => format!("The 3-2-1 rule is not met: {summary}; missing: {}.", missing.join(" and ")),
+    if count < 3 {
+        return format!("The 3-2-1 rule is not met: {summary}; missing: one more copy.");
+    }
+    match offsite.iter().find_map(|c| c.region.as_deref()) {
+        Some(region) => format!("3-2-1: {summary}, one in {region}."),
+        None => format!("3-2-1: {summary}, one on another machine."),
     }
 }
 
@@ -286,7 +281,7 @@ mod tests {
             "a snapshot is no copy of its own"
         );
         assert!(describe_three_two_one(&[&far]).contains("missing: one more copy."));
-        assert!(describe_three_two_one(&[&here, &nowhere]).contains("missing: a region label"));
+        assert!(describe_three_two_one(&[&here, &nowhere]).ends_with("one on another machine."));
         let whole = describe_three_two_one(&[&here, &far]);
         assert_eq!(
             whole,
