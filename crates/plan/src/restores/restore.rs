@@ -125,6 +125,10 @@ pub fn add_inherited_settings(plan: &mut RestorePlan, origin_name: &str, origin:
     plan.notes.push(format!(
         "the new cluster gets the settings and the allow-list of {origin_name}{tls}{replicas}"
     ));
+    plan.notes.push("it gets its own address and login, so applications need its URL".into());
+    if origin.pitr.is_some() {
+        plan.notes.push("it has no point-in-time recovery until you turn that on".into());
+    }
     if origin.is_open_to_all() {
         plan.warn("any IP address can connect to the new cluster");
     }
