@@ -7,8 +7,22 @@
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::console::{ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt};
+use mainstay_model::{
+    ActionKind, Error, ErrorCode,
+    console::{ConsoleLanguage, ConsoleOpened, ConsoleOutput, ConsolePrompt},
+};
 use std::sync::Arc;
+
+/// The error for a server whose clients use all connections. Its reserved connections are only for
+/// the administrator, whose rights a console must not have. The list of sessions uses them.
+pub fn no_free_connection(node: &Node) -> Error {
+    let sessions = ActionKind::ShowActivity.on(&node.plan.cluster_name).with_args("--idle");
+    let message = format!(
+        "node {} has no free connection for a terminal; end an idle session with {sessions}, and try again",
+        node.plan.name
+    );
+    Error::unavailable(ErrorCode::EngineBusy, message).with_action(sessions)
+}
 
 /// An engine's interactive console, which runs a user's statements on a running node.
 #[async_trait]

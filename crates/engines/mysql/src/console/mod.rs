@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use mainstay_drivers::{
     Result,
-    console::{Console, ConsoleSession, ConsoleSink, Interrupter},
+    console::{Console, ConsoleSession, ConsoleSink, Interrupter, no_free_connection},
     engine::Node,
 };
 use mainstay_model::{
@@ -53,13 +53,14 @@ impl Console for MariaDb {
         let login = connect::node_login_options(node, &user.user, &user.password)
             .database(database)
             .host(&node.plan.address.to_string());
-        let unreachable = |e| {
-            Error::unavailable(
+        let login_error = |e| match server_error(&e) {
+            Some((connect::TOO_MANY_CONNECTIONS, _)) => no_free_connection(node),
+            _ => Error::unavailable(
                 ErrorCode::EngineUnreachable,
                 format!("node {}: {}", node.plan.name, error_message(&e)),
-            )
+            ),
         };
-        let mut conn = connect::open(login.port(node.plan.port)).await.map_err(unreachable)?;
+        let mut conn = connect::open(login.port(node.plan.port)).await.map_err(login_error)?;
         let server_info = raw_sql("SELECT VERSION(), @@read_only, CONNECTION_ID()")
             .fetch_one(conn.get().map_err(connection_lost)?)
             .await

@@ -4,7 +4,11 @@
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
-use mainstay_drivers::{Result, console::Interrupter};
+use mainstay_drivers::{
+    Result,
+    console::{Interrupter, no_free_connection},
+    engine::Node,
+};
 use mainstay_model::{ActionKind, Error, ErrorCode, Secret};
 use postgres_protocol::{
     authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256},
@@ -30,7 +34,7 @@ pub(super) struct Login<'a> {
     pub user: &'a str,
     pub database: &'a str,
     pub password: &'a Secret,
-    pub node_name: &'a str,
+    pub node: &'a Node,
 }
 
 /// A connection to the server.
@@ -66,7 +70,7 @@ pub(super) async fn connect(login: &Login<'_>) -> Result<(WireConnection, Cancel
     let unreachable = |e: io::Error| {
         Error::unavailable(
             ErrorCode::EngineUnreachable,
-            format!("node {} does not answer: {e}", login.node_name),
+            format!("node {} does not answer: {e}", login.node.plan.name),
         )
     };
     let timed_out = |_| unreachable(io::ErrorKind::TimedOut.into());
@@ -213,7 +217,7 @@ impl WireConnection {
                 }
                 Message::ErrorResponse(body) => {
                     return Err(login_error(
-                        login.node_name,
+                        login.node,
                         &super::describe::parse_error(body.fields(), ""),
                     ));
                 }
@@ -235,7 +239,7 @@ impl WireConnection {
                 WireEvent::Message(Message::ReadyForQuery(_)) => return Ok(cancel),
                 WireEvent::Message(Message::ErrorResponse(body)) => {
                     return Err(login_error(
-                        login.node_name,
+                        login.node,
                         &super::describe::parse_error(body.fields(), ""),
                     ));
                 }
@@ -245,11 +249,12 @@ impl WireConnection {
     }
 }
 
-fn login_error(node_name: &str, error: &mainstay_model::console::ConsoleError) -> Error {
-    let text = format!("node {node_name} accepts no connections: {}", error.message);
+fn login_error(node: &Node, error: &mainstay_model::console::ConsoleError) -> Error {
+    let text = format!("node {} accepts no connections: {}", node.plan.name, error.message);
     match error.code.as_deref() {
-        // The server is starting, is stopping, or has no free connection.
-        Some("57P03" | "57P01" | "53300") => Error::unavailable(ErrorCode::EngineBusy, text),
+        // The server is starting or stopping.
+        Some("57P03" | "57P01") => Error::unavailable(ErrorCode::EngineBusy, text),
+        Some("53300") => no_free_connection(node),
         _ => {
             let rotate = ActionKind::RotateCredentials.action();
             let message = format!("{text}; set a new password with {rotate}");

@@ -86,7 +86,7 @@ async fn log_in(node: &Node, database: &str) -> Result<(WireConnection, CancelKe
         user: &user.user,
         database,
         password: &user.password,
-        node_name: &node.plan.name,
+        node,
     })
     .await
 }

@@ -54,6 +54,20 @@ fn limits_and_prepared_transactions_are_reported(engine: &'static str) {
         shown(m)["status_reason"].to_string().contains("refuses new connections")
     });
     assert!(sessions.len() <= 20, "{}", sessions.len());
+    the_advice_of_a_refused_terminal_frees_a_connection(m);
+}
+
+fn the_advice_of_a_refused_terminal_frees_a_connection(m: &Mainstay) {
+    let connect = || saw(m.try_cli(&["cluster", "connect", "shop"]));
+    let refused = connect();
+    assert!(refused.err.contains("`mainstay cluster activity shop --idle`"), "{}", refused.err);
+    let activity = m.cli(&["cluster", "activity", "shop", "--idle"]);
+    let user = m.credentials("shop").user;
+    let sessions = activity["sessions"].as_array().unwrap();
+    let session = sessions.iter().find(|session| session["user"] == user).unwrap();
+    let id = session["id"].to_string();
+    m.cli(&["cluster", "activity", "shop", "--terminate", &id]);
+    until("the terminal opens", || connect().code == 0);
 }
 
 fn a_prepared_transaction_is_listed(shop: &Shop) {
