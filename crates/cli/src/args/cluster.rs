@@ -206,7 +206,7 @@ pub struct SwitchArgs {
     /// Cluster name or ID
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    #[arg(value_enum)]
+    #[arg(value_enum, value_name = "on|off")]
     pub state: Switch,
 }
 
@@ -216,7 +216,7 @@ pub struct ExtraEndpoint {
     #[arg(value_name = "CLUSTER")]
     pub name: String,
     /// Leave out to show the current state
-    #[arg(value_enum)]
+    #[arg(value_enum, value_name = "on|off")]
     pub state: Option<Switch>,
 }
 
