@@ -190,7 +190,7 @@ describe('the whole story, by mouse', () => {
     await mouse.press(/^Review and apply/);
     await new Asking(page, /Change who may connect/).confirm('Apply 1 change');
     await clusters.idle();
-    await page.getByText('No IP restrictions.').waitFor({ state: 'detached' });
+    await page.getByText('The allow-list is empty.').waitFor({ state: 'detached' });
     expect(rows()).toBe('10');
   });
 

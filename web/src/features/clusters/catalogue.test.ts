@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { EngineEntry } from '~/api/schema';
-import { categoriesOf, categoryTitle, found, modesText, versionText } from './catalogue';
+import { categoriesOf, categoryTitle, found, modesText, versionChoice, versionText } from './catalogue';
 
 const engine = (title: string, category: string, purpose: string, available = true) => ({ name: title.toLowerCase(), title, category, purpose, available }) as unknown as EngineEntry;
 
@@ -29,6 +29,11 @@ it('puts experimental engines last, even after what is not installed', () => {
 
 it('says whose version TimescaleDB has', () => {
   expect(versionText({ ...engine('TimescaleDB', 'analytics', ''), versions: ['17.5'] }, '17.5')).toBe('PostgreSQL 17.5');
+});
+
+it('marks the installed versions among the choices', () => {
+  const valkey = { ...engine('Valkey', 'caches', ''), versions: ['8.1.4'] };
+  expect(['8.1.4', '9.1.0'].map((version) => versionChoice(valkey, version))).toEqual(['8.1.4 (installed)', '9.1.0']);
 });
 
 it('offers the categories that have anything, in one order', () => {

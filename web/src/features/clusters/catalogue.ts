@@ -57,6 +57,9 @@ export function versionText(engine: EngineEntry, version: string): string {
   return download ? `${text} (${engineBytes(download)} download)` : text;
 }
 
+/** Labels a version in a list of choices, where an installed one stands beside downloads. */
+export const versionChoice = (engine: EngineEntry, version: string): string => versionText(engine, version) + (engine.versions.includes(version) ? ' (installed)' : '');
+
 export const POSTGIS = 'postgis';
 
 /** The build of a version that includes PostGIS, if there is one. */

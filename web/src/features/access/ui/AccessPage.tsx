@@ -114,7 +114,7 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
             {list.length === 0 ? (
               <Table.Tr>
                 <Table.Td colSpan={3}>
-                  <Text c="dimmed">No IP restrictions.</Text>
+                  <Text c="dimmed">The allow-list is empty.</Text>
                 </Table.Td>
               </Table.Tr>
             ) : null}

@@ -2,7 +2,7 @@ import { Button, Group, Select, Stack } from '@mantine/core';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
-import { advisoriesOf, canChoose, found, isAttached, versionsOf, versionText } from '../catalogue';
+import { advisoriesOf, canChoose, found, isAttached, versionChoice, versionsOf } from '../catalogue';
 import type { Choice } from '../create';
 import { titlesOf } from '../model';
 import { Catalogue } from './Catalogue';
@@ -42,7 +42,7 @@ function Selection({ choice: { engine: e, version }, change, isHidden }: Part & 
             <Select
               aria-label={`Version of ${e.title}`}
               w={250}
-              data={versions.map((value) => ({ value, label: versionText(e, value) }))}
+              data={versions.map((value) => ({ value, label: versionChoice(e, value) }))}
               value={version}
               allowDeselect={false}
               onChange={(next) => change({ engine: e.name, version: next ?? undefined })}
