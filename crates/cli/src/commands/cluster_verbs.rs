@@ -28,6 +28,7 @@ use mainstay_model::{
     role::Role,
 };
 use serde::Serialize;
+use std::net::IpAddr;
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -466,10 +467,17 @@ fn describe_extra_endpoint(cluster: &Cluster) -> Option<String> {
 fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let reason =
         cluster.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    let allowed = if cluster.allow_list.is_empty() {
-        "any address (the allow-list is empty)".into()
+    let is_local =
+        cluster.endpoints.read_write.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let allowed = match &cluster.allow_list[..] {
+        [] if is_local => "only local clients (the endpoint has a loopback address)".into(),
+        [] => "any address (the allow-list is empty)".into(),
+        entries => entries.iter().map(|e| e.cidr.to_string()).collect::<Vec<_>>().join(", "),
+    };
+    let failover = if cluster.auto_failover && cluster.nodes.len() == 1 {
+        "on, but there is no replica to take over".into()
     } else {
-        cluster.allow_list.iter().map(|e| e.cidr.to_string()).collect::<Vec<_>>().join(", ")
+        yes_no(cluster.auto_failover)
     };
     let mut fields = vec![
         ("name", cluster.name.clone()),
@@ -486,7 +494,7 @@ fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("allowed addresses", allowed),
         ("TLS", if cluster.require_tls { "required" } else { "optional" }.into()),
         ("protected", yes_no(cluster.protected)),
-        ("automatic failover", yes_no(cluster.auto_failover)),
+        ("automatic failover", failover),
         ("created", local_time(cluster.created_at)),
         ("recovery", cluster.recoverability.sentence.clone()),
         ("copies", cluster.recoverability.three_two_one.clone()),
