@@ -236,11 +236,11 @@ async fn note_next_steps(session: &Session, storage: &Storage) {
 fn note_outdated_kits(session: &Session, problem: &str) {
     note(match session.common.project.as_deref().unwrap_or("default") {
         "default" => format!(
-            "kits that were saved earlier {problem}; to save the recovery kit, as an administrator: \
+            "if you saved recovery kits before, they {problem}; to save one, as an administrator: \
              mainstay backup control-plane --save-kit recovery.kit"
         ),
         project => format!(
-            "project kits that were saved earlier {problem}; if you keep one, save it again: \
+            "if you saved project kits before, they {problem}; to save one: \
              mainstay project recovery-key {project} --with-storages --file project.kit"
         ),
     });

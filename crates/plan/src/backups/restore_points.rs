@@ -187,7 +187,7 @@ impl Inventory {
                 let option = ActionKind::OptionNewerTime.on(cluster).until(at);
                 let warning = format!(
                     "newer data is available: the WAL archive reaches {at}. To restore it, choose \
-                     that point in time instead of a backup ({})",
+                     that point in time ({})",
                     option.command
                 );
                 Some(Message::new(warning, [option]))
