@@ -86,16 +86,16 @@ pub(super) fn refusal(name: &str) -> Option<&'static str> {
 pub(super) fn validate(settings: &BTreeMap<String, String>) -> Result<()> {
     let is_named =
         |zone: &str| jiff::tz::TimeZone::get(zone).is_ok_and(|zone| zone.iana_name().is_some());
-    match settings.get("timezone").filter(|zone| !is_named(zone)) {
-        Some(zone) => {
+    for name in ["timezone", "cron.timezone"] {
+        if let Some(zone) = settings.get(name).filter(|zone| !is_named(zone)) {
             let message = format!(
                 "\"{}\" is not the name of a time zone; examples: Europe/Berlin, UTC",
                 sanitize(zone)
             );
-            Err(Error::invalid("settings.timezone", message))
+            return Err(Error::invalid(&format!("settings.{name}"), message));
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 /// A parameter with the value that a node's plan gives it.
@@ -180,6 +180,16 @@ mod tests {
             assert!(
                 DISK_DEFAULTS.iter().chain(&LEGACY_DEFAULTS).all(|(name, _)| names.contains(name))
             );
+        }
+    }
+
+    #[test]
+    fn only_named_time_zones_are_accepted() {
+        for name in ["timezone", "cron.timezone"] {
+            for (zone, is_valid) in [("GMT", true), ("Mars/Base", false), ("+02:00", false)] {
+                let settings = BTreeMap::from([(name.to_string(), zone.to_string())]);
+                assert_eq!(validate(&settings).is_ok(), is_valid, "{name} = {zone}");
+            }
         }
     }
 
