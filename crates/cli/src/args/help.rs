@@ -178,6 +178,7 @@ fn applies(option: &Arg, noun: &str, verb: Option<&str>) -> bool {
         "dry_run" => !is_listed(WITHOUT_DRY_RUN, noun, verb),
         "yes" => is_listed(ASKING, noun, verb) || is_listed(INSTALLING, noun, verb),
         "no_install" => is_listed(INSTALLING, noun, verb),
+        "timeout" => noun != "recover",
         "project" => !WITHOUT_PROJECT.contains(&noun),
         _ => true,
     }

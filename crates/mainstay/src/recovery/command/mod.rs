@@ -45,6 +45,9 @@ pub(crate) async fn run(common: Common, args: Recover) -> Outcome {
     if args.cluster.is_some() && control_plane_key::is_key(&key.key) {
         return Err(Failure::usage(advice::FOR_CLUSTERS));
     }
+    if common.timeout.is_some() {
+        note("--timeout does not apply to a recovery; to interrupt it, press Ctrl-C");
+    }
     if args.all.is_wanted {
         return all::run(common, args, key).await;
     }
