@@ -1,7 +1,12 @@
 import { expect, it } from 'vitest';
-import { awaitsCutover, defaultChoices, empty, extent, faults, impact, optionsFor, partsOf, pasted, requestOf, resultOf, sorted, sourceHints } from './model';
+import { awaitsCutover, defaultChoices, empty, extent, faults, impact, optionsFor, partsOf, pasted, requestOf, resultOf, sorted, sourceHints, withoutFlags } from './model';
 
 const draft = { ...empty, host: ' db.example.com ', database: 'shop', user: 'app', password: ' p ' };
+
+it('leaves out the flags for which the form has fields', () => {
+  expect(withoutFlags('to keep them, include roles (--with-roles)')).toBe('to keep them, include roles');
+  expect(withoutFlags('keep the name crm (--into crm), or dump it without --databases')).toBe('keep the name crm, or dump it without --databases');
+});
 
 it('takes a whole address where a host is asked for', () => {
   expect(pasted('postgresql://app%40x:p%25w@db.example.com:5433/shop?sslmode=require')).toEqual({ host: 'db.example.com', port: '5433', database: 'shop', user: 'app@x', password: 'p%w' });

@@ -35,6 +35,9 @@ export function optionsFor(choices: Choices, profile?: Pick<MigrationProfile, 's
   return { ...(profile?.supports_roles && choices.withRoles ? { with_roles: true } : {}), ...(profile?.supports_databases && into ? { into } : {}) };
 }
 
+/** Removes the flags that a check gives in brackets for the command line. The form has a field for each. */
+export const withoutFlags = (text: string): string => text.replaceAll(/ \(--(with-roles|into)[^)]*\)/g, '');
+
 export const encryptions = [
   { value: 'verify', label: 'TLS with a valid certificate' },
   { value: 'require', label: 'TLS with any certificate' },

@@ -91,7 +91,7 @@ impl AccountPlan {
     /// Names the accounts of a source that a migration without `with_roles` leaves behind. `login`
     /// is the migration's own.
     pub fn warn_of_lost_accounts(&mut self, node: &Node, source: &Accounts, login: &str) {
-        const FIX: &str = "to keep them, add --with-roles";
+        const FIX: &str = "to keep them, include roles (--with-roles)";
         if !source.is_complete {
             let finding = "accounts and their grants are not copied; the source's user is not allowed to list them";
             self.warnings.push(MigrationCheck::warning(CHECK, finding, FIX));
@@ -296,9 +296,9 @@ impl AccountPlan {
                 "these run with all rights of the cluster's user in place of their definer {definer}, {rights}"
             );
             let fix = match (node.migration.with_roles, is_known) {
-                (false, true) => "to keep their definer, add --with-roles",
+                (false, true) => "to keep their definer, include roles (--with-roles)",
                 (false, false) => {
-                    "to keep their definer, add --with-roles; a dump needs CREATE USER and GRANT for it too"
+                    "to keep their definer, include roles (--with-roles); a dump needs CREATE USER and GRANT for it too"
                 }
                 (true, false) => {
                     "to keep their definer, create that account at the source, or add its CREATE USER and GRANT to the dump"

@@ -17,7 +17,7 @@ const NO_BREAK_SPACE_ADVICE: &str = "the statement has no-break spaces (U+00A0),
 const DUMP_ADVICE: [(&[u16], &str); 14] = [
     (
         &[1044, 1045, 1142, 1227],
-        "a dump is loaded with no more rights than the cluster's user has, and with --into it can change only that database; delete this statement from the dump",
+        "a dump is loaded with no more rights than the cluster's user has, and in a further database (--into) it can change only that one; delete this statement from the dump",
     ),
     (
         &[1049, 1146],
@@ -65,7 +65,7 @@ const DUMP_ADVICE: [(&[u16], &str); 14] = [
 const SOURCE_ADVICE: [(&[u16], &str); 6] = [
     (
         &[1044, 1049, 1142, 1146, 1305, 1356],
-        "if it uses another database, migrate that one first, and then this one with --into; otherwise repair or drop it at the source",
+        "if it uses another database, migrate that one first, and then this one as a further database (--into); otherwise repair or drop it at the source",
     ),
     (
         &[1064],

@@ -60,7 +60,7 @@ async fn check_target(node: &Node, source: Option<&SourceDatabase>) -> Result<Mi
     let source_name = source.map_or("NAME".into(), |source| sanitize(&source.database));
     let Some(database) = &node.migration.database else {
         let fix = format!(
-            "create a new cluster for the migration, or add a further database with --into {source_name}"
+            "create a new cluster for the migration, or migrate into a further database (--into {source_name})"
         );
         return Ok(match count {
             0 => MigrationCheck::ok(NAME, "the cluster is empty"),
@@ -72,8 +72,9 @@ async fn check_target(node: &Node, source: Option<&SourceDatabase>) -> Result<Mi
         let finding = format!(
             "the database {source_name} cannot become {name}, as views, stored code and the binary log contain its name"
         );
-        let fix =
-            format!("use --into {source_name}, or load a dump without --databases with --file");
+        let fix = format!(
+            "keep the name {source_name} (--into {source_name}), or import a dump that was made without --databases"
+        );
         MigrationCheck::stop(NAME, finding, &fix)
     } else if count > 0 {
         let finding = format!("the database {name} of the cluster has {objects}");
@@ -99,7 +100,9 @@ async fn check_behaviour(
     }
     let plan = account_copy::plan_for_source(node, source, session).await?;
     if node.migration.with_roles && !plan.knows_all_accounts {
-        let fix = format!("run: GRANT SELECT ON mysql.* TO {user}; or leave out --with-roles");
+        let fix = format!(
+            "run: GRANT SELECT ON mysql.* TO {user}; or do not include roles (--with-roles)"
+        );
         checks.push(MigrationCheck::stop("accounts", "the user cannot read the accounts", &fix));
     } else {
         checks.extend(plan.summary());

@@ -41,7 +41,7 @@ use truncation::TruncationCheck;
 
 const SERVER_NOTE: &str =
     "statements about the old server, such as its settings and its replication, are left out";
-const ACCOUNTS_NOTE: &str = "accounts, roles and grants are left out, and the cluster's user owns everything; --with-roles keeps them";
+const ACCOUNTS_NOTE: &str = "accounts, roles and grants are left out, and the cluster's user owns everything; to keep them, include roles (--with-roles)";
 const DEFINERS_NOTE: &str =
     "views, routines, triggers and events belong to the cluster's user, whoever defined them";
 const STRICT_MODE_NOTE: &str =
@@ -140,7 +140,7 @@ impl DumpFilter {
         let is_shown =
             |note: &&str| self.trial.is_some() && self.pending_notes.seen.contains(*note);
         let warning = |note: &str| {
-            MigrationCheck::warning("accounts", note, "to keep them, add --with-roles")
+            MigrationCheck::warning("accounts", note, "to keep them, include roles (--with-roles)")
         };
         [ACCOUNTS_NOTE, DEFINERS_NOTE].into_iter().filter(is_shown).map(warning).collect()
     }
@@ -163,7 +163,7 @@ impl DumpFilter {
         let other = sanitize(other);
         let wanted = sanitize(&upload.database);
         Err(self.error_at_line(format!(
-            "it uses the database {other}, but may fill only {wanted}; give --into {other}, or dump one database without --databases"
+            "it uses the database {other}, but may fill only {wanted}; load it into the further database {other} (--into {other}), or dump one database without --databases"
         )))
     }
 

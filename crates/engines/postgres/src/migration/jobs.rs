@@ -129,7 +129,7 @@ impl Jobs {
                     plan.user()
                 ),
                 self.own.iter().filter(changes_user).collect(),
-                "check their commands, or migrate from the server with --with-roles",
+                "check their commands, or migrate from the server and include roles (--with-roles)",
             );
         }
         warn(

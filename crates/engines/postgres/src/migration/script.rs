@@ -55,7 +55,7 @@ const FIRST_COMMENT: &str = "-- PostgreSQL database dump";
 const LAST_COMMENT: &str = "-- PostgreSQL database dump complete";
 const NOTHING_TO_DROP: &str = "there is nothing to drop";
 const NO_ROWS: &str = "it has no rows";
-const ONE_DATABASE_HINT: &str = "a migration takes one database, so create a dump of each with pg_dump, and load the further ones with --into";
+const ONE_DATABASE_HINT: &str = "a migration takes one database, so create a dump of each with pg_dump, and load the others into further databases (--into)";
 const HYPERTABLES_MESSAGE: &str = "the dump has hypertables of TimescaleDB, which only a superuser can load; migrate from the running server into a \
     TimescaleDB cluster instead (--from), or create the hypertables there and copy their rows with \\copy";
 

@@ -79,7 +79,11 @@ impl UserMappings {
                 partial,
                 "give each a user and a password with ALTER USER MAPPING",
             ),
-            ("these user mappings are not copied", left, "to keep them, migrate with --with-roles"),
+            (
+                "these user mappings are not copied",
+                left,
+                "to keep them, include roles (--with-roles)",
+            ),
         ];
         let check = |(finding, mappings, fix): (&str, Vec<&Mapping>, &str)| {
             let names = list_names(mappings.into_iter().map(Mapping::title))?;

@@ -3,7 +3,7 @@ import type { MigrationPlan } from '~/api/schema';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Message, WithCommands } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
-import { extent, impact, sorted, checkTone } from '../model';
+import { extent, impact, sorted, checkTone, withoutFlags } from '../model';
 
 interface Props {
   plan: MigrationPlan;
@@ -23,10 +23,10 @@ export function Validation({ plan, isDump, into, error, busy, onBack, onAgain, o
     <Stack gap="md">
       {sorted(plan.checks).map((check) => (
         <Sentence key={`${check.name} ${check.detail}`} tone={checkTone(check)}>
-          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: <WithCommands text={check.detail} />
+          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: <WithCommands text={withoutFlags(check.detail)} />
           {check.fix ? (
             <Text size="sm" c="dimmed">
-              <Message text={check.fix} />
+              <Message text={withoutFlags(check.fix)} />
             </Text>
           ) : null}
         </Sentence>

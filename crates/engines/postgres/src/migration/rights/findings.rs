@@ -10,7 +10,7 @@ use mainstay_model::{error::sanitize, migration::MigrationCheck};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "roles";
-const WITH_ROLES: &str = "to keep them, migrate with --with-roles";
+const WITH_ROLES: &str = "to keep them, include roles (--with-roles)";
 
 /// The most roles that get a finding of their own.
 const MAX_ROLES: usize = 20;
