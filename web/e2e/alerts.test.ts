@@ -19,6 +19,8 @@ it('shortens a warning to its first sentence and its action, and shows a critica
   expect(await alerts.innerText()).toContain('The off-site copy is old.');
   expect(await alerts.innerText()).not.toContain('Its storage is slow');
   await page.screenshot({ path: join(SHOTS, 'alerts-brief.png') });
+  await page.setViewportSize({ width: 390, height: 844 });
+  await page.screenshot({ path: join(SHOTS, 'alerts-brief-390.png') });
 
   await alerts.getByRole('button', { name: 'More', exact: true }).click();
   await alerts.getByText('Its storage is slow').waitFor();

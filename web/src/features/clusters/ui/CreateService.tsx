@@ -42,6 +42,7 @@ function Selection({ choice: { engine: e, version }, change, isHidden }: Part & 
             <Select
               aria-label={`Version of ${e.title}`}
               w={250}
+              rightSectionWidth={20}
               data={versions.map((value) => ({ value, label: versionChoice(e, value) }))}
               value={version}
               allowDeselect={false}
