@@ -388,6 +388,12 @@ begin_host() {
   leaders[db$1]=$leader nspawns[db$1]=$nspawn machine=''
 }
 
+# The signal kills only the first process. The others may answer a client until the container has ended.
+cut_power() {
+  kill -KILL "${leaders[$1]}"
+  wait "${nspawns[$1]}" || true
+}
+
 # Mainstay is on one machine, and nothing was set there. A bundle stands in for the internet.
 test_ssh() {
   local n began fingerprints=()
@@ -413,7 +419,7 @@ test_ssh() {
   url=$(on db1 mainstay cluster credentials shop --output json | sed -n 's/^ *"url": "\(.*\)",\{0,1\}$/\1/p')
   in_ sh -c 'ln -s /var/lib/mainstay/engines/postgres-*/usr/bin/psql /usr/local/bin/'
   sql "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id" >/dev/null
-  kill -KILL "${leaders[db2]}"
+  cut_power db2
   for _ in $(seq 30); do sql "INSERT INTO orders VALUES (1001)" >/dev/null && break; sleep 1; done
   is "it survives the loss of its primary's host" "$(sql 'SELECT count(*) FROM orders')" 1001
   is "in less than five minutes ($((SECONDS - began)) s)" "$((SECONDS - began < 300))" 1
@@ -451,7 +457,7 @@ test_hosts() {
   for _ in $(seq 60); do [ "$(on db1 mainstay cluster show shop --explain-failover | grep -c ' yes ')" = 2 ] && break; sleep 1; done
   url=$(on db1 mainstay cluster credentials shop --output json | sed -n 's/^ *"all_hosts_url": "\(.*\)",\{0,1\}$/\1/p')
   sql "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id" >/dev/null
-  kill -KILL "${leaders[db1]}"
+  cut_power db1
   for _ in $(seq 30); do sql "INSERT INTO orders VALUES (1001)" >/dev/null && break; sleep 1; done
   is "it survives the loss of its primary's host" "$(sql 'SELECT count(*) FROM orders')" 1001
   is "in less than ten minutes ($((SECONDS - began)) s)" "$((SECONDS - began < 600))" 1
