@@ -8,6 +8,7 @@
 use super::{
     api::{admin_api, get},
     config::{SNAPSHOT_DIR, repositories_dir},
+    index_states::IndexStates,
     shards::{Shards, object_values},
 };
 use crate::http::{Api, elements, text};
@@ -43,10 +44,12 @@ pub(super) const DOCUMENTS_PREFIX: &str = "documents.";
 pub(super) const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 /// The prefix of a backup repository's name. 16 hexadecimal digits follow it.
 const REPOSITORY_PREFIX: &str = "mainstay-";
-/// The prefixes of the plugins' indices, which hold accounts and jobs. The cluster's user cannot
-/// use them.
+/// The prefixes of the plugins' indices, which hold accounts and jobs. Clients can use such names
+/// too.
 pub(super) const PLUGIN_INDEX_PREFIXES: [&str; 5] =
     [".opendistro", ".opensearch-", ".plugins-", ".ql-", ".tasks"];
+
+const SECURITY_INDEX: &str = ".opendistro_security";
 
 /// Returns the names of the repositories of running backups. Any other backup repository is left
 /// over from an interrupted backup.
@@ -275,13 +278,33 @@ pub(super) async fn refresh(api: &Api) -> Result<()> {
         .map(drop)
 }
 
-/// Takes a snapshot, and returns its files with the document count of each index. The indices are
-/// counted three times: before a refresh, after it, and after the snapshot. The second count is
-/// recorded, and is exact only if the other two show that nothing was written in between.
+/// Takes a snapshot, and returns its files with the document count of each index.
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
+    let states = IndexStates::read(node).await?;
+    let captured = async {
+        states.set_blocks(node, false).await?;
+        capture_unblocked(node, &states, progress).await
+    };
+    let source = captured.await;
+    let blocked_again = states.set_blocks(node, true).await;
+    let source = source?;
+    blocked_again.map(|()| source)
+}
+
+/// Does the work of [`capture`]. The indices are counted three times: before a refresh, after it,
+/// and after the snapshot. The second count is recorded, and is exact only if the other two show
+/// that nothing was written in between.
+async fn capture_unblocked(
+    node: &Node,
+    states: &IndexStates,
+    progress: &Progress,
+) -> Result<Box<dyn SnapshotSource>> {
     let api = admin_api(node)?;
     let as_of = Some(jiff::Timestamp::now().into());
-    if let Some(reason) = Shards::read(&api).await?.describe_missing() {
+    let shards = Shards::read(&api).await?;
+    if shards.indices_with_unassigned_primaries() != shards.indices_never_assigned()
+        && let Some(reason) = shards.describe_missing()
+    {
         return Err(Error::conflict(
             ErrorCode::ShardsMissing,
             format!("a backup would not be complete: {reason}"),
@@ -330,24 +353,30 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     }
     fetch_remote_files(node, &repository, progress).await?;
     require_complete_snapshot(&repository.dir, &snapshot)?;
+    states.save(&repository.dir)?;
     repository.into_source(Path::new(SNAPSHOT_DIR), metadata).await
 }
 
-/// Builds the request for a snapshot of the indices and data streams in `resolved`, except those of
-/// plugins. Its metadata names the closed indices, which a restore closes again.
-fn snapshot_request(resolved: &Value) -> Value {
+/// Builds the request for a snapshot of all indices and data streams. It leaves out the indices of
+/// the server and its plugins, and those that never had a shard, which would fail the snapshot.
+async fn snapshot_request(api: &Api) -> Result<Value> {
+    const ACTION: &str = "listing the indices";
+    let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
+    let state =
+        get(api, ACTION, "/_cluster/state/metadata?filter_path=metadata.indices.*.system").await?;
+    let shards = Shards::read(api).await?;
+    let never_assigned = shards.indices_never_assigned();
     let is_wanted = |entry: &&Value| {
-        entry["data_stream"].is_null()
-            && !PLUGIN_INDEX_PREFIXES.iter().any(|prefix| text(&entry["name"]).starts_with(prefix))
+        let name = text(&entry["name"]);
+        let is_system =
+            name == SECURITY_INDEX || state["metadata"]["indices"][name]["system"] == true;
+        let is_of_plugin =
+            is_system && PLUGIN_INDEX_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        entry["data_stream"].is_null() && !is_of_plugin && !never_assigned.contains(name)
     };
     let wanted: Vec<&Value> = elements(&resolved["indices"])
         .chain(elements(&resolved["data_streams"]))
         .filter(is_wanted)
-        .collect();
-    let closed: Vec<_> = wanted
-        .iter()
-        .filter(|entry| elements(&entry["attributes"]).any(|attribute| attribute == "closed"))
-        .map(|entry| &entry["name"])
         .collect();
     // An empty list would select all indices.
     let names: Vec<&str> = if wanted.is_empty() {
@@ -355,7 +384,7 @@ fn snapshot_request(resolved: &Value) -> Value {
     } else {
         wanted.iter().map(|entry| text(&entry["name"])).collect()
     };
-    json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } })
+    Ok(json!({ "indices": names, "include_global_state": true }))
 }
 
 /// Registers the repository, takes the snapshot, and returns the server's report of it. It gives up
@@ -367,7 +396,7 @@ async fn take_snapshot(
     progress: &Progress,
 ) -> Result<Value> {
     const ACTION: &str = "making a snapshot";
-    let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
+    let request = snapshot_request(api).await?;
     let name = &repository.name;
     // Verification checks that all nodes see the same files, which nodes on other hosts do not.
     let register_path = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
@@ -378,7 +407,6 @@ async fn take_snapshot(
         Some(&json!({ "type": "fs", "settings": { "location": name } })),
     )
     .await?;
-    let request = snapshot_request(&resolved);
     let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
     let path = format!("/_snapshot/{name}/{SNAPSHOT_NAME}?wait_for_completion=true");
     let mut pending = pin!(slow_api.call(ACTION, Method::PUT, &path, Some(&request)));

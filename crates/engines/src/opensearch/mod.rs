@@ -12,6 +12,7 @@ mod capture;
 mod config;
 mod engine;
 mod health;
+mod index_states;
 mod members;
 mod migration;
 mod objects;

@@ -5,9 +5,11 @@ use super::{
     api::{admin_api, get},
     assertion_queries::percent_encode,
     capture::{
-        DOCUMENTS_PREFIX, SNAPSHOT_NAME, UNLIMITED_TIMEOUT, capture, count_documents, refresh,
+        DOCUMENTS_PREFIX, PLUGIN_INDEX_PREFIXES, SNAPSHOT_NAME, UNLIMITED_TIMEOUT, capture,
+        count_documents, refresh,
     },
     config::SNAPSHOT_DIR,
+    index_states::IndexStates,
     members::MemberPhase,
     shards::format_names,
 };
@@ -71,15 +73,16 @@ impl Backups for OpenSearch {
             .map(|(index, _)| index)
             .collect();
         // A restore opens all indices, so those that were closed in the source are closed again.
-        for index in elements(&snapshot["metadata"]["closed"]) {
-            api.call(
-                ACTION,
-                Method::POST,
-                &format!("/{}/_close", percent_encode(text(index))),
-                None,
-            )
-            .await?;
+        // Backups before 0.5.0 name them in the snapshot.
+        let mut states = IndexStates::load(&node.paths.data.join(SNAPSHOT_DIR))?;
+        states
+            .closed
+            .extend(elements(&snapshot["metadata"]["closed"]).map(|name| text(name).to_string()));
+        for index in &states.closed {
+            let path = format!("/{}/_close?ignore_unavailable=true", percent_encode(index));
+            api.call(ACTION, Method::POST, &path, None).await?;
         }
+        states.set_blocks(node, true).await?;
         let total = elements(&snapshot["indices"]).count();
         let detail = match metadata.exact.len() {
             _ if !mismatched.is_empty() => {
@@ -165,6 +168,13 @@ async fn restore_snapshot(node: &Node) -> Result<Value> {
     let snapshot =
         get(&api, ACTION, &format!("{REPOSITORY_PATH}/{SNAPSHOT_NAME}")).await?["snapshots"][0]
             .take();
+    // A plugin that does not declare its indices has them in the backup, and has created them here.
+    for index in elements(&snapshot["indices"]).map(text) {
+        if PLUGIN_INDEX_PREFIXES.iter().any(|prefix| index.starts_with(prefix)) {
+            let path = format!("/{}?ignore_unavailable=true", percent_encode(index));
+            api.call(ACTION, Method::DELETE, &path, None).await?;
+        }
+    }
     let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
     let path = format!("{REPOSITORY_PATH}/{SNAPSHOT_NAME}/_restore?wait_for_completion=true");
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and

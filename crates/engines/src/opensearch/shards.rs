@@ -77,6 +77,18 @@ impl Shards {
             .collect()
     }
 
+    /// Returns the indices of which no shard was ever placed on a node, as with an allocation rule
+    /// that no node meets. They have no documents.
+    pub fn indices_never_assigned(&self) -> BTreeSet<&str> {
+        let mut indices = self.indices_with_unassigned_primaries();
+        for copy in self.primaries() {
+            if copy["state"] != "UNASSIGNED" || copy["recovery_source"]["type"] != "EMPTY_STORE" {
+                indices.remove(text(&copy["index"]));
+            }
+        }
+        indices
+    }
+
     /// Describes the indices that lack a shard, and what to do about them.
     pub fn describe_missing(&self) -> Option<String> {
         let indices = self.indices_with_unassigned_primaries();
