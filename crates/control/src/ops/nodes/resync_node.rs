@@ -102,7 +102,7 @@ steps! {
     LetBack = db("let_back", "Remove the fence, if the node was fenced", undo),
     WaitRunning = effect("wait_running", "Wait until the node is running", no_undo("only waits")),
     OpenEndpoint = effect("open_endpoint", "Send clients to the node again", no_undo("the drain's undo does it")),
-    DropOld = effect("drop_old", "Delete the old data, or keep it for 3 days if it may be the only copy of some writes",
+    DropOld = effect("drop_old", "Delete the old data, or keep it if it may be the only copy of some writes",
         no_undo("past the point of no return")).no_return(),
 }
 
