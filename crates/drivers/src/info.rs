@@ -71,6 +71,9 @@ pub struct EngineInfo {
     pub volatile_tables: Option<&'static str>,
     /// Whether the timestamps in the engine's WAL have a resolution of one second.
     pub logs_whole_seconds: bool,
+    /// Whether the server can acknowledge a write that is not in its files yet, so that killing it
+    /// may lose writes.
+    pub delays_writes: bool,
     /// Other engines whose backups this engine can restore.
     pub reads_backups_of: &'static [&'static str],
     /// Whether a second server process (the companion), with its own OS user, runs beside the
@@ -136,6 +139,7 @@ impl EngineInfo {
         oldest_version: None,
         volatile_tables: None,
         logs_whole_seconds: false,
+        delays_writes: false,
         reads_backups_of: &[],
         has_companion: false,
         clients: ClientRouting::ByRole,

@@ -32,6 +32,7 @@ const VALKEY_END_OF_LIFE: &[(&str, &str)] =
 impl Engine for RedisFamily {
     fn info(&self) -> EngineInfo {
         EngineInfo {
+            delays_writes: true,
             name: self.flavour.name,
             title: self.flavour.title,
             category: EngineCategory::Caches,

@@ -43,6 +43,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 impl Engine for Dragonfly {
     fn info(&self) -> EngineInfo {
         EngineInfo {
+            delays_writes: true,
             name: NAME,
             title: "Dragonfly",
             category: EngineCategory::Caches,

@@ -4,7 +4,7 @@ use crate::nodes::{candidate::LastKnownPosition, safe_to_destroy::Coverage};
 use mainstay_model::{
     Action, ActionKind, BackupId, OperationId, RestoreId, Time,
     cluster::{Cluster, ClusterStatus},
-    node::{Node, NodeObservation},
+    node::{EngineState, Node, NodeObservation, NodeRole},
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
 use mainstay_operations::AllowedActions;
@@ -17,6 +17,8 @@ pub struct RemedyFacts<'a> {
     pub nodes: Vec<NodeFacts<'a>>,
     /// Whether the nodes need a majority to serve, as in etcd.
     pub votes: bool,
+    /// Whether the engine can acknowledge a write that is not in its files yet.
+    pub delays_writes: bool,
     pub holder: Option<LockingOperation>,
     /// The restore points, newest first. They are only needed if [`RemedyFacts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
@@ -112,16 +114,20 @@ impl RemedyFacts<'_> {
         )
     }
 
+    /// Returns the remedy that restarts the node. A primary that hangs may have to be killed.
     pub(super) fn restart(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
         let command = ActionKind::RestartNode.on(&self.cluster.name).target(name);
-        remedy(
+        let restart = remedy(
             RemedyAction::RestartNode,
             Some(name),
             format!("Restart {name}"),
             reason,
             Some(command),
-        )
+        );
+        let is_hanging_primary = node.seen.state == EngineState::Unknown
+            && self.cluster.role_of(&node.node.id) == NodeRole::Primary;
+        if self.delays_writes && is_hanging_primary { with_unknown_loss(restart) } else { restart }
     }
 
     /// Returns the remedy that promotes the node, with an unknown loss of data.

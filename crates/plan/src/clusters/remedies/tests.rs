@@ -24,6 +24,7 @@ struct Case {
     is_rolling_back: bool,
     only_starts: bool,
     votes: bool,
+    delays_writes: bool,
 }
 
 const ALL: AllowedActions = AllowedActions {
@@ -60,6 +61,7 @@ fn case(states: &[EngineState]) -> Case {
         is_rolling_back: false,
         only_starts: false,
         votes: false,
+        delays_writes: false,
     }
 }
 
@@ -101,6 +103,7 @@ impl Case {
             status_reason: None,
             nodes: (0..self.nodes.len()).map(node).collect(),
             votes: self.votes,
+            delays_writes: self.delays_writes,
             holder: self.holder.map(holder),
             restore_points: vec![RestorePoint {
                 backup: BackupId::new(),
@@ -180,6 +183,11 @@ fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
     for (case, expected) in [
         (case(&[Crashed, Ready]), "Start Promote:n2! Restore!"),
         (case(&[Crashed, Ready]).with(behind), "Start Promote:n2? Restore!"),
+        (case(&[Unknown, Ready]), "RestartNode:n1 Promote:n2! Restore!"),
+        (
+            case(&[Unknown, Ready]).with(|c| c.delays_writes = true),
+            "RestartNode:n1? Promote:n2! Restore!",
+        ),
         (case(&[Starting, Stopped]), "Start RestartNode:n1 Promote:n2? Restore!"),
         (
             case(&[Unknown, Ready]).with(|c| c.silent = Some(0)),
