@@ -5,7 +5,7 @@ one line: `ok` with its result, or `error` with the reason.
     declare QUEUE [TYPE|default [NAME=NUMBER...]]    publish QUEUE BODY...    fill MEGABYTES    read QUEUE    first STREAM    delete QUEUE
     requeue QUEUE TIMES (how often its first message was delivered)           work QUEUE (one message, as Celery consumes)
     route QUEUE KEY BODY (by amq.topic and an internal exchange, priority 7)  origin QUEUE (exchange, key and priority of its first message)
-    offsets STREAM (all messages as OFFSET:BODY)
+    offsets STREAM (all messages as OFFSET:BODY)                              transient QUEUE BODY (not persistent)
 """
 
 import os
@@ -52,6 +52,8 @@ def perform(channel: BlockingChannel, verb: str, words: list[str]) -> list[str]:
     elif verb == "publish":
         for body in words[1:]:
             publish(channel, words[0], body.encode())
+    elif verb == "transient":
+        channel.basic_publish("", words[0], words[1].encode(), mandatory=True)
     elif verb == "fill":
         declare(channel, "filler")
         publish(channel, "filler", os.urandom(int(words[0]) << 20))

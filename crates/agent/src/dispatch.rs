@@ -243,6 +243,7 @@ table! {
     PollLeaders => poll_leaders,
     PollRoutes => poll_routes,
     ListUnloggedTables => list_unlogged_tables,
+    FindVolatileData => find_volatile_data,
     GetNodeUsage => get_node_usage,
     MeasureNodes => measure_nodes,
     GetNodeLogs => get_node_logs,

@@ -122,7 +122,8 @@ pub struct PromoteNode {
     pub confirm: Option<String>,
     /// Promote the replica even if the primary does not respond or recent writes may be lost. The
     /// dry run reports the known data loss. The old primary is fenced and must be rebuilt with a
-    /// resync. No effect if no data can be lost.
+    /// resync. It also accepts the loss of rows that a replica may lack, such as those of unlogged
+    /// tables, in an otherwise planned promotion. No effect if no data can be lost.
     #[serde(default)]
     pub allow_data_loss: bool,
 }

@@ -34,6 +34,8 @@ pub struct RawRequest {
     /// The body, which is not sent with `GET`.
     pub body: serde_json::Value,
     pub if_match: Option<String>,
+    /// Whether the route accepts `?allow_data_loss=true`.
+    pub is_lossy: bool,
 }
 
 /// A request with the reply `R`. If it starts an operation, `O` is the operation's result.
@@ -53,7 +55,8 @@ pub enum Download {}
 pub enum ConsoleSocket {}
 
 impl<R, O> Request<R, O> {
-    pub(crate) fn new(method: Method, path: String) -> Self {
+    /// `options` are the names of those in the route's row of the table.
+    pub(crate) fn new(method: Method, path: String, options: &[&str]) -> Self {
         Request {
             raw: RawRequest {
                 method,
@@ -61,6 +64,7 @@ impl<R, O> Request<R, O> {
                 query: vec![],
                 body: serde_json::json!({}),
                 if_match: None,
+                is_lossy: options.contains(&"lossy"),
             },
             types: PhantomData,
         }

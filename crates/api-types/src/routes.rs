@@ -24,7 +24,7 @@ macro_rules! request_functions {
     )*})*) => {$($(
         #[doc = $summary]
         pub fn $name($($parameter: &str,)* $(body: &crate::$body)?) -> request_type!($kind $($reply)? $($result)?) {
-            Request::new(Method::$method, format!($path, $($parameter = segment($parameter)),*))$(.with_body::<crate::$body>(body))?
+            Request::new(Method::$method, format!($path, $($parameter = segment($parameter)),*), &[$(stringify!($option)),*])$(.with_body::<crate::$body>(body))?
         }
     )*)*};
 }

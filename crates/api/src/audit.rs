@@ -45,6 +45,7 @@ pub struct AuditedRequest<'a> {
     /// The user who signed in with this request.
     pub became: Arc<OnceLock<String>>,
     pub is_dry_run: bool,
+    pub allows_data_loss: bool,
     /// The request body without secrets.
     pub asked: Value,
     /// The object type that the path names. It is recorded if the object was not found.
@@ -66,6 +67,7 @@ impl<'a> AuditedRequest<'a> {
             object,
             became,
             is_dry_run: false,
+            allows_data_loss: false,
             asked: Value::Null,
             kind,
             named,
@@ -191,6 +193,9 @@ fn detail(audited: &AuditedRequest<'_>, response: &Response) -> Value {
     };
     if audited.is_dry_run {
         put("dry_run", Value::Bool(true));
+    }
+    if audited.allows_data_loss {
+        put("allow_data_loss", Value::Bool(true));
     }
     if let Some(e) = problem::fault(response) {
         put("code", json!(e.code));

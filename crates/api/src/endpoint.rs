@@ -186,6 +186,14 @@ impl Endpoint {
         self.query(&[("dry_run", "`true` returns the plan with status 200 and changes nothing.")])
             .add_schema::<mainstay_api_types::Plan>()
     }
+    /// Accepts `?allow_data_loss=true`, which the handler gets with its caller.
+    pub fn lossy(self) -> Self {
+        self.query(&[(
+            "allow_data_loss",
+            "`true` accepts the loss of rows or messages that only a running server has, such as those of unlogged or MEMORY tables. \
+             Without it, such a request is refused with the code `would_lose_data`.",
+        )])
+    }
     /// Accepts `If-Match` with the ETag of the object.
     pub fn guarded(self) -> Self {
         self.precondition("ETag of the object as you last read it. The request fails with 412 if the object has changed since then.")

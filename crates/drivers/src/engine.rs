@@ -26,6 +26,7 @@ use crate::{
     synchronous::SyncReplication,
     upgrade::{MinorUpgrades, Upgrades},
     users::{DatabaseManager, SlotManager, UserManager},
+    volatile::VolatileData,
     wal_archive::WalArchiver,
     workload::{QueryAnalyzer, WorkloadInspector},
 };
@@ -146,6 +147,8 @@ pub struct Capabilities<'a> {
     pub health: Option<&'a dyn HealthChecks>,
     /// Reads tables and keys page by page for the data browser.
     pub browse: Option<&'a dyn DataBrowser>,
+    /// Finds the rows or messages that a stop, a promotion or a backup would not keep.
+    pub volatile: Option<&'a dyn VolatileData>,
     /// Parses and redacts the server's log.
     pub log_format: Option<&'a dyn LogFormat>,
 }

@@ -65,6 +65,7 @@ pub mod test_results;
 pub mod traffic;
 pub mod upgrade;
 pub mod users;
+pub mod volatile;
 pub mod wait;
 pub mod wal_archive;
 pub mod workload;

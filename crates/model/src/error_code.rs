@@ -69,7 +69,7 @@ pub enum ErrorCode {
     ToolFailed, ToolMissing, TopicDeleted, Unauthenticated, UnexpectedAnswer, UnexpectedFile, UnknownField, UnknownHost, UnknownNode,
     UnknownOperation, UnknownParameter, UnreachableDirectory, UnsafeArchive, UnsupportedMediaType, UntilAfterWindow, UntilBeforeBackup,
     UntilBeforeWindow, UntilInFuture, UntilInGap, UpgradeFailed, UploadLeft, Upstream, UserInUse, UserTaken, UsersExist,
-    VersionMismatch, VersionTooOld, WebhookFailed, WebhookRefused, WebhookUnreachable, WindowTooShort, WritersBusy, WrongDirectory,
+    VersionMismatch, VersionTooOld, WebhookFailed, WebhookRefused, WebhookUnreachable, WindowTooShort, WouldLoseData, WritersBusy, WrongDirectory,
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
     CodeNeeded, CodeUsed, CommonPassword, LoginDenied, LoginExpired, SecondFactorRequired, SetupExpired, TooManyCodes, TooManyLogins,
     WrongCode,

@@ -173,7 +173,10 @@ results! {
         /// `false` if the database was deleted.
         created: bool,
         /// The safety backup from before the deletion.
-        backup: Option<BackupId>
+        backup: Option<BackupId>,
+        /// The moment just before the deletion, if point-in-time recovery is on. It also has what was
+        /// written during that backup.
+        until: Option<Time>
     }
 
     /// The result of changing a database user.

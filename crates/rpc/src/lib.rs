@@ -22,7 +22,7 @@ pub use verbs::Verb;
 
 /// The protocol version. It grows when hosts get verbs or behaviour that older hosts lack. See
 /// [`verbs::min_protocol`].
-pub const PROTOCOL_VERSION: u32 = 6;
+pub const PROTOCOL_VERSION: u32 = 7;
 
 /// A connection to another host.
 pub trait PeerStream: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin {}

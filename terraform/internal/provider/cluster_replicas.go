@@ -49,7 +49,7 @@ func (c *cluster) addOrRemoveNode(ctx context.Context, s session) (*http.Respons
 	if err != nil {
 		return nil, err
 	}
-	return s.RemoveNode(ctx, c.id(), node.Id, nil, api.RemoveNode{Confirm: &node.Name})
+	return s.RemoveNode(ctx, c.id(), node.Id, nil, api.RemoveNode{Confirm: &node.Name, AllowDataLoss: toBool(c.AllowDataLoss)})
 }
 
 // spareNode chooses the newest node that is not the primary. It chooses none while a node is unhealthy:

@@ -147,7 +147,8 @@ func (c *cluster) updatePlan(ctx context.Context, s session, prior *cluster) err
 		return nil
 	}
 	return s.Run(ctx, func() (*http.Response, error) {
-		return s.ResizeCluster(ctx, c.id(), nil, api.NodeSize{Plan: toString(c.Plan)})
+		params := &api.ResizeClusterParams{AllowDataLoss: toSwitch(c.AllowDataLoss)}
+		return s.ResizeCluster(ctx, c.id(), params, api.NodeSize{Plan: toString(c.Plan)})
 	})
 }
 

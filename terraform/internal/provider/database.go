@@ -13,11 +13,13 @@ var databaseAttributes = inProject(attributes{
 	"cluster_id":      {types.StringType, required | immutable, "ID of the cluster."},
 	"name":            {types.StringType, required | immutable, "Name of the database."},
 	"drop_on_destroy": {types.BoolType, 0, "Whether a destroy drops the database, after a backup. By default it stays in its cluster."},
+	"allow_data_loss": {types.BoolType, 0, "Whether the drop may lose rows or messages that its backup lacks."},
 })
 
 type database struct {
 	InCluster
 	DropOnDestroy types.Bool `tfsdk:"drop_on_destroy"`
+	AllowDataLoss types.Bool `tfsdk:"allow_data_loss"`
 }
 
 func (d *database) create(ctx context.Context, s session, key *string) error {
@@ -42,7 +44,7 @@ func (d *database) read(ctx context.Context, s session) error {
 	return err
 }
 
-// update sends nothing: only drop_on_destroy can change, and that exists only in the state.
+// update sends nothing: only drop_on_destroy and allow_data_loss can change, and those exist only in the state.
 func (d *database) update(context.Context, session, *database) error {
 	return nil
 }
@@ -65,6 +67,7 @@ func (d *database) destroy(ctx context.Context, s session) error {
 		return err
 	}
 	return s.Run(ctx, func() (*http.Response, error) {
-		return s.DeleteDatabase(ctx, d.clusterID(), d.name(), nil, api.DeleteDatabase{Confirm: toString(d.Name)})
+		params := &api.DeleteDatabaseParams{AllowDataLoss: toSwitch(d.AllowDataLoss)}
+		return s.DeleteDatabase(ctx, d.clusterID(), d.name(), params, api.DeleteDatabase{Confirm: toString(d.Name)})
 	})
 }

@@ -27,6 +27,14 @@ func toBool(value types.Bool) *bool       { return ifSet(value, value.ValueBool(
 func toInt32(value types.Int32) *int32    { return ifSet(value, value.ValueInt32()) }
 func toInt64(value types.Int64) *int64    { return ifSet(value, value.ValueInt64()) }
 
+// toSwitch returns the value of a query parameter that is either true or left out.
+func toSwitch(value types.Bool) *string {
+	if value.ValueBool() {
+		return new("true")
+	}
+	return nil
+}
+
 func toStrings[T ~string](value types.Set) *[]T {
 	items := []T{}
 	for _, item := range value.Elements() {

@@ -1,5 +1,6 @@
 import createClient, { type Middleware } from 'openapi-fetch';
 import { heard, lost, setConnection } from './connection';
+import { noteLossRefusal, withLossConsent } from './dataLoss';
 import { ApiProblem, problemOf, Unreachable } from './problem';
 import type { paths, Plan } from './schema';
 
@@ -11,7 +12,7 @@ const middleware: Middleware = {
   onRequest({ request }) {
     // A form on another site cannot set a custom header, so this one proves that the dashboard sent the request.
     if (request.method !== 'GET') request.headers.set('x-mainstay-csrf', '1');
-    return request;
+    return withLossConsent(request);
   },
   async onResponse({ request, response }) {
     // Without Mainstay's own error format, these statuses come from a proxy that cannot reach the server.
@@ -22,7 +23,9 @@ const middleware: Middleware = {
     heard();
     if (response.ok) return undefined;
     if (response.status === 401 && !SIGN_IN_PATHS.test(request.url)) setConnection({ signedOut: true });
-    throw await problemOf(response);
+    const problem = await problemOf(response);
+    noteLossRefusal(request, problem);
+    throw problem;
   },
   onError({ error }) {
     if (error instanceof DOMException && error.name === 'AbortError') return error;

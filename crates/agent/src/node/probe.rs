@@ -23,8 +23,8 @@ use mainstay_model::{
     node::{EngineState, NodeObservation},
 };
 use mainstay_rpc::verbs::{
-    GetNodeLogs, GetNodeUsage, HostMeasurement, ListUnloggedTables, MeasureNodes, NodeMeasurement,
-    NodeUsageReply, PollNodes, ProbeNodes,
+    FindVolatileData, GetNodeLogs, GetNodeUsage, HostMeasurement, ListUnloggedTables, MeasureNodes,
+    NodeMeasurement, NodeUsageReply, PollNodes, ProbeNodes,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -227,6 +227,19 @@ impl Agent {
             return Ok(vec![]);
         };
         failover.unlogged_tables(&self.node(&verb.plan).await?).await
+    }
+
+    pub(crate) async fn find_volatile_data(
+        &self,
+        verb: FindVolatileData,
+        _: &CallContext,
+    ) -> Result<Vec<String>> {
+        self.registry.get(&verb.plan.id)?;
+        let Some(volatile) = self.engine(&verb.plan.engine)?.capabilities().volatile else {
+            return Ok(vec![]);
+        };
+        let node = self.node(&verb.plan).await?;
+        volatile.find_volatile(&node, verb.disruption, verb.database.as_deref()).await
     }
 
     pub(crate) async fn get_node_usage(

@@ -76,12 +76,12 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         patch_cluster(id) with PatchCluster -> reply<Cluster>: Patch "/clusters/{id}",
             "Change options of a cluster", ADMIN checked guarded => patch;
         delete_cluster(id) with DeleteCluster -> operation(ClusterDeleted): Delete "/clusters/{id}",
-            "Delete a cluster", OWNER dry guarded for_copies => delete;
-        stop_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry guarded => stop;
+            "Delete a cluster", OWNER dry lossy guarded for_copies => delete;
+        stop_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry lossy guarded => stop;
         start_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/start", "Start a cluster", OPERATOR dry guarded => start;
         start_cluster_empty(id) with Confirm -> operation(ClusterOutput): Post "/clusters/{id}/start-empty",
             "Start a cluster whose data is lost, without data", ADMIN dry guarded => start_empty;
-        restart_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry guarded => restart;
+        restart_cluster(id) -> operation(ClusterOutput): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry lossy guarded => restart;
         reindex_cluster(id) -> operation(ClusterReindexed): Post "/clusters/{id}/reindex",
             "Rebuild indexes after a collation change", ADMIN dry guarded => reindex;
         rotate_credentials(id) -> operation(ClusterOutput): Post "/clusters/{id}/rotate",
@@ -89,7 +89,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         move_endpoint(id) -> operation(ClusterOutput): Post "/clusters/{id}/move-endpoint",
             "Move the endpoint to the default address", ADMIN dry guarded => move_endpoint;
         resync_cluster(id) with Resync -> operation(NodesResynced): Post "/clusters/{id}/resync",
-            "Rebuild replicas from the primary", ADMIN dry guarded => resync;
+            "Rebuild replicas from the primary", ADMIN dry lossy guarded => resync;
         show_credentials(id) -> reply<Credentials>: Get "/clusters/{id}/credentials",
             "Show credentials of a cluster", ADMIN audited for_copies => credentials;
         show_ca_certificate() -> file: Get "/ca-certificate",
@@ -134,7 +134,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         create_database(id) with CreateDatabase -> operation(DatabaseSet): Post "/clusters/{id}/databases",
             "Create a database", ADMIN dry guarded => create;
         delete_database(id, database) with DeleteDatabase -> operation(DatabaseSet): Delete "/clusters/{id}/databases/{database}",
-            "Delete a database", ADMIN dry guarded => delete;
+            "Delete a database", ADMIN dry lossy guarded => delete;
         list_slots(id) -> list<ReplicationSlot>: Get "/clusters/{id}/slots", "List replication slots", VIEWER => slots;
         delete_slot(id, slot) with Confirm -> no_content: Delete "/clusters/{id}/slots/{slot}",
             "Delete a replication slot", ADMIN checked => delete_slot;
@@ -180,7 +180,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "maintenance" in resize {
         resize_cluster(id) with NodeSize -> operation(ClusterResized): Post "/clusters/{id}/resize",
-            "Change the size of a cluster's nodes", ADMIN dry guarded => resize_now;
+            "Change the size of a cluster's nodes", ADMIN dry lossy guarded => resize_now;
         plan_maintenance(id) with PlanMaintenance -> no_content: Put "/clusters/{id}/maintenance",
             "Plan a restart or resize", OPERATOR dry guarded => plan;
         cancel_maintenance(id) -> no_content: Delete "/clusters/{id}/maintenance",
@@ -196,10 +196,10 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "upgrades" in upgrades {
         upgrade_cluster(id) with UpgradeCluster -> operation(MajorUpgrade): Post "/clusters/{id}/upgrade",
-            "Upgrade a cluster", ADMIN dry guarded => upgrade;
+            "Upgrade a cluster", ADMIN dry lossy guarded => upgrade;
         cancel_upgrade(id) -> no_content: Delete "/clusters/{id}/upgrade", "Cancel a planned upgrade", ADMIN checked => cancel;
         undo_upgrade(id) with Confirm -> operation(UpgradeUndone): Post "/clusters/{id}/undo-upgrade",
-            "Undo the upgrade of a cluster", ADMIN dry guarded => undo;
+            "Undo the upgrade of a cluster", ADMIN dry lossy guarded => undo;
         finalize_upgrade(id) with Confirm -> operation(ClusterOutput): Post "/clusters/{id}/finalize-upgrade",
             "Finalize the upgrade of a cluster", ADMIN dry guarded => finalize;
     }
@@ -225,9 +225,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         promote_node(id, node) with PromoteNode -> operation(NodePromoted): Post "/clusters/{id}/nodes/{node}/promote",
             "Promote a replica to primary", ADMIN dry guarded => promote;
         move_node(id, node) with PlaceNode -> operation(NodeMoved): Post "/clusters/{id}/nodes/{node}/move",
-            "Move a node to another host", ADMIN dry guarded => move_to;
+            "Move a node to another host", ADMIN dry lossy guarded => move_to;
         reboot_node(id, node) with Confirm -> operation(NodeOutput): Post "/clusters/{id}/nodes/{node}/reboot",
-            "Restart a node", OPERATOR dry guarded => reboot;
+            "Restart a node", OPERATOR dry lossy guarded => reboot;
         show_metrics(id, node) -> reply<NodeMetrics>: Get "/clusters/{id}/nodes/{node}/metrics",
             "Show current resource usage of a node", VIEWER => metrics;
     }
@@ -339,13 +339,13 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         plan_restore() with RestoreRequest -> reply<RestorePlan>: Post "/restores/plan", "Plan a restore", VIEWER silent => plan;
         list_restores() -> list<Restore>: Get "/restores", "List restores", VIEWER query(RESTORES_OF_CLUSTER) => list;
         run_restore() with RestoreRequest -> operation(RestoredInPlace): Post "/restores",
-            "Restore a backup", OPERATOR dry precondition(RESTORE_PLAN_HASH) => run;
+            "Restore a backup", OPERATOR dry lossy precondition(RESTORE_PLAN_HASH) => run;
         extract_table() with ExtractRequest -> operation(DataExtracted): Post "/restores/extract",
             "Restore one table or some keys", ADMIN dry => extract;
         add_missing_rows() with MissingRowsRequest -> operation(RowsRestored): Post "/restores/missing-rows",
             "Count or add the rows that live tables lack", ADMIN dry => missing_rows;
         show_restore(id) -> reply<Restore>: Get "/restores/{id}", "Show a restore", VIEWER => show;
-        undo_restore(id) with Confirm -> operation(RestoreUndone): Post "/restores/{id}/undo", "Undo a restore", ADMIN dry guarded => undo;
+        undo_restore(id) with Confirm -> operation(RestoreUndone): Post "/restores/{id}/undo", "Undo a restore", ADMIN dry lossy guarded => undo;
     }
     "opened-backups" in opened_backups {
         open_backup() with OpenBackup -> operation(BackupOutput): Post "/opened-backups", "Open a backup to browse it", ADMIN dry => open;
@@ -389,7 +389,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         pin_group_backup(id) -> reply<GroupBackup>: Post "/group-backups/{id}/pin", "Pin a group backup", OPERATOR checked => pin_it;
         unpin_group_backup(id) -> reply<GroupBackup>: Post "/group-backups/{id}/unpin", "Unpin a group backup", OPERATOR checked => unpin;
         restore_group(id) with RestoreGroup -> operation(GroupRestored): Post "/group-backups/{id}/restore",
-            "Restore a group backup", OPERATOR dry => restore;
+            "Restore a group backup", OPERATOR dry lossy => restore;
     }
     "recoveries" in recovery {
         look_for_backups() with LookForBackups -> reply<FoundRepositories>: Post "/recoveries/look",
@@ -461,7 +461,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "repair" in repair {
         show_repair(id) -> reply<Repair>: Get "/clusters/{id}/repair", "Show the remedies of a cluster", VIEWER => show;
-        repair_cluster(id) with PerformRemedy -> operation: Post "/clusters/{id}/repair", "Perform a remedy", OPERATOR => perform;
+        repair_cluster(id) with PerformRemedy -> operation: Post "/clusters/{id}/repair", "Perform a remedy", OPERATOR lossy => perform;
     }
     "operations" in operations {
         list_operations() -> list<Operation>: Get "/operations", "List operations", VIEWER query(OPERATION_FILTERS) => list;

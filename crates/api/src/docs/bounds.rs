@@ -75,7 +75,7 @@ pub fn of_parameter(name: &str) -> Option<&'static str> {
     Some(match name {
         "limit" => "^([1-9][0-9]?|[1-4][0-9]{2}|500)$",
         "count" => "^([1-9][0-9]?|100)$",
-        "dry_run" | "deleted" => "^(true|false)$",
+        "dry_run" | "allow_data_loss" | "deleted" => "^(true|false)$",
         "format" => "^(csv|json)$",
         "result" => "^(done|refused|failed)$",
         _ => return None,

@@ -92,9 +92,9 @@ pub(crate) async fn delete(
                     "the cluster will be backed up first; that backup will be kept for {} days",
                     shared.app.options.final_backup_days
                 ))
-                .warning(vec![
+                .warning(Vec::from_iter(cluster.pitr.is_none().then_some(
                     "what is written to the database during that backup may be missing from it",
-                ]),
+                ))),
         };
         let dry_run = dry_run.warning(
             users

@@ -39,7 +39,12 @@ use mainstay_control::{
         nodes::{self, Promotion},
     },
     services::{
-        clusters::{require_running, slots, topology::Topology, unlogged},
+        clusters::{
+            data_loss::{self, Disruption, Scope},
+            require_running, slots,
+            topology::Topology,
+            unlogged,
+        },
         nodes::{destroy, multi_primary},
     },
 };
@@ -397,9 +402,14 @@ async fn plan_promotion(
             .number("replicas_left", Some(impact::replicas_without(topology, &node.id))),
         Promotion::Reinstated => plan_reinstatement(cluster, node),
     };
-    let unlogged_warning = unlogged::warning(&shared.app, topology).await?;
+    let mut volatile_warning = unlogged::warning(&shared.app, topology).await?;
+    if volatile_warning.is_none() && allow_data_loss {
+        let checked =
+            data_loss::check_volatile(&shared.app, cluster, Disruption::Promotion, Scope::Cluster);
+        volatile_warning = checked.await.err().map(|loss| loss.message);
+    }
     let writers_only = true;
-    let dry_run = dry_run.warning(unlogged_warning.into_iter().chain(lost_slots).collect()).number(
+    let dry_run = dry_run.warning(volatile_warning.into_iter().chain(lost_slots).collect()).number(
         "connections_cut",
         impact::count_endpoint_sessions(&shared.app, &cluster.id, writers_only).await,
     );
@@ -432,7 +442,7 @@ fn plan_switchover(
     keeps_sessions: bool,
 ) -> DryRunPlan<'static> {
     let summary = format!(
-        "{} will become the primary of {}; it is {lag} bytes behind and will catch up first, so no data will be lost",
+        "{} will become the primary of {}; it is {lag} bytes behind and will catch up first, so no replicated write will be lost",
         node.name, cluster.name
     );
     DryRunPlan::of::<promote::Promote>(summary)

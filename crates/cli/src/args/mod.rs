@@ -9,6 +9,7 @@ mod case;
 pub(crate) mod cluster;
 pub(crate) mod connections;
 pub(crate) mod copy;
+mod data_loss;
 pub(crate) mod db_user;
 pub(crate) mod disk;
 pub(crate) mod doctor;
@@ -242,6 +243,9 @@ pub struct Common {
     /// Maximum time to wait, such as 90 (seconds), 15m or 2h
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
+    /// The option `--allow-data-loss`, which only the commands in `data_loss` have.
+    #[arg(skip)]
+    pub allow_data_loss: bool,
 }
 
 impl Common {
@@ -260,6 +264,7 @@ impl Common {
             yes: self.yes || outer.yes,
             no_install: self.no_install || outer.no_install,
             timeout: self.timeout.or(outer.timeout),
+            allow_data_loss: self.allow_data_loss || outer.allow_data_loss,
         }
     }
 }
@@ -328,7 +333,7 @@ impl Args {
             true => Common::augment_args(noun).mut_args(|arg| arg.global(true)),
             false => Common::augment_args(noun),
         };
-        let root = NOUNS.into_iter().fold(Args::command(), |root, name| {
+        let root = NOUNS.into_iter().fold(data_loss::add_option(Args::command()), |root, name| {
             root.mut_subcommand(name, |noun| help::hide_unused_options(add_common(noun)))
         });
         let root = root.mut_subcommand("cluster", |noun| help::group(noun, help::CLUSTER_GROUPS));
@@ -343,6 +348,7 @@ impl Args {
             && NOUNS.contains(&noun)
         {
             args.common = Common::from_arg_matches(inner)?.or(args.common);
+            args.common.allow_data_loss = data_loss::is_allowed(noun, inner);
         }
         Ok(args)
     }

@@ -74,9 +74,10 @@ New connections wait during the promotion. Open connections continue on the new 
 MariaDB and those with state that cannot move, such as temporary tables or subscriptions: these are closed.
 The new primary is backed up immediately.
 
-The promotion is refused if the primary does not respond, or if acknowledged writes may be missing on the replica.
+The promotion is refused if the primary does not respond, or if acknowledged writes may be missing on the replica,
+such as the rows of unlogged or MEMORY tables.
 With --allow-data-loss, the replica is promoted anyway. Use --dry-run first to see the known data loss.
-The old primary is stopped and cannot start again until `mainstay cluster resync` replaces its data.
+If recent writes may be lost, the old primary is stopped and cannot start again until `mainstay cluster resync` replaces its data.
 
 Promotion does not apply in multi-primary mode, because all nodes accept writes.
 
@@ -87,7 +88,7 @@ Examples:
     Promote {
         #[command(flatten)]
         target: NodeArgs,
-        /// Promote even if recent writes may be lost
+        /// Promote even if recent writes, or the rows of unlogged or MEMORY tables, may be lost
         #[arg(long)]
         allow_data_loss: bool,
     },

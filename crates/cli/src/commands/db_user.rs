@@ -39,11 +39,19 @@ pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outco
             let Some(result) = session.perform_for_result(request).await? else {
                 return Ok(Exit::Done);
             };
-            note(match result.backup {
-                Some(backup) => format!(
+            note(match (result.backup, result.until) {
+                (Some(_), Some(until)) => format!(
+                    "database {database} deleted; to bring it back: mainstay restore extract --until {} --database '{}' --to {cluster}",
+                    until.format_for_flag(),
+                    database.replace('\'', r"'\''")
+                ),
+                (Some(backup), None) if session.common.allow_data_loss => format!(
+                    "database {database} deleted; backup {backup} has it, except the data whose loss you allowed"
+                ),
+                (Some(backup), None) => format!(
                     "database {database} deleted; backup {backup} still has it: see `mainstay restore extract --help`"
                 ),
-                None => format!("database {database} deleted without a backup"),
+                (None, _) => format!("database {database} deleted without a backup"),
             });
             cluster
         }

@@ -314,7 +314,13 @@ async fn drain_to(
         let names = cluster_nodes.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
         let moved = match cluster.is_system() {
             true => Err(system_cluster::in_use_error()),
-            false => nodes::move_away(app, by, cluster, &names, to).await,
+            false => nodes::move_away(app, by, cluster, &names, to).await.map_err(|e| {
+                if e.code != ErrorCode::WouldLoseData {
+                    return e;
+                }
+                let by_hand = ActionKind::MoveNode.on(&cluster.name).target(&names[0]);
+                e.with_hint(Message::new(format!("only {by_hand} takes that option"), [by_hand]))
+            }),
         };
         moves.push((cluster.clone(), moved));
     }

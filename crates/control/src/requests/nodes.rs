@@ -32,7 +32,10 @@ use crate::{
     },
     services::{
         self,
-        clusters::topology::{self, Topology},
+        clusters::{
+            data_loss::{self, Disruption, Scope},
+            topology::{self, Topology},
+        },
         hosts::{engines, placement},
         monitoring::probe,
         nodes::{destroy, multi_primary, shards},
@@ -84,6 +87,10 @@ pub async fn rebuild(
     services::clusters::require_running(cluster)?;
     app::require_confirmation(confirm, cluster.name.as_str())?;
     let (state, source) = plan_rebuild(app, cluster, nodes, rewinds).await?;
+    for node in &state.nodes {
+        data_loss::guard(app, cluster, Disruption::Stop, Scope::Node(node), by.allows_data_loss)
+            .await?;
+    }
     submit_and_redirect::<resync::Resync>(app, by, cluster, &state, source.as_ref()).await
 }
 
@@ -145,9 +152,8 @@ pub async fn rebuild_warnings(
     let mut warnings: Vec<Message> = vec![];
     for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
         let risk = destroy::coverage_from_last_probes(app, &topology, node).await?.risk(&node.name);
-        let days = app.options.replaced_data_days;
         let with_retention =
-            |risk: String| format!("{risk}; its old data will be kept for {days} days");
+            |risk: String| format!("{risk}; its old data will be kept until you delete it");
         warnings.extend(risk.map(with_retention).map(Message::from));
     }
     warnings.extend(nodes.iter().find_map(|node| too_few_copies_warning(app, node)));
@@ -423,7 +429,9 @@ pub async fn move_away(
         mode: cluster.mode,
         had_read_only: cluster.read_only.is_some(),
         default_port: engines::get(app, &cluster.engine).await?.default_port,
+        allows_data_loss: by.allows_data_loss,
     };
+    state.guard_data(app, cluster).await?;
     submit::<move_node::MoveNode>(app, by, cluster, &state).await
 }
 
@@ -485,6 +493,11 @@ pub async fn remove_with(
     app::require_confirmation(removal.confirm, &node.name)?;
     let peer = topology.peer(node)?;
     let accepts_loss = removal.allow_data_loss;
+    if !accepts_loss {
+        let option = ActionKind::OptionRemoveWithDataLoss.target(&node.name);
+        let checked = data_loss::check(app, cluster, Disruption::Stop, Scope::Node(&node.id)).await;
+        checked.map_err(|e| data_loss::with_advice(e, option))?;
+    }
     let state = remove_node::State {
         cluster: cluster.id.clone(),
         node: node.id.clone(),
@@ -585,13 +598,17 @@ pub async fn promote(
     let state = forced::State::new(&cluster.id, &node.id, old);
     match how {
         Promotion::Planned(_) => {
-            submit::<promote::Promote>(
-                app,
-                by,
-                cluster,
-                &promote::State::new(&cluster.id, &node.id, old),
-            )
-            .await
+            if !allow_data_loss {
+                let option = ActionKind::OptionPromoteWithDataLoss.target(&node.name);
+                let checked =
+                    data_loss::check(app, cluster, Disruption::Promotion, Scope::Cluster).await;
+                checked.map_err(|e| data_loss::with_advice(e, option))?;
+            }
+            let state = promote::State {
+                allows_data_loss: allow_data_loss,
+                ..promote::State::new(&cluster.id, &node.id, old)
+            };
+            submit::<promote::Promote>(app, by, cluster, &state).await
         }
         Promotion::Forced(expected) => {
             submit::<forced::ForcePromote>(app, by, cluster, &forced::State { expected, ..state })
@@ -627,6 +644,8 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     if cluster.primary.as_ref() == Some(&node.id) {
         require_replicas_restarted(app, &topology).await?;
     }
+    data_loss::guard(app, cluster, Disruption::Stop, Scope::Node(&node.id), by.allows_data_loss)
+        .await?;
     let state =
         restart_node::State { is_alone: true, ..restart_node::State::new(&cluster.id, &node.id) };
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await

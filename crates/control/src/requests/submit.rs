@@ -10,7 +10,14 @@ use crate::{
         clusters::delete::cluster::DeleteCluster,
         submit,
     },
-    services::{backups::histories::FirstBackup, clusters, nodes::multi_primary},
+    services::{
+        backups::histories::FirstBackup,
+        clusters::{
+            self,
+            data_loss::{self, Disruption, Scope},
+        },
+        nodes::multi_primary,
+    },
 };
 use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster};
 use mainstay_operations::{ExecutionStatus, LockMode, Operation, Submission};
@@ -30,6 +37,11 @@ pub(crate) async fn submit<O: Operation>(
     state: &O::State,
 ) -> Result<OperationId> {
     submit_and_redirect::<O>(app, by, cluster, state, None).await
+}
+
+/// Fails if a stop of the cluster's servers would lose volatile data, unless the caller allows that.
+pub(crate) async fn guard_stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<()> {
+    data_loss::guard(app, cluster, Disruption::Stop, Scope::Cluster, by.allows_data_loss).await
 }
 
 /// Like [`submit`], and clients are sent to the node `to` from then on, if there is one. A refused

@@ -4,6 +4,7 @@
 //! tests. An *attached* cluster is run by the user, and Mainstay only backs it up.
 
 pub mod certificates;
+pub mod data_loss;
 pub mod gateways;
 pub mod lost_endpoint;
 pub(crate) mod masking;

@@ -110,6 +110,7 @@ impl Engine for MariaDb {
             multi_primary: Some(self),
             users: Some(self),
             databases: Some(self),
+            volatile: Some(self),
             workload: Some(self),
             query_plans: Some(self),
             health: Some(self),

@@ -45,6 +45,7 @@ mod health;
 mod log_format;
 mod login_file;
 mod mask;
+mod memory_tables;
 mod migration;
 mod missing_tables;
 pub(crate) mod mysql;

@@ -146,6 +146,7 @@ impl Engine for Postgres {
             upgrades: Some(self),
             maintenance: Some(self),
             scripts: Some(self),
+            volatile: Some(self),
             // Hydra's columnar tables would arrive as plain ones.
             migration: self
                 .0

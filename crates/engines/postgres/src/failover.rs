@@ -28,7 +28,7 @@ use std::{path::Path, time::Duration};
 #[async_trait]
 impl FailoverControl for Postgres {
     async fn unlogged_tables(&self, node: &Node) -> Result<Vec<UnloggedTable>> {
-        super::unlogged::list_all(node).await
+        super::unlogged::list(node, None).await
     }
 
     async fn position(&self, node: &Node) -> Result<WalPosition> {

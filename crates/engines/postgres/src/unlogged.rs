@@ -2,11 +2,18 @@
 //! in no backup. Every recovery resets them; they survive only a clean shutdown of the primary.
 
 use crate::{
+    Postgres,
     cells::Cells,
     connect::{Session, connect_admin, connect_admin_to, list_databases, sql},
     names::Name,
 };
-use mainstay_drivers::{Result, engine::Node, files};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    volatile::{Disruption, VolatileData, VolatileKind},
+};
 use mainstay_model::{Error, backup::UnloggedTable};
 use std::{
     io::{self, Write},
@@ -45,12 +52,35 @@ JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence = 'u'
 ORDER BY n.nspname, c.relname";
 
-/// Lists the unlogged tables and sequences of all databases, except the empty and unused ones.
-pub(super) async fn list_all(node: &Node) -> Result<Vec<UnloggedTable>> {
+#[async_trait]
+impl VolatileData for Postgres {
+    fn volatile_kind(&self) -> VolatileKind {
+        VolatileKind {
+            lost_by: vec![Disruption::Promotion, Disruption::Deletion],
+            term: "the contents of unlogged tables and sequences".into(),
+            advice: "run ALTER TABLE … SET LOGGED or ALTER SEQUENCE … SET LOGGED".into(),
+        }
+    }
+
+    async fn find_volatile(
+        &self,
+        node: &Node,
+        _disruption: Disruption,
+        database: Option<&str>,
+    ) -> Result<Vec<String>> {
+        Ok(list(node, database).await?.into_iter().map(|table| table.name).collect())
+    }
+}
+
+/// Lists the unlogged tables and sequences of the database `only`, or else of all databases, except
+/// the empty and unused ones.
+pub(super) async fn list(node: &Node, only: Option<&str>) -> Result<Vec<UnloggedTable>> {
     let session = connect_admin(node).await?;
     let mut tables = vec![];
     for (_, database) in list_databases(&session).await? {
-        if let Some(session) = connect_admin_to(node, &database).await? {
+        if only.is_none_or(|name| database.to_string() == name)
+            && let Some(session) = connect_admin_to(node, &database).await?
+        {
             tables.extend(list_in_database(node, &session, &database).await?);
         }
     }

@@ -127,6 +127,16 @@ pub(super) fn format_names<'a>(queues: impl IntoIterator<Item = &'a Value>) -> S
 /// Runs a command line tool such as `rabbitmqctl` against the member `target`. Each start takes
 /// about a second.
 pub(super) async fn run_cli(node: &Node, tool: &str, target: &str, args: &[&str]) -> Result<()> {
+    cli_output(node, tool, target, args).await.map(drop)
+}
+
+/// Like [`run_cli`], and returns what the tool has printed.
+pub(super) async fn cli_output(
+    node: &Node,
+    tool: &str,
+    target: &str,
+    args: &[&str],
+) -> Result<String> {
     let mut env = environment(node);
     env.insert("ERL_FLAGS".into(), format!("-noinput {NO_EPMD} -dist_listen false"));
     // Without this variable, the tool asks the system's resolver, which does not know the first
@@ -148,7 +158,7 @@ pub(super) async fn run_cli(node: &Node, tool: &str, target: &str, args: &[&str]
     };
     let output = node.runtime.exec(command).await?;
     if output.status == 0 {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr_start = output
         .stderr

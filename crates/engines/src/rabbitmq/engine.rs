@@ -93,6 +93,7 @@ impl Engine for RabbitMq {
             users: Some(self),
             databases: Some(self),
             health: Some(self),
+            volatile: Some(self),
             ..Capabilities::default()
         }
     }

@@ -31,6 +31,7 @@ mod queue_type;
 mod upgrade;
 mod users;
 mod virtual_hosts;
+mod volatile;
 
 const NAME: &str = "rabbitmq";
 

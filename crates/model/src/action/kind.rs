@@ -135,6 +135,7 @@ pub enum ActionKind {
     UseSyncReplication,
     VerifyBackup,
     WatchOperation,
+    OptionAllowDataLoss,
     OptionCopyLatest,
     OptionDelta,
     OptionHostGone,
@@ -282,6 +283,7 @@ impl ActionKind {
             Self::UseSyncReplication => "cluster replication {cluster} sync",
             Self::VerifyBackup => "backup verify {target}",
             Self::WatchOperation => "operation watch {target}",
+            Self::OptionAllowDataLoss => "--allow-data-loss",
             Self::OptionCopyLatest => "--latest",
             Self::OptionDelta => "--delta",
             Self::OptionHostGone => "--gone",
@@ -301,6 +303,7 @@ impl ActionKind {
     /// The command that this option belongs to. `None` if the kind is a command itself.
     pub(super) fn option_of(self) -> Option<ActionKind> {
         match self {
+            Self::OptionAllowDataLoss => Some(Self::RestartCluster),
             Self::OptionCopyLatest | Self::OptionKeepDatabase => Some(Self::CreateCopy),
             Self::OptionDelta | Self::OptionNewerTime | Self::OptionReadFromStorage => {
                 Some(Self::Restore)

@@ -5,6 +5,7 @@ use mainstay_drivers::{
     notifier::NotifierSpec,
     runtime::{HostResources, ResourceUsage},
     storage::{RepositoryRef, StoredSnapshot},
+    volatile::VolatileKind,
 };
 use mainstay_model::{
     BackupId, HostId, NodeId, ProjectId, Time,
@@ -348,9 +349,15 @@ pub struct EngineProperties {
     /// The engine's term for tables whose rows are in no backup, such as `unlogged tables`.
     #[serde(default)]
     pub volatile_tables: Option<String>,
+    /// The rows or messages that planned operations can lose, if the engine has such.
+    #[serde(default)]
+    pub volatile_data: Option<VolatileKind>,
     /// Whether the timestamps in the engine's WAL have a resolution of one second.
     #[serde(default)]
     pub logs_whole_seconds: bool,
+    /// Whether the server can acknowledge a write that is not in its files yet.
+    #[serde(default)]
+    pub delays_writes: bool,
     /// Whether versions before 0.4.0 had only `async` replication for the engine. Their clusters
     /// have no stored mode, and keep that one.
     #[serde(default)]

@@ -1,7 +1,10 @@
 //! Verbs for the lifecycle and state of nodes.
 
 use super::{DiskStatus, Done, HostMeasurement, NodeUsageReply, Verb};
-use mainstay_drivers::engine::{ClusterPeer, ConfigureOutcome, NodePlan};
+use mainstay_drivers::{
+    engine::{ClusterPeer, ConfigureOutcome, NodePlan},
+    volatile::Disruption,
+};
 use mainstay_model::{
     HostId, NodeId, Secret,
     backup::UnloggedTable,
@@ -85,6 +88,9 @@ verbs! {
     ProbeNodes as "Probe" { plans: Vec<NodePlan> } -> BTreeMap<String, NodeObservation>;
     /// Lists the running primary's tables whose rows no replica and no backup has.
     ListUnloggedTables as "UnloggedTables" { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
+    /// Names the tables or queues of the running node whose contents the disruption would lose, in
+    /// `database` or else in all databases.
+    FindVolatileData { plan: NodePlan, disruption: Disruption, database: Option<String> } -> Vec<String> where on plan.id;
     /// Measures the node's resource usage, the size of its data directory, and its disk's space.
     GetNodeUsage as "NodeUsage" { node: NodeId } -> NodeUsageReply where on node;
     /// Measures the resource usage of these nodes. Nodes that are stopped or cannot be

@@ -81,6 +81,7 @@ const users = tab('/users');
 const settings = tab('/settings');
 const activity = tab('/activity');
 
+export const ALLOW_DATA_LOSS = 'Allow the loss of this data';
 const PROMOTE_ANYWAY = 'Promote even if recent writes may be lost';
 const REMOVE_ANYWAY = 'Remove even if writes may be lost';
 const STOP_NODES = 'Stop all nodes to back up messages';
@@ -215,6 +216,7 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   use_sync_replication: { label: 'Replication', place: settings, option: 'Sync' },
   verify_backup: { label: 'Verify again', place: backup },
   watch_operation: { label: 'Operation details', place: operation },
+  option_allow_data_loss: { label: ALLOW_DATA_LOSS },
   option_copy_latest: { label: 'The present data' },
   option_delta: { label: DELTA },
   option_host_gone: { label: HOST_GONE },

@@ -2,6 +2,7 @@ import { useState, type FormEvent, type ReactNode } from 'react';
 import { Button, Modal, Stack } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useConnection } from '~/api/connection';
+import { AllowDataLoss } from './AllowDataLoss';
 import { DialogFooter } from './DialogFooter';
 import { LeaveDialog } from './leave';
 import { Sentence } from './Sentence';
@@ -74,6 +75,7 @@ function DialogForm({ onClose, children, action, dismiss = 'Cancel', typed, dang
     <form onSubmit={submit}>
       <Stack gap="md">
         {children}
+        <AllowDataLoss />
         {offline ? <Sentence tone="warn">Not connected to Mainstay. Changes cannot be sent.</Sentence> : null}
         <DialogFooter confirmation={typed === undefined || blocked ? undefined : { name: typed, text, onChange: setText }} error={error}>
           {result ? null : (

@@ -1,8 +1,16 @@
 //! Create a database, or back the cluster up and delete one.
 
-use crate::{App, app::call_agent, ops::backups::child_backup, services::clusters::topology};
+use crate::{
+    App,
+    app::call_agent,
+    ops::backups::child_backup,
+    services::clusters::{
+        data_loss::{self, Disruption, Scope},
+        topology,
+    },
+};
 use mainstay_model::{
-    BackupId, ClusterId, Result,
+    BackupId, ClusterId, Result, Time,
     backup::{BackupKind, ReadPreference},
     error::sanitize,
     output,
@@ -21,6 +29,21 @@ pub struct State {
     pub backup: Option<BackupId>,
     #[serde(default)]
     pub skips_backup: bool,
+    /// The moment just before the deletion, if point-in-time recovery can return to it.
+    #[serde(default)]
+    pub until: Option<Time>,
+    /// Whether the user accepts the loss of volatile data.
+    #[serde(default)]
+    pub allows_data_loss: bool,
+}
+
+impl State {
+    /// Fails if the database has volatile data, which the backup lacks, unless its loss is allowed.
+    pub(crate) async fn guard_data(&self, app: &App) -> Result<()> {
+        let cluster = app.cluster(&self.cluster).await?;
+        let scope = Scope::Database(&self.name);
+        data_loss::guard(app, &cluster, Disruption::Deletion, scope, self.allows_data_loss).await
+    }
 }
 
 steps! {
@@ -60,6 +83,11 @@ impl Operation for SetDatabase {
                 state.backup = Some(result.map_err(|e| {
                     e.with_hint("to delete the database without a backup, add --skip-backup")
                 })?);
+                // Clients may have written volatile data during the backup.
+                state.guard_data(&cx.app).await?;
+                // This is noted here, as a repeated deletion may come after the database is gone.
+                let has_pitr = cx.app.cluster(&state.cluster).await?.pitr.is_some();
+                state.until = has_pitr.then(|| cx.app.now());
                 Ok(())
             }
             Effect::Create | Effect::Delete => {
@@ -88,6 +116,7 @@ impl Operation for SetDatabase {
             database: state.name.clone(),
             created: state.wanted,
             backup: state.backup.clone(),
+            until: state.until,
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     },
     services::{
         clusters::{
+            data_loss::{self, Disruption, Scope},
             preconditions,
             topology::{self, Topology},
         },
@@ -23,7 +24,11 @@ use crate::{
     },
 };
 use mainstay_drivers::engine::ClusterPeer;
-use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::ClusterMode, output};
+use mainstay_model::{
+    ClusterId, HostId, NodeId, Result,
+    cluster::{Cluster, ClusterMode},
+    output,
+};
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -40,6 +45,9 @@ pub struct State {
     /// replica is removed again.
     pub had_read_only: bool,
     pub default_port: u16,
+    /// Whether the user accepts the loss of volatile data.
+    #[serde(default)]
+    pub allows_data_loss: bool,
 }
 
 /// The replacement of the node `old` by the node `new`.
@@ -55,6 +63,17 @@ impl State {
     /// The node that becomes the primary, if the primary moves.
     fn successor(&self) -> Option<&NodeId> {
         self.moves.iter().find(|m| m.old == self.primary).map(|m| &m.new)
+    }
+
+    /// Fails if the nodes that leave have volatile data, unless its loss is allowed.
+    pub(crate) async fn guard_data(&self, app: &App, cluster: &Cluster) -> Result<()> {
+        let disruption =
+            if cluster.has_own_failover() { Disruption::Stop } else { Disruption::Promotion };
+        for node_move in &self.moves {
+            let scope = Scope::Node(&node_move.old);
+            data_loss::guard(app, cluster, disruption, scope, self.allows_data_loss).await?;
+        }
+        Ok(())
     }
 }
 
@@ -84,6 +103,10 @@ impl Operation for MoveNode {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         let topology = shards::load(&cx.app, &state.cluster).await?;
+        if step == Effect::Check {
+            // Clients may have written volatile data while the new nodes were filled.
+            state.guard_data(&cx.app, &topology.cluster).await?;
+        }
         // The order of the arms matters: those for shards, and for engines with their own failover,
         // come before the plain promotion.
         match (step, state.successor()) {
@@ -107,13 +130,13 @@ impl Operation for MoveNode {
                 store::commit(tx).await
             }
             (Effect::Check, Some(new)) => promote::is_ready_for(&cx.app, &topology, new).await,
-            (Effect::Promote, Some(new)) => child::<Promote>(
-                cx,
-                "promote",
-                &promote::State::new(&state.cluster, new, &state.primary),
-            )
-            .await
-            .map(drop),
+            (Effect::Promote, Some(new)) => {
+                let promotion = promote::State {
+                    allows_data_loss: state.allows_data_loss,
+                    ..promote::State::new(&state.cluster, new, &state.primary)
+                };
+                child::<Promote>(cx, "promote", &promotion).await.map(drop)
+            }
             (Effect::Check | Effect::Promote, None) => Ok(()),
             (Effect::Remove, _) => remove(cx, state, |m| &m.old).await,
         }

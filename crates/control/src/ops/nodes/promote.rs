@@ -16,6 +16,7 @@ use crate::{
     plan::nodes::candidate,
     services::{
         clusters::{
+            data_loss::{self, Disruption, Scope},
             preconditions, rolling_update,
             routes::{self, RoutingMode},
             slots,
@@ -75,6 +76,9 @@ pub struct State {
     /// Whether the operation ends without waiting for the backup, because a host is shutting down.
     #[serde(default)]
     pub backs_up_later: bool,
+    /// Whether the user accepts the loss of volatile data.
+    #[serde(default)]
+    pub allows_data_loss: bool,
 }
 
 impl State {
@@ -93,6 +97,7 @@ impl State {
             sessions: None,
             lost_slots: None,
             backs_up_later: false,
+            allows_data_loss: false,
         }
     }
 }
@@ -214,7 +219,8 @@ impl Operation for Promote {
 }
 
 /// Checks that the node can be promoted, lets the old primary prepare its stop, and notes the
-/// tables and replication slots that the promotion will lose.
+/// tables and replication slots that the promotion will lose. Volatile data is checked last, as
+/// clients may write some during the waits.
 async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     is_ready_for(&cx.app, &topology, &state.node).await?;
@@ -222,7 +228,9 @@ async fn check(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     state.emptied = unlogged::warning(&cx.app, &topology).await?;
     slots::wait_for_copies(&cx.app, &topology, &state.node).await?;
     state.lost_slots = slots::promotion_warning(&cx.app, &topology).await;
-    Ok(())
+    let is_allowed = state.allows_data_loss;
+    data_loss::guard(&cx.app, &topology.cluster, Disruption::Promotion, Scope::Cluster, is_allowed)
+        .await
 }
 
 /// Lets the old primary do work in advance that shortens the pause, such as a checkpoint. An error

@@ -357,6 +357,8 @@ pub async fn create_database(
         wanted: true,
         backup: None,
         skips_backup: false,
+        until: None,
+        allows_data_loss: false,
     };
     submit::<SetDatabase>(app, by, cluster, &state).await
 }
@@ -376,7 +378,12 @@ pub async fn delete_database(
         wanted: false,
         backup: None,
         skips_backup,
+        until: None,
+        allows_data_loss: by.allows_data_loss,
     };
+    if !skips_backup {
+        state.guard_data(app).await?;
+    }
     submit::<SetDatabase>(app, by, cluster, &state).await
 }
 

@@ -85,6 +85,9 @@ pub async fn delete(
 ) -> Result<OperationId> {
     require_deletable(app, cluster, &deletion).await?;
     app::require_confirmation(deletion.confirm.as_deref(), cluster.name.as_str())?;
+    if !deletion.skip_final_backup {
+        final_backup::guard_data(app, cluster, by.allows_data_loss).await?;
+    }
     let state = cluster::State {
         cluster: cluster.id.clone(),
         final_backup: !deletion.skip_final_backup,
@@ -97,6 +100,7 @@ pub async fn delete(
         backup: None,
         stays: Default::default(),
         kept_machines: vec![],
+        allows_data_loss: by.allows_data_loss,
     };
     // The operation reports a sentence for each rented machine that stays.
     let kept_machines = match deletion.machines {

@@ -7,7 +7,10 @@ use crate::{
         self,
         clusters::{resize::SizeRequest, sizes},
     },
-    requests::{clusters::settings, submit::submit},
+    requests::{
+        clusters::settings,
+        submit::{guard_stop, submit},
+    },
     services::{
         clusters::{
             plans, require_running,
@@ -189,6 +192,9 @@ pub async fn resize(
     cluster: &Cluster,
     planned: PlannedResize,
 ) -> Result<OperationId> {
+    if planned.needs_restart {
+        guard_stop(app, by, cluster).await?;
+    }
     submit::<resize::Resize>(app, by, cluster, &planned.state).await
 }
 

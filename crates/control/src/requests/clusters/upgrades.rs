@@ -9,11 +9,11 @@ use crate::{
     ops::clusters::upgrade::{major, minor, rehearse, release_of, undo},
     requests::{
         clusters::minor_upgrades,
-        submit::{submit, submit_and_redirect, submit_with_lock},
+        submit::{guard_stop, submit, submit_and_redirect, submit_with_lock},
     },
     services::{
         clusters::{
-            require_running,
+            require_running, slots,
             topology::{self, Topology},
         },
         hosts::{builds, engines},
@@ -311,6 +311,10 @@ pub async fn upgrade(
     planned: CheckedUpgrade,
     rehearse: bool,
 ) -> Result<OperationId> {
+    // An upgrade by copy in its window is refused by its operation, so that users hear of it.
+    if rehearse || matches!(planned.how, UpgradeMethod::Restart) {
+        guard_stop(app, by, cluster).await?;
+    }
     let id = cluster.id.clone();
     let from = release_of(cluster);
     let to = planned.to;
@@ -324,6 +328,9 @@ pub async fn upgrade(
         }
         UpgradeMethod::Copy { node, backup } => {
             require_no_other_upgrade(app, cluster).await?;
+            if rehearse {
+                slots::guard_upgrade(app, &id, by.allows_data_loss).await?;
+            }
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
 
             let lock = if rehearse { LockMode::None } else { major::UpgradeCluster::LOCK };
@@ -339,6 +346,7 @@ pub async fn upgrade(
                 broken: vec![],
                 backup: None,
                 coverages: Default::default(),
+                allows_data_loss: by.allows_data_loss,
             };
             submit_with_lock::<major::UpgradeCluster>(app, by, cluster, &state, lock).await
         }
@@ -479,6 +487,8 @@ async fn require_version_installed(app: &App, engine: &str, version: &str) -> Re
 /// that has the old data.
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let old = plan_undo(app, cluster).await?;
+    guard_stop(app, by, cluster).await?;
+    slots::guard_upgrade(app, &cluster.id, by.allows_data_loss).await?;
     let new = release_of(cluster);
     let returning = crate::services::restores::db_users::users_added_by_undo(
         app,

@@ -9,9 +9,12 @@ use crate::{
     ops::nodes::{promote, shards::promote as in_shard},
     requests::{nodes, submit::submit_with_lock},
     services::{
-        clusters::topology::{Topology, cached_clusters},
+        clusters::{
+            data_loss::{self, Disruption, Scope},
+            topology::{Topology, cached_clusters},
+        },
         hosts::{self, shutdowns},
-        nodes::shards,
+        nodes::{leaders, shards},
     },
 };
 use futures::{StreamExt, stream};
@@ -144,6 +147,7 @@ impl HostShutdown<'_> {
         let stored = app.cluster(id).await?;
         let topology = shards::load(app, id).await?;
         let old = topology.node(old)?;
+        let is_stop_lossy = self.keep_volatile_data(&topology, old).await?;
         let new = self.choose_successor(&topology, old).await?;
         if let Some(why) = self.reason_not_to_promote(&topology) {
             return Err(Error::conflict(ErrorCode::NotAllowed, why));
@@ -163,6 +167,7 @@ impl HostShutdown<'_> {
         } else {
             let state = promote::State {
                 backs_up_later: true,
+                allows_data_loss: is_stop_lossy,
                 ..promote::State::new(id, &new.id, &old.id)
             };
             submit_with_lock::<promote::Promote>(
@@ -180,6 +185,27 @@ impl HostShutdown<'_> {
                 "the promotion of {} in place of {} ({operation}) {why}",
                 new.name, old.name
             ),
+        })
+    }
+
+    /// Fails if a promotion would lose data that the primary's files keep over the shutdown, and then
+    /// pauses automatic failover, which would lose it too. Returns whether the engine's volatile data
+    /// ends with the shutdown instead, so that only a promotion can save any of it.
+    async fn keep_volatile_data(&self, topology: &Topology, primary: &Node) -> Result<bool> {
+        let cluster = &topology.cluster;
+        if data_loss::kind_lost_by(self.app, cluster, Disruption::Stop).await?.is_some() {
+            return Ok(true);
+        }
+        if topology.replicas().all(|replica| replica.host == primary.host) {
+            return Ok(false);
+        }
+        let checked =
+            data_loss::check(self.app, cluster, Disruption::Promotion, Scope::Node(&primary.id));
+        let Err(loss) = checked.await else { return Ok(false) };
+        shutdowns::keep_primary(self.app, primary);
+        Err(match leaders::pause_failover_via_primary(self.app, topology).await {
+            Ok(()) => loss.with_hint("the cluster waits for this host, without a failover"),
+            Err(e) => loss.with_hint(format!("failover could not be paused: {e}")),
         })
     }
 

@@ -112,6 +112,7 @@ pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) ->
         client_ip,
         signed_in: Some(Box::new(SignedInUser { user, session, memberships })),
         copy_scope: None,
+        allows_data_loss: false,
     })
 }
 

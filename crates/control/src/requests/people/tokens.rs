@@ -139,6 +139,7 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
         client_ip,
         signed_in: None,
         copy_scope: row.copies.map(Box::new),
+        allows_data_loss: false,
     })
 }
 

@@ -180,6 +180,38 @@ pub async fn promotion_warning(app: &App, topology: &Topology) -> Option<String>
     (!names.is_empty()).then(message)
 }
 
+/// Fails if a promotion would lose a slot of the serving primary.
+pub(crate) async fn require_all_follow(app: &App, topology: &Topology) -> Result<()> {
+    let is_serving = app.observed(&topology.primary()?.id).is_serving();
+    if !is_serving || promotion_warning(app, topology).await.is_none() {
+        return Ok(());
+    }
+    // A new slot is marked for failover only after some seconds.
+    let mut slots = app.agent.call(&EnableSlotFailover { plan: topology.primary_plan()? }).await?;
+    slots.retain(|slot| !slot.failover);
+    refuse_loss(loss_warning(&usable_names(&slots)))
+}
+
+/// Fails if the cluster has slots, which are lost when its data is replaced by an upgraded copy.
+pub(crate) async fn guard_upgrade(
+    app: &App,
+    cluster: &ClusterId,
+    allows_data_loss: bool,
+) -> Result<()> {
+    if allows_data_loss {
+        return Ok(());
+    }
+    let option = ActionKind::OptionAllowDataLoss.action();
+    refuse_loss(data_replacement_warning(app, cluster).await?).map_err(|e| {
+        e.with_hint(format!("let the consumers read everything, and then use {option}"))
+            .with_action(option)
+    })
+}
+
+fn refuse_loss(warning: Option<String>) -> Result<()> {
+    warning.map_or(Ok(()), |warning| Err(Error::conflict(ErrorCode::WouldLoseData, warning)))
+}
+
 /// Waits until the replica has a copy of each slot that can be copied. Fails after
 /// [`SYNC_TIMEOUT`].
 pub(crate) async fn wait_for_copies(

@@ -9,15 +9,32 @@ use std::collections::BTreeSet;
 /// host does not answer.
 pub(crate) fn record_announcement(app: &App, host: Option<HostId>, seconds: i64) {
     let since = app.now();
-    app.shutdowns
-        .0
-        .lock()
-        .insert(host, AnnouncedShutdown { since, until: since.plus_seconds(seconds) });
+    let until = since.plus_seconds(seconds);
+    let mut shutdowns = app.shutdowns.0.lock();
+    let kept_primaries =
+        shutdowns.remove(&host).map(|earlier| earlier.kept_primaries).unwrap_or_default();
+    shutdowns.insert(host, AnnouncedShutdown { since, until, kept_primaries });
+}
+
+/// Keeps automatic failover from replacing the primary until its host is back.
+pub(crate) fn keep_primary(app: &App, primary: &Node) {
+    if let Some(shutdown) = app.shutdowns.0.lock().get_mut(&primary.host) {
+        shutdown.kept_primaries.insert(primary.id.clone());
+    }
+}
+
+/// Whether [`keep_primary`] holds for the cluster's primary.
+pub(crate) fn keeps_primary(app: &App, topology: &Topology) -> bool {
+    topology.primaries().any(|primary| {
+        let is_kept = |shutdown: &AnnouncedShutdown| shutdown.kept_primaries.contains(&primary.id);
+        is_under_way(app, &primary.host)
+            && app.shutdowns.0.lock().get(&primary.host).is_some_and(is_kept)
+    })
 }
 
 pub(crate) fn is_under_way(app: &App, host: &Option<HostId>) -> bool {
     let mut shutdowns = app.shutdowns.0.lock();
-    let Some(shutdown) = shutdowns.get(host).copied() else { return false };
+    let Some(shutdown) = shutdowns.get(host) else { return false };
     let observation = host
         .as_ref()
         .and_then(|id| app.agent.joined_host(id))

@@ -210,6 +210,7 @@ async fn delete_cluster(app: &App, topology: &Topology, state: &mut State) -> Re
                 backup: None,
                 stays: Default::default(),
                 kept_machines: vec![],
+                allows_data_loss: false,
             };
             submit::<DeleteCluster>(app, topology, &deletion, state).await
         }

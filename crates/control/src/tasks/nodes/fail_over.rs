@@ -152,6 +152,9 @@ async fn check_cluster(
     }) {
         return Ok(PrimaryAlert::Unchanged);
     }
+    if hosts::shutdowns::keeps_primary(app, &topology) {
+        return Ok(PrimaryAlert::Unchanged);
+    }
     let seen = app.observed(primary);
     // A primary whose host does not answer may have started again and take writes.
     if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {

@@ -267,8 +267,9 @@ async fn sync_cluster(
         back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
     let replication = leaders::replication_mode(app, cluster).await?;
-    let is_failover_possible =
-        failover_obstacle(cluster, &nodes, stored.coordination.has_etcd()).is_none();
+    let is_failover_possible = failover_obstacle(cluster, &nodes, stored.coordination.has_etcd())
+        .is_none()
+        && !shutdowns::keeps_primary(app, &topology);
     let is_configured =
         |node: &&Node| configured_hosts.iter().any(|host| host.id_unless_first() == node.host);
     // An active record is paused if it has the wrong mode or failover is no longer possible,

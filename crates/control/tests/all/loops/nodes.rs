@@ -141,6 +141,7 @@ impl Scenario for Move {
             mode,
             had_read_only: false,
             default_port,
+            allows_data_loss: false,
         };
         app.runner
             .submit(submit::submission::<move_node::MoveNode>(

@@ -123,6 +123,7 @@ impl Engine for MySql {
             multi_primary: Some(self),
             users: Some(&MariaDb),
             databases: Some(&MariaDb),
+            volatile: Some(&MariaDb),
             workload: Some(&MariaDb),
             query_plans: Some(&MariaDb),
             health: Some(&MariaDb),

@@ -214,7 +214,7 @@ fn restarts_promotions_and_upgrades(mut trial: Trial) {
     let m = trial.start_mainstay();
     let version = if trial.is_postgres() { "--version 15" } else { "" };
     fill_cluster(&trial, &m, &format!("--replicas 1 {version}"));
-    let mut commands = vec!["node promote shop shop-2", "cluster restart shop"];
+    let mut commands = vec!["node promote shop shop-2 --allow-data-loss", "cluster restart shop"];
     commands.extend(trial.is_postgres().then_some("cluster upgrade shop --to 17"));
     // The backup for this restore is read from the replica.
     commands.push("restore run latest --to shop");

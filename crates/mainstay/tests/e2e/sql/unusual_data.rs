@@ -154,7 +154,8 @@ fn a_backup_its_restore_and_the_undo_name_memory_tables() {
             format!("rows of MEMORY tables: {}.carts", shop.login.database)
         );
         shop.run("CREATE TABLE later (n int) ENGINE = MEMORY");
-        let restored = w.m.try_cli(&["restore", "run", &backup, "--to", "shop", "--yes"]);
+        let restored =
+            w.m.try_cli(&["restore", "run", &backup, "--to", "shop", "--allow-data-loss", "--yes"]);
         assert!(restored.code == 0, "{restored:?}");
         assert!(restored.err.contains("MEMORY tables are empty afterwards"), "{restored:?}");
         assert_eq!(shop.run("SELECT count(*) FROM carts").trim(), "0");

@@ -288,6 +288,19 @@ pub fn run_when_unlocked(m: &Mainstay, args: &[&str]) {
     });
 }
 
+/// Asserts that each command is refused, also as a dry run, and that the refusal names `lost`.
+#[track_caller]
+pub fn assert_loss_refused(m: &Mainstay, commands: &[&str], lost: &str) {
+    for command in commands {
+        for last in ["--dry-run", "--yes"] {
+            let refused = m.try_cli(&Vec::from_iter(command.split(' ').chain([last])));
+            let is_explained =
+                refused.err.contains(lost) && refused.err.contains("--allow-data-loss");
+            assert!(refused.code == 4 && is_explained, "{command} {last}: {refused:?}");
+        }
+    }
+}
+
 /// Waits until the cluster has exactly `nodes` nodes, and all of them run.
 pub fn wait_until_running(m: &Mainstay, cluster: &str, nodes: usize) {
     until("all nodes run", || {

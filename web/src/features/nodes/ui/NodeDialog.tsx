@@ -112,7 +112,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const button = verb === 'add' ? 'Add node' : `${titles[verb]} ${target}`;
   if (destroying) return <OperationDialog project={project} operation={destroying} onEnd={reloadProviders} onClose={onClose} />;
   const plan = data?.plan;
-  const mayHaveOnlyCopy = [error, run.error].some((e) => isProblem(e) && ['only_copy', 'coverage_unknown'].includes(e.code));
+  const mayHaveOnlyCopy = [error, run.error].some((e) => isProblem(e) && ['only_copy', 'coverage_unknown', 'would_lose_data'].includes(e.code));
   return (
     <ConfirmDialog
       opened
@@ -156,7 +156,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
         />
       ) : null}
       {lacksSize ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || offersHosts || inShard || force || act.destroy || size !== undefined} /> : <ActError error={error} />}
-      {verb === 'promote' && (force || error) ? (
+      {verb === 'promote' && (force || error || mayHaveOnlyCopy) ? (
         <Checkbox
           label="Promote even if recent writes may be lost"
           description="If the host of the primary does not answer, make sure that this machine is off."

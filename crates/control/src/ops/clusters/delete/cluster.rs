@@ -61,6 +61,9 @@ pub struct State {
     /// A sentence for each rented machine that is still paid for afterwards.
     #[serde(default)]
     pub kept_machines: Vec<String>,
+    /// Whether the user accepts the loss of volatile data.
+    #[serde(default)]
+    pub allows_data_loss: bool,
 }
 
 const FORWARD: &str = "past the point of no return; the backups that are kept hold the data";
@@ -92,7 +95,8 @@ impl Operation for DeleteCluster {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
         match step {
             Effect::FinalBackup => {
-                state.backup = Some(final_backup::make(cx, &state.cluster).await?);
+                state.backup =
+                    Some(final_backup::make(cx, &state.cluster, state.allows_data_loss).await?);
                 Ok(())
             }
             Effect::CloseEndpoint => routes::close(cx, &state.cluster).await,

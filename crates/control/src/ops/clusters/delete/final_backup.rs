@@ -14,6 +14,7 @@ use crate::{
     services::{
         backups::{cluster_storages, cold, copies},
         clusters::{
+            data_loss::{self, Disruption, Scope},
             routes::{self, RoutingMode},
             topology::Topology,
         },
@@ -24,7 +25,7 @@ use crate::{
 use mainstay_model::{
     ActionKind, BackupId, ClusterId, Error, ErrorCode, Message, Result,
     backup::{BackupKind, ReadPreference},
-    cluster::ClusterStatus,
+    cluster::{Cluster, ClusterStatus},
     node::{EngineState, Node, NodeObservation},
 };
 use mainstay_operations::StepContext;
@@ -40,11 +41,15 @@ fn with_remedies(error: Error, first_try: &str) -> Error {
 
 /// Cuts off the clients and makes the final backup. For an engine with cold backups, whose data can
 /// be read only while it is stopped, the nodes are stopped first. [`open`] undoes this.
-pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId> {
+pub(super) async fn make(
+    cx: &StepContext<App>,
+    cluster: &ClusterId,
+    allows_data_loss: bool,
+) -> Result<BackupId> {
     let topology = shards::load(&cx.app, cluster).await?;
     let is_cold = cold::is_supported(&cx.app, &topology.cluster).await?;
     if is_cold {
-        stop(cx, &topology).await?;
+        stop(cx, &topology, allows_data_loss).await?;
     } else {
         if topology.cluster.has_own_failover() {
             // After a power failure, no task starts a cluster that is being deleted.
@@ -53,6 +58,7 @@ pub(super) async fn make(cx: &StepContext<App>, cluster: &ClusterId) -> Result<B
         source_node::wait_for_primary(cx, &topology).await?;
         require_readable_primary(&cx.app, &topology)?;
         close(cx, &topology).await?;
+        guard_data(&cx.app, &topology.cluster, allows_data_loss).await?;
     }
     let name = &topology.cluster.name;
     let failed = |e: Error| {
@@ -84,6 +90,13 @@ fn require_readable_primary(app: &App, topology: &Topology) -> Result<()> {
     );
     let message = Message::quoting(message, &observation.actions);
     Err(Error::conflict(ErrorCode::NoFinalBackup, message).with_action(skip))
+}
+
+/// Fails if the cluster has volatile data that its final backup would lack, unless that is allowed.
+pub async fn guard_data(app: &App, cluster: &Cluster, allows_data_loss: bool) -> Result<()> {
+    let is_cold = cold::is_supported(app, cluster).await?;
+    let disruption = if is_cold { Disruption::Stop } else { Disruption::Deletion };
+    data_loss::guard(app, cluster, disruption, Scope::Cluster, allows_data_loss).await
 }
 
 /// Checks the final backup's preconditions before the deletion is submitted.
@@ -128,11 +141,12 @@ async fn close_endpoint(cx: &StepContext<App>, topology: &Topology) -> Result<()
 
 /// Stops the nodes of an engine whose data can be read completely only then. They stay stopped, so
 /// that the backup needs no space for copies.
-async fn stop(cx: &StepContext<App>, topology: &Topology) -> Result<()> {
+async fn stop(cx: &StepContext<App>, topology: &Topology, allows_data_loss: bool) -> Result<()> {
     cold::validate_and_measure(&cx.app, topology, false)
         .await
         .map_err(|e| with_remedies(e.context("no final backup can be made"), "correct that"))?;
     close_endpoint(cx, topology).await?;
+    guard_data(&cx.app, &topology.cluster, allows_data_loss).await?;
     node_steps::stop_nodes(cx, topology.replicas_first()).await
 }
 

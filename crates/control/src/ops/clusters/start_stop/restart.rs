@@ -14,9 +14,9 @@ use crate::{
     },
     services::{
         clusters::{
+            data_loss::{self, Disruption, Scope},
             preconditions, rolling_update, slots,
             topology::{self, Topology},
-            unlogged,
         },
         monitoring::probe,
     },
@@ -152,7 +152,7 @@ async fn restart(
 }
 
 /// Restarts the replicas, and decides how the primary restarts: it sets `state.primary_first`, and
-/// clears `state.next` if a promotion would lose unlogged tables or a replication slot.
+/// clears `state.next` if a promotion would lose volatile data or a replication slot.
 async fn replicas(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let observations = probe::probe_cluster(&cx.app, &topology).await?;
@@ -166,7 +166,9 @@ async fn replicas(cx: &StepContext<App>, state: &mut State) -> Result<()> {
             observation.pending_settings.iter().any(|w| w.primary_first)
         });
     restart_replicas(cx, state, &topology, "restart").await?;
-    keep_unlogged_rows(cx, state, &topology).await;
+    if state.next.is_some() && would_promotion_lose_data(cx, &topology).await {
+        state.next = None;
+    }
     if let Some(next) = state.next.as_ref().filter(|_| !state.primary_first)
         && let Some(reason) = slot_loss_reason(cx, &topology, next).await
     {
@@ -191,22 +193,14 @@ async fn restart_replicas(
     Ok(())
 }
 
-/// Clears `state.next` if the primary may have unlogged tables or sequences. They are empty on a
-/// replica, but survive a clean restart of the primary.
-async fn keep_unlogged_rows(cx: &StepContext<App>, state: &mut State, topology: &Topology) {
-    if state.next.is_none() {
-        return;
+/// Whether the primary may have volatile data that a replica lacks, and so should stay the primary.
+async fn would_promotion_lose_data(cx: &StepContext<App>, topology: &Topology) -> bool {
+    let checked =
+        data_loss::check(&cx.app, &topology.cluster, Disruption::Promotion, Scope::Cluster).await;
+    if let Err(e) = &checked {
+        cx.progress(None, &format!("no replica is promoted, because {e}"));
     }
-    let reason = match unlogged::find(&cx.app, topology).await {
-        Ok(tables) if tables.is_empty() => return,
-        Ok(found) if found.iter().all(|table| table.is_sequence) => {
-            "its unlogged sequences would be set back".into()
-        }
-        Ok(_) => "its unlogged tables would be empty".into(),
-        Err(e) => format!("it is unknown whether the primary has unlogged tables: {e}"),
-    };
-    cx.progress(None, &format!("no replica is promoted during the restart, because {reason}"));
-    state.next = None;
+    checked.is_err()
 }
 
 /// Returns why a promotion of `next` would cost a consumer its replication slot, or `None` if it
@@ -238,14 +232,17 @@ async fn hand_over(cx: &StepContext<App>, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Promotes `state.primary` again, unless it is still the primary, its data is not verified, or the
-/// cluster has shards.
+/// Promotes `state.primary` again, unless it is still the primary, its data is not verified, the
+/// cluster has shards, or the current primary has got volatile data.
 pub(crate) async fn hand_back(cx: &StepContext<App>, state: &State) -> Result<()> {
     let topology = topology::load(&cx.app, &state.cluster).await?;
     let current = &topology.primary()?.id;
     match &state.primary {
         Some(first) if topology.node(first).is_ok_and(|node| !node.is_verified()) => Ok(()),
         Some(first) if first != current && !topology.cluster.is_sharded() => {
+            if would_promotion_lose_data(cx, &topology).await {
+                return Ok(());
+            }
             // It may have just started, and cannot be promoted before it replicates.
             node_steps::wait_running(cx, &state.cluster).await?;
             promote(cx, state, "hand-back", first, current).await

@@ -24,7 +24,8 @@ use crate::{
     services::{
         backups::histories::Replacement,
         clusters::{
-            preconditions, require_running, routes,
+            data_loss::{self, Disruption, Scope},
+            preconditions, require_running, routes, slots,
             topology::{self, Topology},
         },
         nodes::destroy::{self, Coverage},
@@ -62,6 +63,9 @@ pub struct State {
     pub backup: Option<BackupId>,
     #[serde(default)]
     pub coverages: Coverages,
+    /// Whether the user accepts the loss of volatile data.
+    #[serde(default)]
+    pub allows_data_loss: bool,
 }
 
 const FORWARD: &str =
@@ -334,6 +338,10 @@ async fn check(cx: &StepContext<App>, state: &mut State, topology: &Topology) ->
         );
         return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
     }
+    let is_allowed = state.allows_data_loss;
+    data_loss::guard(&cx.app, &topology.cluster, Disruption::Stop, Scope::Cluster, is_allowed)
+        .await?;
+    slots::guard_upgrade(&cx.app, &state.cluster, is_allowed).await?;
     state.node = node;
     state.from = release_of(&topology.cluster);
     state.to = VersionConfig { version: planned.version, settings: planned.settings };

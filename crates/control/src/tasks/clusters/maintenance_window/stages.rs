@@ -20,7 +20,11 @@ use crate::{
     requests,
     services::{
         backups::{self, DEFAULT_RETENTION_DAYS, copies},
-        clusters::{self, topology::Topology},
+        clusters::{
+            self,
+            data_loss::{self, Disruption, Scope},
+            topology::Topology,
+        },
         hosts::{self, builds, engines, gateways},
     },
 };
@@ -189,6 +193,11 @@ async fn choose_stage(
     }
     let release = target_version(app, topology, work).await?;
     let to = release.as_ref().map(|release| release.version.clone());
+    data_loss::check(app, cluster, Disruption::Stop, Scope::Cluster).await.map_err(|e| {
+        let by_hand =
+            if to.is_some() { ActionKind::UpgradeCluster } else { ActionKind::RestartCluster };
+        data_loss::with_advice(e, by_hand.on(&cluster.name).with_args("--allow-data-loss"))
+    })?;
     if !is_backed_up(app, cluster, span).await? {
         if last_stage == Some(MaintenanceStage::Backup) {
             return Err(Error::conflict(

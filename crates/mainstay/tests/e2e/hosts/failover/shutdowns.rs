@@ -5,6 +5,7 @@ use crate::support::{
     CommandOutput, binary, decode_output,
     durability::{CheckedLoad, start_fleet, wait_for_candidates},
     fleet::{Fleet, placement},
+    lease,
 };
 use mainstay_checker::Promise;
 use mainstay_testkit::{assert_fast, until};
@@ -73,6 +74,26 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
     assert!(!told.err.contains("not handed over"), "{}", told.err);
     assert!(told.err.contains("other hosts keep running"), "{}", told.err);
     told.err
+}
+
+#[test]
+fn a_primary_with_unlogged_rows_waits_for_its_host() {
+    let Some(mut fleet) = start_fleet(&["postgres"], None) else { return };
+    wait_for_candidates(&fleet.m, "postgres", 2);
+    let before = placement(&fleet.m, "postgres");
+    fleet.m.psql("postgres", "create unlogged table carts as select generate_series(1, 100)");
+    let moved =
+        fleet.m.try_cli(&["node", "move", "postgres", "postgres-1", "--host", "c", "--yes"]);
+    assert!(moved.code == 4 && moved.err.contains("public.carts"), "{moved:?}");
+
+    let told = shut_down(&mut fleet, 1).err;
+    assert!(told.contains("not handed over") && told.contains("public.carts"), "{told}");
+    // A replica would have taken over by then.
+    sleep(lease() * 3);
+    boot(&mut fleet, 1);
+    wait_for_candidates(&fleet.m, "postgres", 2);
+    assert_eq!(placement(&fleet.m, "postgres"), before);
+    assert_eq!(fleet.m.psql("postgres", "select count(*) from carts"), "100");
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod rows;
 mod slow_queries;
 mod user_changes;
 mod users;
+mod volatile_data;
 
 use crate::support::{
     CommandOutput, Credentials, Mainstay, Session,

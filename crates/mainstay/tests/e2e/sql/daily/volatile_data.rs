@@ -1,0 +1,84 @@
+//! No planned operation loses the rows of unlogged or `MEMORY` tables without `--allow-data-loss`.
+
+use super::{Shop, create_user};
+use crate::support::{
+    Mainstay,
+    clients::{assert_loss_refused, run_when_unlocked},
+};
+
+fn run(m: &Mainstay, command: &str) {
+    run_when_unlocked(m, &Vec::from_iter(command.split(' ').chain(["--yes"])));
+}
+
+#[test]
+fn unlogged_rows_are_kept_or_their_loss_is_refused() {
+    let Some(shop) = Shop::create("postgres", &["--replicas", "1"]) else { return };
+    let m = &shop.m;
+    shop.sql("create unlogged table carts (id serial); insert into carts select from generate_series(1, 100)");
+    run(m, "backup create shop");
+    let lossy =
+        ["node promote shop shop-2", "cluster delete shop", "restore run latest --to shop --delta"];
+    assert_loss_refused(m, &lossy, "public.carts");
+    run(m, "cluster restart shop");
+    assert_eq!(shop.sql("select count(*), nextval('carts_id_seq') from carts"), "100|101");
+
+    // Another database is not held up by it.
+    run(m, "database create shop other");
+    run(m, "database delete shop other");
+
+    shop.sql("alter table carts set logged");
+    run(m, "node promote shop shop-2");
+    assert_eq!(shop.sql("select count(*), nextval('carts_id_seq') > 101 from carts"), "100|t");
+
+    shop.sql("create unlogged table cache as select 1 n");
+    run(m, "node promote shop shop-1 --allow-data-loss");
+    assert_eq!(shop.sql("select count(*) from cache"), "0");
+}
+
+#[test]
+fn a_slot_that_would_be_lost_stops_a_promotion() {
+    let Some(shop) = Shop::create("postgres", &["--replicas", "1"]) else { return };
+    let m = &shop.m;
+    let login = create_user(m, "feed", "replication", &["--restart"]);
+    // A physical slot follows a promotion in no version.
+    shop.sql_as(&login, "select pg_create_physical_replication_slot('feed', true)");
+    let replica = m.nodes("shop").into_iter().find(|node| node["role"] == "replica").unwrap();
+    let promote = format!("node promote shop {}", replica["name"].as_str().unwrap());
+    let refused = m.try_cli(&Vec::from_iter(promote.split(' ').chain(["--yes"])));
+    assert!(refused.code == 4 && refused.err.contains("slot feed"), "{refused:?}");
+    assert_eq!(shop.sql("select count(*) from pg_replication_slots where slot_name = 'feed'"), "1");
+    run(m, &format!("{promote} --allow-data-loss"));
+}
+
+fn memory_rows(engine: &'static str) {
+    let Some(shop) = Shop::create(engine, &[]) else { return };
+    let m = &shop.m;
+    shop.sql("create table carts (id int primary key) engine = memory");
+    run(m, "backup create shop");
+    // This would also leave an outdated count in MySQL's cache.
+    m.cli(&["cluster", "restart", "shop", "--dry-run"]);
+    shop.sql("insert into carts values (1)");
+    let lossy = [
+        "cluster restart shop",
+        "cluster stop shop",
+        "node restart shop shop-1",
+        "cluster delete shop",
+        "restore run latest --to shop",
+    ];
+    assert_loss_refused(m, &lossy, ".carts");
+    assert_eq!(shop.sql("select count(*) from carts"), "1");
+    run(m, "cluster restart shop --allow-data-loss");
+    assert_eq!(shop.sql("select count(*) from carts"), "0");
+    let audit = m.cli(&["audit", "list", "--action", "restartCluster"]);
+    assert!(audit.to_string().contains(r#""allow_data_loss":true"#), "{audit}");
+}
+
+#[test]
+fn the_loss_of_memory_rows_is_refused_in_mariadb() {
+    memory_rows("mariadb");
+}
+
+#[test]
+fn the_loss_of_memory_rows_is_refused_in_mysql() {
+    memory_rows("mysql");
+}
