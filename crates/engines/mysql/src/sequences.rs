@@ -168,7 +168,7 @@ async fn sequence_usage(
 }
 
 /// Returns the maximum of an integer type such as `int(10) unsigned`.
-fn highest_value(kind: &str) -> Option<i128> {
+pub(super) fn highest_value(kind: &str) -> Option<i128> {
     let bits: u32 = match kind.split(['(', ' ']).next()? {
         "tinyint" => 8,
         "smallint" => 16,

@@ -7,6 +7,7 @@ mod directories;
 mod discovery;
 pub mod dump_file;
 pub mod host_files;
+pub mod imported_sequences;
 pub mod migrating;
 pub mod netns;
 mod nodes;

@@ -248,6 +248,9 @@ impl Catalog {
                 let parts: Vec<String> = row.filter(|part| !part.is_empty()).collect();
                 // Older versions have another name for this character set.
                 let definition = parts.join(" ").replace("utf8mb3", "utf8");
+                // A check is identified by its printed condition, which names character sets too.
+                let name =
+                    if kind.name == "check" { name.replace("utf8mb3", "utf8") } else { name };
                 let table = only.map_or(table, |[_, listed_as]| listed_as.into());
                 let object = Object { table, kind: kind.name, name };
                 catalog.0.entry(object).or_default().insert(definition);

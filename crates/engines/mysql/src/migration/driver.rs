@@ -6,7 +6,7 @@
 use super::{
     WAS_READ_ONLY, check,
     compare::{self, ComparisonStart, DatabaseContent},
-    copy, import, is_read_only, ledger, login, snapshot,
+    copy, import, is_read_only, ledger, login, sequences, snapshot,
     target::{self, Target},
 };
 use crate::{
@@ -71,6 +71,7 @@ impl Migrator for MariaDb {
     ) -> Result<Vec<String>> {
         let mut loaded = import::load(Target::cluster(node), dump, progress).await?;
         loaded.notes.extend(loaded.checks.into_iter().map(|warning| warning.detail));
+        loaded.notes.extend(sequences::advance(node, false).await?);
         Ok(loaded.notes)
     }
 
@@ -104,7 +105,8 @@ impl Migrator for MariaDb {
         {
             return Err(source_changed());
         }
-        let migrated = compared?;
+        let mut migrated = compared?;
+        migrated.notes.extend(sequences::advance(node, quickly).await?);
         target::release(node).await?;
         Ok(migrated)
     }

@@ -26,6 +26,7 @@ mod live;
 mod login;
 mod pipe;
 mod rights;
+mod sequences;
 mod server;
 mod server_accounts;
 mod snapshot;

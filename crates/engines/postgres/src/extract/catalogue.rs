@@ -161,14 +161,17 @@ pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<Stri
     first_column(&session.query(&query, &[]).await.map_err(sql(ACTION))?)
 }
 
-/// Lists the entries of `wanted` that `actual` lacks, each followed by `remark`.
+/// Lists the entries of `wanted` that `actual` lacks, each followed by `remark`. A backup may be of
+/// an older version, which quotes fewer names.
 pub(super) fn missing_notes(
     wanted: &BTreeSet<String>,
     actual: &BTreeSet<String>,
     remark: &str,
 ) -> Vec<String> {
-    let mut lines: Vec<String> =
-        wanted.difference(actual).map(|object| format!("{object}{remark}")).collect();
+    let unquoted = |object: &String| object.replace('"', "");
+    let present: BTreeSet<String> = actual.iter().map(unquoted).collect();
+    let missing = wanted.iter().filter(|object| !present.contains(&unquoted(object)));
+    let mut lines: Vec<String> = missing.map(|object| format!("{object}{remark}")).collect();
     if lines.len() > MAX_NAMED {
         let more = lines.split_off(MAX_NAMED).len() as u64;
         lines.push(format!("{}{remark}", pluralize(more, "more object")));

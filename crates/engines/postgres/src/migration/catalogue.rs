@@ -10,6 +10,7 @@ use super::{
     list_names,
     psql_session::{PsqlSession, SessionPair},
     rights, settings,
+    signature::SIGNATURE,
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::error::sanitize;
@@ -147,8 +148,8 @@ WHERE oid >= 16384
 ///
 /// - `parts`: the members of extensions and the parts of other objects, which are not compared.
 /// - `schemas`, `relations` and `types`: those that users have created.
-/// - `objects`: the rows `o` of [`OBJECTS`], with the type and name `i` of each. Quotes are removed
-///   from names, as newer versions quote more of them.
+/// - `objects`: the rows `o` of [`OBJECTS`], with the type and name `i` of each, and its
+///   [`SIGNATURE`]. Quotes are removed from names, as newer versions quote more of them.
 fn with_objects() -> String {
     // On an older server whose catalogues lack these columns, the names refer to these zeros.
     let from_defaults = "FROM (SELECT 0::oid AS conparentid, 0::oid AS tgparentid) absent";
@@ -193,7 +194,7 @@ fn with_objects() -> String {
          ),
          objects AS (
              SELECT
-                 o.*, i.type,
+                 o.*, i.type, {SIGNATURE} AS signature,
                  translate(i.identity, '\"', '') AS identity
                  {from_defaults},
                  LATERAL ({}) o,
@@ -210,7 +211,7 @@ const DEFINITIONS: &str = "
 SELECT coalesce(
     json_agg(
         json_build_array(
-            concat(part, type), identity,
+            concat(part, type), identity, coalesce(signature, identity),
             md5(convert_to(concat(definition), 'UTF8')),
             coalesce(
                 age <= (SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}), false
@@ -220,15 +221,15 @@ SELECT coalesce(
     '[]'
 )
 FROM (
-    SELECT part, type, identity, definition, age FROM objects
+    SELECT part, type, identity, signature, definition, age FROM objects
     UNION ALL
     SELECT
-        'comments on ', type, identity,
+        'comments on ', type, identity, signature,
         string_agg(description, ',' ORDER BY description COLLATE \"C\"),
         min(age(d.xmin))
     FROM objects o JOIN pg_description d ON d.classoid = o.class AND d.objoid = o.oid
     WHERE part IS NULL AND type NOT IN ('extension', 'schema', 'event trigger', 'publication')
-    GROUP BY type, identity
+    GROUP BY type, identity, signature
 ) x;";
 
 /// Selects what belongs to the server of the source, and is never copied.
@@ -275,6 +276,8 @@ FROM (
 struct Object {
     kind: String,
     name: String,
+    /// What identifies it among the objects of its kind on both sides.
+    key: String,
     definition_hash: String,
     /// Whether the definition has changed since the copy.
     is_changed: bool,
@@ -335,26 +338,24 @@ pub(super) async fn notes(
 /// Finds the objects that only one side has, or that the source has changed since the copy.
 /// Extensions and schemas that only the cluster has are not reported.
 fn differences(in_source: &[Object], in_cluster: &[Object]) -> Findings {
-    let mut unmatched: BTreeMap<_, _> = in_cluster
-        .iter()
-        .map(|object| ((&object.kind, &object.name), &object.definition_hash))
-        .collect();
+    let mut unmatched: BTreeMap<_, _> =
+        in_cluster.iter().map(|object| ((&object.kind, &object.key), object)).collect();
     let mut findings = Findings::new();
     let mut add = |finding: &str, kind: &str, name: &str| {
         findings.entry(format!("{finding}: {}", sanitize(kind))).or_default().insert(name.into());
     };
     // A finding about an object is not repeated for its columns, options or query.
     let is_part = |kind: &str| kind.contains(" of ");
-    for Object { kind, name, definition_hash, is_changed } in in_source {
-        match unmatched.remove(&(kind, name)) {
+    for Object { kind, name, key, definition_hash, is_changed } in in_source {
+        match unmatched.remove(&(kind, key)) {
             None if !is_part(kind) => add("not copied", kind, name),
-            Some(copied_hash) if *is_changed && copied_hash != definition_hash => {
+            Some(copy) if *is_changed && copy.definition_hash != *definition_hash => {
                 add("changed at the source after the copy", kind, name)
             }
             _ => {}
         }
     }
-    for (kind, name) in unmatched.into_keys() {
+    for Object { kind, name, .. } in unmatched.into_values() {
         if !is_part(kind) && !["extension", "schema"].contains(&kind.as_str()) {
             add("only in the cluster", kind, name);
         }

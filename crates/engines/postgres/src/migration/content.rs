@@ -5,6 +5,7 @@ use super::{
     checksum::{self, COLUMNS, Checksum, Columns, RowHash},
     login::Login,
     psql_session::{PsqlSession, SessionPair},
+    sequences::{self, Positions},
 };
 use crate::connect::{ident, literal};
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
@@ -254,8 +255,8 @@ impl Comparison {
         self.migrated.rows = self.migrated.rows.map(|before| before.saturating_add(rows));
     }
 
-    /// Compares the large objects and the sequences. The source must be read-only.
-    pub async fn compare_large_objects_and_sequences(&mut self) -> Result<()> {
+    /// Compares the large objects. The source must be read-only.
+    pub async fn compare_large_objects(&mut self) -> Result<()> {
         let ((source_count, source_sum), (cluster_count, cluster_sum)) =
             self.sides.query_json::<(u64, u64)>(&large_objects_query()).await?;
         if source_count != cluster_count {
@@ -267,12 +268,25 @@ impl Comparison {
         } else if source_sum != cluster_sum {
             self.differences.push("large objects have other content than at the source".into());
         }
+        Ok(())
+    }
+
+    /// Compares the sequences, and advances those that are behind their tables at the source. An
+    /// earlier call may have advanced them, so they are no difference. The source must be read-only.
+    pub async fn compare_and_advance_sequences(
+        &mut self,
+        node: &Node,
+        is_cutover: bool,
+    ) -> Result<()> {
         let (in_source, in_cluster) = tokio::try_join!(
             read_sequences(&mut self.sides.source),
             read_sequences(&mut self.sides.cluster)
         )?;
-        let differing =
-            in_source.iter().filter(|(name, value)| in_cluster.get(*name) != Some(*value));
+        let (advanced, notes) = sequences::advance(node, &in_source, is_cutover).await?;
+        self.migrated.notes.extend(notes);
+        let differing = in_source.iter().filter(|(name, value)| {
+            in_cluster.get(*name) != Some(*value) && !advanced.contains(*name)
+        });
         self.differences.extend(
             differing
                 .map(|(name, _)| format!("the sequence {} has another value", display_name(name))),
@@ -296,10 +310,7 @@ impl Comparison {
     }
 }
 
-/// Returns the last value of each sequence, and whether `nextval` has returned it.
-pub(super) async fn read_sequences(
-    session: &mut PsqlSession,
-) -> Result<BTreeMap<QualifiedName, (i64, bool)>> {
+pub(super) async fn read_sequences(session: &mut PsqlSession) -> Result<Positions> {
     let query = format!(
         "SELECT coalesce(
              json_agg(

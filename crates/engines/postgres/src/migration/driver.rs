@@ -178,7 +178,8 @@ async fn compare(
     comparison
         .compare_tables(&if quickly { content::is_among(&mark.unverified) } else { "true".into() })
         .await?;
-    comparison.compare_large_objects_and_sequences().await?;
+    comparison.compare_large_objects().await?;
+    comparison.compare_and_advance_sequences(node, quickly).await?;
     if comparison.sides.source.query_text(WRITTEN_ROWS).await? != mark.written {
         return Err(source_changed());
     }

@@ -2,11 +2,13 @@
 //! without connecting to any server.
 
 use super::{
-    FROM_USER_TABLES, as_notes, copy, database, locale, login,
+    FROM_USER_TABLES, as_notes, content, copy, database, locale, login,
     pipe::check_exit,
     policies,
+    psql_session::PsqlSession,
     rights::{self, Plan, snapshot::Rights},
     script::{self, Loaded, Mode},
+    sequences,
 };
 use crate::{
     cells::Cells,
@@ -94,12 +96,23 @@ pub(super) async fn check_format(path: &Path) -> Result<Vec<MigrationCheck>> {
 pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Result<Vec<String>> {
     let loading = async {
         let (loaded, mut plan) = load_with_rights(node, path, false).await?;
+        let sequence_notes = advance_sequences(node).await?;
         copy::analyze(node).await?;
         let announced = as_notes(checks(node, &loaded, &plan));
         plan.cluster = Rights::from_cluster(node).await?;
-        Ok([announced, rights::differences(node, &plan), loaded.notes].concat())
+        Ok([announced, rights::differences(node, &plan), loaded.notes, sequence_notes].concat())
     };
     copy::with_progress(node, progress, "loading the dump", loading).await
+}
+
+/// Advances the sequences that the dump has left behind their tables, and returns notes.
+async fn advance_sequences(node: &Node) -> Result<Vec<String>> {
+    let mut session = PsqlSession::open(node, login::target(node), login::CLUSTER).await?;
+    let positions = content::read_sequences(&mut session).await?;
+    policies::grant_bypass_rls(node).await?;
+    let advanced = sequences::advance(node, &positions, false).await;
+    policies::revoke_bypass_rls(node).await?;
+    Ok(advanced?.1)
 }
 
 /// Loads the dump without its rows into `scratch`, and returns what its load into `node` would find.

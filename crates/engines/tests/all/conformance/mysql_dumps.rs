@@ -220,3 +220,32 @@ async fn a_dump_of_another_server_is_made_to_fit_or_refused_with_advice() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sequences_that_a_dump_leaves_behind_are_advanced() {
+    const DUMP: &str = "
+CREATE SEQUENCE shared; CREATE TABLE one (id int DEFAULT nextval(shared));
+CREATE TABLE other (id varchar(9) DEFAULT (NEXT VALUE FOR shared)); CREATE VIEW seen AS SELECT * FROM one;
+CREATE SEQUENCE down INCREMENT -2; CREATE TABLE descending (id bigint DEFAULT nextval(down));
+CREATE SEQUENCE cached; CREATE TABLE mixed (id int DEFAULT nextval(cached));
+CREATE SEQUENCE later START WITH 50; CREATE TABLE ahead (id int DEFAULT nextval(later));
+INSERT INTO one VALUES (3), (2147483647); INSERT INTO other VALUES ('9'), ('12'), ('x');
+INSERT INTO descending VALUES (-4); INSERT INTO mixed VALUES (DEFAULT), (7); INSERT INTO ahead VALUES (49);
+";
+    on_newest(async |fixture| {
+        if fixture.engine.info().name != "mariadb" {
+            return;
+        }
+        let node = fixture.primary("behind").await;
+        let notes = load(fixture, &node, DUMP.as_bytes()).await.unwrap();
+        let advanced = ": app.cached (past 7), app.down (past -4), app.shared (past 12)";
+        assert!(matches!(&notes[..], [note] if note.ends_with(advanced)), "{notes:?}");
+        for (table, next) in
+            [("one", "13"), ("other", "14"), ("descending", "-7"), ("mixed", "8"), ("ahead", "50")]
+        {
+            let insert = format!("INSERT INTO {table} VALUES () RETURNING id");
+            assert_eq!(run_client(&node, &insert).await, next, "{table}");
+        }
+    })
+    .await;
+}

@@ -40,7 +40,8 @@ pub(super) struct Comparison<'a> {
 
 /// Identifies an object on both sides. Newer versions quote more names.
 fn key<'a>(objects: &'a Objects, name: &str) -> (&'a str, String) {
-    (objects.kind.as_str(), name.replace('"', ""))
+    let signature = objects.signatures.get(name).cloned();
+    (objects.kind.as_str(), signature.unwrap_or_else(|| name.replace('"', "")))
 }
 
 fn grantee_sql(name: &str) -> String {

@@ -4,6 +4,7 @@
 use super::super::{
     login,
     psql_session::PsqlSession,
+    signature::SIGNATURE,
     target::{connect_target_or_default, query_json},
 };
 use crate::connect::{Session, literal};
@@ -158,6 +159,9 @@ pub(crate) struct Objects {
     pub kind: String,
     /// Qualified and quoted names.
     pub names: Vec<String>,
+    /// The [`SIGNATURE`] of each of those that has one.
+    #[serde(default)]
+    pub signatures: BTreeMap<String, String>,
     pub owner: String,
     pub grants: BTreeSet<Grant>,
     /// All privileges that such objects have.
@@ -171,9 +175,9 @@ pub(crate) struct Objects {
     pub lacks_access: bool,
 }
 
-/// Selects the [`Rights`]. `{user}` is an expression for [`Rights::user`]. In `names`,
-/// `pg_database_owner` stands for the role that it means here, and a membership that gives only
-/// the right to manage a role is left out.
+/// Selects the [`Rights`]. `{user}` is an expression for [`Rights::user`], and `{signature}` is
+/// [`SIGNATURE`]. In `names`, `pg_database_owner` stands for the role that it means here, and a
+/// membership that gives only the right to manage a role is left out.
 const QUERY: &str = "
 WITH db AS (SELECT oid, datdba, datacl FROM pg_database WHERE datname = current_database()),
 names AS (
@@ -260,9 +264,11 @@ groups AS (
             JOIN pg_depend d ON (d.classid, d.objid, d.refclassid) = (w.tableoid, w.oid, o.class)
             WHERE w.ev_class = o.oid AND NOT has_any_column_privilege(o.owner, d.refobjid, 'SELECT')
         ) ELSE false END AS lacks_access,
-        json_agg(CASE o.code WHEN 'd' THEN 'the database' ELSE i.identity END) AS names
+        json_agg(CASE o.code WHEN 'd' THEN 'the database' ELSE i.identity END) AS names,
+        json_object_agg(i.identity, s.signature) FILTER (WHERE s.signature IS NOT NULL) AS signatures
     FROM found o
     CROSS JOIN pg_identify_object(o.class, o.oid, 0) i
+    LEFT JOIN LATERAL {signature} s (signature) ON true
     LEFT JOIN columns c ON o.code = 'r' AND c.attrelid = o.oid
     LEFT JOIN pg_depend e ON (e.classid, e.objid, e.deptype) = (o.class, o.oid, 'e')
     LEFT JOIN pg_init_privs p ON (p.classoid, p.objoid, p.objsubid) = (o.class, o.oid, 0)
@@ -341,6 +347,7 @@ SELECT json_build_object(
     'objects', ARRAY(
         SELECT json_build_object(
             'kind', type, 'names', g.names, 'owner', n.name, 'in_extension', in_extension,
+            'signatures', coalesce(signatures, '{}'),
             'is_changed', is_changed, 'runs_as_owner', runs_as_owner, 'lacks_access', lacks_access,
             'privileges', ARRAY(
                 SELECT DISTINCT privilege_type FROM aclexplode(acldefault(code, owner))
@@ -368,9 +375,13 @@ SELECT json_build_object(
     )
 )::text";
 
+fn query_for(user: &str) -> String {
+    QUERY.replace("{signature}", SIGNATURE).replace("{user}", user)
+}
+
 impl Rights {
     pub async fn from_source(source: &mut PsqlSession) -> Result<Rights> {
-        source.query_json(&format!("{};", QUERY.replace("{user}", "session_user"))).await
+        source.query_json(&format!("{};", query_for("session_user"))).await
     }
 
     /// Reads the cluster's rights. If the database does not exist yet, only the roles have a
@@ -382,8 +393,7 @@ impl Rights {
     /// Reads the cluster's rights in a session of the administrator.
     pub async fn from_session(admin: &Session, node: &Node) -> Result<Rights> {
         let user = format!("{}::name", literal(&node.plan.accounts.user.user));
-        query_json(admin, &QUERY.replace("{user}", &user), "reading the owners and privileges")
-            .await
+        query_json(admin, &query_for(&user), "reading the owners and privileges").await
     }
 
     pub fn is_superuser(&self, name: &str) -> bool {

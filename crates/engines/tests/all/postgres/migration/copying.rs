@@ -175,3 +175,56 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
                 && blockers_text.contains("public.readings"))
     );
 }
+
+/// A source that was itself filled by logical replication has sequences that were never set.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sequence_that_is_behind_at_the_source_is_advanced_in_the_cluster() {
+    let fixture = postgres_fixture().await;
+    let old = fixture.primary("old").await;
+    let new = fixture.primary("new").await;
+    let migration = fixture.engine.capabilities().migration.unwrap();
+    run(&old, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t VALUES (1), (8)").await;
+    let from = source(&old);
+    let mark = migration.stop_writes(&new, &from).await.unwrap();
+    migration.copy(&new, &from, &Progress::default()).await.unwrap();
+    // A step is repeated after a crash.
+    for quickly in [false, false, true] {
+        let notes = migration.compare(&new, &from, &mark, quickly).await.unwrap().notes;
+        assert!(matches!(&notes[..], [note] if note.ends_with("t_id_seq (past 8)")), "{notes:?}");
+    }
+    assert_eq!(query_value(&new, "nextval('t_id_seq')").await, "9");
+    assert_eq!(query_value(&old, "SELECT is_called FROM t_id_seq").await, "false");
+}
+
+/// Version 15 prints the type as `pg_catalog.json`, and 17 as `json`.
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_with_types_in_their_names_are_found_in_a_newer_version() {
+    const SCHEMA: &str = "CREATE TYPE pair AS (a int, b int);
+CREATE FUNCTION kind_of(json) RETURNS text LANGUAGE sql AS 'SELECT json_typeof($1)';
+CREATE FUNCTION kind_of(json[]) RETURNS text LANGUAGE sql AS 'SELECT version()';
+REVOKE ALL ON FUNCTION kind_of(json) FROM PUBLIC; COMMENT ON FUNCTION kind_of(json) IS 'secret';
+CREATE OPERATOR ### (RIGHTARG = json, FUNCTION = kind_of);
+CREATE FUNCTION to_pair(json) RETURNS pair LANGUAGE sql AS 'SELECT 1, 2';
+CREATE CAST (json AS pair) WITH FUNCTION to_pair(json);";
+    let fixture = postgres_fixture().await;
+    let Some(old) = primary_of_version(&fixture, "postgres", "15", "old").await else {
+        return mainstay_testkit::missing("PostgreSQL 15");
+    };
+    let new = newest_primary(&fixture, "postgres", "new").await.unwrap();
+    if new.installed.version.starts_with("15") {
+        return mainstay_testkit::missing("a newer PostgreSQL than 15");
+    }
+    let migration = fixture.engine.capabilities().migration.unwrap();
+    run(&old, SCHEMA).await;
+    let from = source(&old);
+    let mark = migration.stop_writes(&new, &from).await.unwrap();
+    migration.copy(&new, &from, &Progress::default()).await.unwrap();
+    assert_eq!(migration.compare(&new, &from, &mark, false).await.unwrap().notes, [""; 0]);
+    for (function, is_public) in [("kind_of(json)", "false"), ("kind_of(json[])", "true")] {
+        let query = format!("has_function_privilege('public', '{function}', 'EXECUTE')");
+        assert_eq!(query_value(&new, &query).await, is_public, "{function}");
+    }
+    run(&new, "DROP FUNCTION kind_of(json[])").await;
+    let notes = migration.compare(&new, &from, &mark, false).await.unwrap().notes;
+    assert_eq!(notes, ["not copied: function (public.kind_of(pg_catalog.json[]))"]);
+}
