@@ -1,17 +1,14 @@
 //! Parsing of URLs, query strings and JSON bodies.
 
-use crate::{Endpoint, problem::Fault};
+use crate::{Endpoint, limits, problem::Fault};
 use axum::{
-    body::{Body, Bytes, to_bytes},
+    body::{Body, Bytes},
     extract::{FromRequest, FromRequestParts, Request},
     http::{HeaderMap, Uri, header, request::Parts},
 };
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, time_input};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-/// Maximum size of a request body in bytes.
-pub const MAX_BODY: usize = 1024 * 1024;
 
 /// A JSON body. An empty one is read as `{}`, so that requests without arguments need none.
 pub struct Json<T>(pub T);
@@ -20,7 +17,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = Fault;
     async fn from_request(request: Request<Body>, _: &S) -> Result<Self, Fault> {
         let (parts, content) = request.into_parts();
-        let bytes = read(content).await?;
+        let bytes = limits::read_body(content).await?;
         if bytes.is_empty() {
             return Ok(Json(parse(b"{}")?));
         }
@@ -57,21 +54,9 @@ fn require_json(headers: &HeaderMap) -> Result<()> {
     ))
 }
 
-pub(crate) async fn read(content: Body) -> Result<Bytes> {
-    let too_large = |e| {
-        Error::new(
-            ErrorKind::TooLarge,
-            ErrorCode::TooLarge,
-            format!("the request body is larger than {MAX_BODY} bytes"),
-        )
-        .with_internal_detail(e)
-    };
-    to_bytes(content, MAX_BODY).await.map_err(too_large)
-}
-
 /// The request body for the audit log. Values of fields that may be secret are hidden.
-pub fn shown(bytes: &Bytes) -> Value {
-    let mut value: Value = serde_json::from_slice(bytes).unwrap_or_default();
+pub fn shown(body: &Value) -> Value {
+    let mut value = body.clone();
     hide_secrets(&mut value);
     value
 }
@@ -326,14 +311,11 @@ mod tests {
 
     #[test]
     fn secrets_are_left_out_of_the_audit() {
-        let body = Bytes::from_static(
-            br#"{"name":"a","secret_key":"hunter2","list":[{"password":{"x":"hunter2"}}]}"#,
-        );
+        let body = serde_json::json!({ "name": "a", "secret_key": "hunter2", "list": [{ "password": { "x": "hunter2" } }] });
         assert_eq!(
             shown(&body),
             serde_json::json!({ "name": "a", "secret_key": "(hidden)", "list": [{ "password": "(hidden)" }] })
         );
-        assert_eq!(shown(&Bytes::from_static(b"{")), Value::Null);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::{
     audit::{self, AuditOutcome, AuditedRequest},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, dry_run, earlier_cli, endpoint, exposition, idempotency, problem,
+    dashboard, docs, dry_run, earlier_cli, endpoint, exposition, idempotency, limits, problem,
     rate::counted,
     redaction, revocation, routes,
     shared::{ApiState, BASE},
@@ -243,14 +243,17 @@ async fn admit(
     let bytes = if endpoint.method == endpoint::Method::Get {
         Default::default()
     } else {
-        body::read(content).await?
+        limits::read_body(content).await?
     };
     if endpoint.body.is_none() {
         body::nothing(&parts.headers, &bytes)?;
     }
+    // The handler reports a body that is not JSON.
+    let json = serde_json::from_slice(&bytes).unwrap_or_default();
     if !endpoint.discreet {
-        audited.asked = body::shown(&bytes);
+        audited.asked = body::shown(&json);
     }
+    limits::check(&json)?;
     let key = match &actor {
         Some(actor) if parts.method == Method::POST => idempotency::key(&parts, &bytes, actor)?,
         _ => None,

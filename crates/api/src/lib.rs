@@ -22,6 +22,7 @@ mod idempotency;
 mod kit;
 mod last_used;
 mod limit_gauges;
+mod limits;
 mod manual;
 mod problem;
 mod rate;

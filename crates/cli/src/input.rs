@@ -8,20 +8,21 @@ use crate::{
 use mainstay_model::{Error, Secret, text, time_input};
 use std::{
     collections::VecDeque,
-    io::Read,
     path::{Path, PathBuf},
 };
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
+/// The most bytes that [`Lines`] holds: one line, or all of an input that is not plain UTF-8.
+const MAX_HELD_BYTES: u64 = 64 << 20;
+
 /// Reads a text file, or standard input for `-`.
 pub fn read(file: &Path) -> Outcome<String> {
-    let mut bytes = Vec::new();
+    let unreadable = |e| Failure::usage(format!("cannot read {}: {e}", file.display()));
     let read = match file.as_os_str() == "-" {
-        true => std::io::stdin().read_to_end(&mut bytes).map(drop),
-        false => std::fs::read(file).map(|read| bytes = read),
+        true => text::read(std::io::stdin()),
+        false => text::read(std::fs::File::open(file).map_err(unreadable)?),
     };
-    read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", file.display())))?;
-    text::decode(&bytes).map_err(|e| file_error(file, &e))
+    read.map_err(|e| file_error(file, &e))
 }
 
 pub fn file_error(file: &Path, e: &Error) -> Failure {
@@ -112,13 +113,23 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
             return Ok(buffered.pop_front());
         }
         let mut line = Vec::new();
-        self.reader.read_until(b'\n', &mut line).await?;
+        let mut reader = (&mut self.reader).take(MAX_HELD_BYTES);
+        reader.read_until(b'\n', &mut line).await?;
         let is_first = !std::mem::replace(&mut self.has_started, true);
         // UTF-16 shows in zero bytes, or in its byte order mark.
         let is_not_utf8 =
             line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-        if is_first && (is_not_utf8 || !line.ends_with(b"\n")) {
-            self.reader.read_to_end(&mut line).await?;
+        let is_read_whole = is_first && (is_not_utf8 || !line.ends_with(b"\n"));
+        if is_read_whole {
+            reader.read_to_end(&mut line).await?;
+        }
+        if reader.limit() == 0 {
+            return Err(Error::malformed(format!(
+                "a line, or a script in UTF-16, has {} MiB or more; use shorter lines and UTF-8, or import the file as a dump",
+                MAX_HELD_BYTES >> 20
+            )));
+        }
+        if is_read_whole {
             let buffered =
                 self.buffered.insert(text::decode(&line)?.lines().map(String::from).collect());
             return Ok(buffered.pop_front());
@@ -194,6 +205,12 @@ mod tests {
         }
         assert_eq!(lines(b"").await, Ok(vec![]));
         assert!(lines(b"select 1;\nselect '\xe9';\n").await.unwrap_err().message.contains("UTF-8"));
+    }
+
+    #[tokio::test]
+    async fn a_line_without_an_end_is_refused() {
+        let mut lines = Lines::new(tokio::io::BufReader::new(tokio::io::repeat(b'a')));
+        assert!(lines.next().await.unwrap_err().message.contains("64 MiB"));
     }
 
     #[test]

@@ -32,9 +32,8 @@ pub struct Session {
 impl Session {
     pub fn open(common: Common) -> Result<Session> {
         let target = context::resolve(&common, &Environment::read())?;
-        let read = |file: &Path| {
-            std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes))
-        };
+        let read =
+            |file: &Path| std::fs::File::open(file).map_err(Error::from).and_then(text::read);
         let unreadable = |e: Error, file: &Path| {
             Error::invalid("server_ca", format!("cannot read {}: {e}", file.display()))
         };

@@ -278,9 +278,12 @@ pub fn sanitize(text: &str) -> String {
 
 /// The name closest to `typed`, if at most two typos separate them (fewer for short input).
 pub fn closest_name<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let length = typed.chars().count();
+    let max_typos = (length / 3).min(2);
+    // A distance costs the product of both lengths, and is at least their difference.
+    let similar = names.filter(|name| name.chars().count().abs_diff(length) <= max_typos);
     let with_typos = |name: &'a str| (strsim::damerau_levenshtein(typed, name), name);
-    let max_typos = (typed.chars().count() / 3).min(2);
-    names.map(with_typos).min().filter(|(typos, _)| *typos <= max_typos).map(|(_, name)| name)
+    similar.map(with_typos).min().filter(|(typos, _)| *typos <= max_typos).map(|(_, name)| name)
 }
 
 #[cfg(test)]
@@ -295,6 +298,13 @@ mod tests {
             (Some("cache"), Some("max_connections"), Some("shop"))
         );
         assert_eq!((near("stop it"), near("xy"), near("orders")), (None, None, None));
+    }
+
+    /// With a distance for each name, this would take hours.
+    #[test]
+    fn a_very_long_name_is_close_to_none() {
+        let names = std::iter::repeat_n("max_connections", 100_000);
+        assert_eq!(closest_name(&"x".repeat(900_000), names), None);
     }
 
     #[test]

@@ -2,10 +2,28 @@
 //! byte-order mark, in UTF-16, with any line ends. A misread key or password fails when it is
 //! needed most, so input that is not certainly text is refused.
 
-use crate::{Error, Result, Time};
-use std::fmt::Display;
+use crate::{Error, ErrorCode, ErrorKind, Result, Time};
+use std::{fmt::Display, io::Read};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// The largest file with a script, keys, certificates or a secret.
+const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// Reads and [`decode`]s a user's file. It stops early if the file is too large, as it may be a
+/// dump that was given by mistake, or have no end.
+pub fn read(file: impl Read) -> Result<String> {
+    let mut bytes = vec![];
+    file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_FILE_BYTES {
+        let message = format!(
+            "the file is larger than {} MiB, the limit for scripts, keys and certificates; check that it is the right file, or shorten it",
+            MAX_FILE_BYTES >> 20
+        );
+        return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, message));
+    }
+    decode(&bytes)
+}
 
 /// Decodes a UTF-8 or UTF-16 file, and converts its line ends to `\n`.
 pub fn decode(bytes: &[u8]) -> Result<String> {
@@ -179,6 +197,12 @@ mod tests {
         ] {
             assert!(decode(bad).unwrap_err().message.contains("UTF-8"), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_file_without_an_end_is_refused() {
+        assert_eq!(read(std::io::repeat(b'a').take(1 << 20)).unwrap().len(), 1 << 20);
+        assert!(read(std::io::repeat(b'a')).unwrap_err().message.contains("larger than 1 MiB"));
     }
 
     #[test]

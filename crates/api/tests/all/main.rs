@@ -14,6 +14,7 @@ mod idempotency;
 mod isolation;
 mod journey;
 mod latest_backup;
+mod limits;
 mod maintenance_window;
 mod node_logs;
 mod notices;

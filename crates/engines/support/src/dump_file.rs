@@ -17,6 +17,18 @@ use std::{
 const HEAD_BYTES: usize = 512;
 const BUFFER_BYTES: usize = 64 << 10;
 
+/// The longest statement, or line of statements, in a dump. Each is held in memory as a whole.
+pub const MAX_DUMP_STATEMENT_BYTES: usize = 256 << 20;
+
+/// Says that a statement or line is longer than [`MAX_DUMP_STATEMENT_BYTES`]. `advice` is the
+/// engine's way to get shorter ones.
+pub fn long_statement_message(advice: &str) -> String {
+    format!(
+        "a statement or line is longer than {} MiB, the limit for dumps; if no quote is left open, {advice}, or migrate from the running server",
+        MAX_DUMP_STATEMENT_BYTES >> 20
+    )
+}
+
 /// Archive formats that are refused: the magic bytes, a description, and the program that unpacks
 /// the format.
 const UNSUPPORTED_ARCHIVES: [(&[u8], &str, &str); 8] = [

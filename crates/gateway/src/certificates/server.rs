@@ -244,7 +244,7 @@ pub fn read_certificate(
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
     // A byte-order mark would hide the first of the certificates, which is the server's own.
     let read = |path: &Path, field: &str| {
-        let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
+        let text = std::fs::File::open(path).map_err(Error::from).and_then(text::read);
         text.map_err(|e| Error::invalid(field, format!("{} cannot be read: {e}", path.display())))
     };
     let invalid_pem = |e: rustls::pki_types::pem::Error, path: &Path, field: &str| {

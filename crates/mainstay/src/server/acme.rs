@@ -30,8 +30,7 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
         return Ok(None);
     }
     let read = |file: &Path| {
-        let content =
-            std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
+        let content = std::fs::File::open(file).map_err(Error::from).and_then(text::read);
         content.map_err(|e| {
             Error::invalid("acme_directory_ca", format!("{} cannot be read: {e}", file.display()))
         })

@@ -330,7 +330,7 @@ impl ControlPlaneConfig {
 fn read_url(file: &Path) -> Result<Secret> {
     let invalid =
         |reason: String| Error::invalid("store_file", format!("{} {reason}", file.display()));
-    let read = std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
+    let read = std::fs::File::open(file).map_err(Error::from).and_then(text::read);
     let text = read.map_err(|e| invalid(format!("cannot be read: {e}")))?;
     let url = text.trim().trim_matches(['"', '\'']);
     let is_postgres = Lease::at(url).is_ok();

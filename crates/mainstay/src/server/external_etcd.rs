@@ -12,7 +12,7 @@ pub fn read(flags: &EtcdFlags) -> Result<Option<(Vec<String>, EtcdLogin)>> {
     // `--etcd` and `--etcd-ca` require each other.
     let Some(ca) = &flags.etcd_ca else { return Ok(None) };
     let read_file = |path: &Path| {
-        let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
+        let text = std::fs::File::open(path).map_err(Error::from).and_then(text::read);
         text.map_err(|e| Error::invalid("etcd", format!("{} cannot be read: {e}", path.display())))
     };
     let client = match flags.etcd_cert.as_deref().zip(flags.etcd_key.as_deref()) {

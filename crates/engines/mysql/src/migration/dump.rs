@@ -21,13 +21,14 @@ mod truncation;
 
 use super::{
     advice::{Obstacle, Refusal},
-    pipe::{Filter, find_bytes},
+    pipe::{Filter, MAX_STATEMENT_BYTES, find_bytes},
     rights::{Accounts, MovedDatabase},
 };
 use crate::{dialect::Vendor, split::Splitter};
 use databases::{Databases, StatementAction};
 use fragments::DumpFragment;
 use inventory::Inventory;
+use mainstay_engine_support::dump_file::{MAX_DUMP_STATEMENT_BYTES, long_statement_message};
 use mainstay_model::{error::sanitize, migration::MigrationCheck};
 use notes::Notes;
 use obstacles::TrialLog;
@@ -447,6 +448,12 @@ impl Filter for DumpFilter {
         let mut rest = &line[..line.len() - end.len()];
         self.line += 1;
         self.is_line_whole = !end.is_empty();
+        if self.upload.is_some() && self.splitter.len() + line.len() > MAX_DUMP_STATEMENT_BYTES {
+            let is_continued = self.splitter.is_in_statement();
+            let first_line = if is_continued { self.pending_notes.line } else { self.line };
+            let reason = long_statement_message("dump again with --skip-extended-insert");
+            return Err(io::Error::other(format!("line {first_line}: {reason}")));
+        }
         loop {
             if !self.splitter.is_in_statement() {
                 self.pending_notes.line = self.line;
@@ -510,6 +517,15 @@ impl Filter for DumpFilter {
         notes.extend(self.truncation.warning());
         self.notes = notes;
         Ok(())
+    }
+
+    /// One byte beyond the limit of an upload shows that its line is too long.
+    fn max_line_bytes(&self) -> u64 {
+        if self.upload.is_some() {
+            MAX_DUMP_STATEMENT_BYTES as u64 + 1
+        } else {
+            MAX_STATEMENT_BYTES
+        }
     }
 
     fn has_printed_definitions(&self) -> bool {

@@ -33,6 +33,11 @@ pub(super) trait Filter: Send + 'static {
     /// Filters one line, which has its line end unless it is the last.
     fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()>;
 
+    /// The most bytes that [`Filter::line`] gets at once.
+    fn max_line_bytes(&self) -> u64 {
+        MAX_STATEMENT_BYTES
+    }
+
     /// Writes what was held back after the last line.
     fn finish(&mut self, _output: &mut impl Write) -> io::Result<()> {
         Ok(())
@@ -170,7 +175,7 @@ fn run_filter(
     let mut input = BufReader::with_capacity(1 << 16, input);
     let mut output = BufWriter::with_capacity(1 << 16, output);
     let mut line = vec![];
-    while input.by_ref().take(MAX_STATEMENT_BYTES).read_until(b'\n', &mut line)? > 0 {
+    while input.by_ref().take(filter.max_line_bytes()).read_until(b'\n', &mut line)? > 0 {
         filter.line(&line, &mut output)?;
         progress.add(line.len() as u64);
         line.clear();

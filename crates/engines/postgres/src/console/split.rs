@@ -47,23 +47,26 @@ impl Splitter {
 
     /// Adds a line, and returns the statements that it completes.
     pub fn push_line(&mut self, line: &str) -> Vec<String> {
-        let chars: Vec<char> = line.chars().chain(['\n']).collect();
-        let mut index = 0;
         let mut statements = Vec::new();
-        while index < chars.len() {
-            let taken = self.step(&chars[index..]);
-            self.text.extend(&chars[index..index + taken]);
-            index += taken;
-            let ends = taken == 1
-                && chars[index - 1] == ';'
-                && self.state == SqlLexerState::Plain
-                && self.parens == 0
-                && self.blocks == 0;
-            if ends {
-                let completed = self.reset();
-                // An empty statement is skipped.
-                statements.extend(completed.has_code.then(|| completed.text.trim().to_string()));
+        for part in [line, "\n"] {
+            let mut start = 0;
+            let mut index = 0;
+            while index < part.len() {
+                let is_semicolon = part.as_bytes()[index] == b';';
+                let is_outside = matches!(self.state, SqlLexerState::Plain)
+                    && self.parens == 0
+                    && self.blocks == 0;
+                index += self.step(&part[index..]);
+                if is_semicolon && is_outside {
+                    self.text.push_str(&part[start..index]);
+                    start = index;
+                    let Splitter { mut text, has_code, .. } = self.reset();
+                    text.drain(..text.len() - text.trim_start().len());
+                    // An empty statement is skipped.
+                    statements.extend(has_code.then_some(text));
+                }
             }
+            self.text.push_str(&part[start..]);
         }
         if !self.is_unfinished() {
             self.reset();
@@ -78,22 +81,18 @@ impl Splitter {
 
     /// Returns the byte ranges of a statement's words, quoted texts and punctuation, without spaces
     /// and comments. It takes only `has_escapes` from `self`.
-    pub fn tokens(&self, statement: &str) -> impl Iterator<Item = Range<usize>> + use<> {
+    pub fn tokens<'a>(&self, statement: &'a str) -> impl Iterator<Item = Range<usize>> + use<'a> {
         let mut lexer = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
-        let chars = statement.chars().collect::<Vec<_>>();
         let mut index = 0;
-        let mut byte = 0;
         std::iter::from_fn(move || {
-            let mut start = byte;
+            let mut start = index;
             lexer.has_code = false;
-            while index < chars.len() {
-                let taken = lexer.step(&chars[index..]);
-                byte += chars[index..index + taken].iter().map(|c| c.len_utf8()).sum::<usize>();
-                index += taken;
+            while index < statement.len() {
+                index += lexer.step(&statement[index..]);
                 // A unit without code is a space or a comment, so the token starts after it.
                 match lexer.state {
-                    SqlLexerState::Plain if lexer.has_code => return Some(start..byte),
-                    SqlLexerState::Plain => start = byte,
+                    SqlLexerState::Plain if lexer.has_code => return Some(start..index),
+                    SqlLexerState::Plain => start = index,
                     _ => {}
                 }
             }
@@ -101,32 +100,42 @@ impl Splitter {
         })
     }
 
-    /// Advances the lexer by one unit at the start of `next`, and returns its length in characters.
-    fn step(&mut self, next: &[char]) -> usize {
-        // An arm that does not return has taken one character, or the two of `/*`.
-        let pair = (next[0], next.get(1).copied().unwrap_or('\n'));
-        match (&mut self.state, pair) {
-            (SqlLexerState::Plain, _) => return self.step_plain(next, pair),
-            (SqlLexerState::SingleQuoted { escapes: true }, ('\\', _)) => return next.len().min(2),
-            (SqlLexerState::SingleQuoted { .. }, ('\'', '\''))
-            | (SqlLexerState::DoubleQuoted, ('"', '"')) => {
-                return 2;
-            }
-            (SqlLexerState::SingleQuoted { .. }, ('\'', _))
-            | (SqlLexerState::DoubleQuoted, ('"', _)) => self.state = SqlLexerState::Plain,
-            (SqlLexerState::BlockComment(_), ('/', '*')) => self.change_comment_depth(1),
-            (SqlLexerState::BlockComment(_), ('*', '/')) => {
-                self.change_comment_depth(-1);
-                return 2;
-            }
-            (SqlLexerState::DollarQuoted(tag), ('$', _)) if starts_with(next, tag) => {
-                let length = tag.chars().count();
+    /// Advances the lexer by one unit at the start of `next`, and returns its length in bytes. The
+    /// inside of a quote is taken up to the next sign that could end it, as values may be huge.
+    fn step(&mut self, next: &str) -> usize {
+        match &self.state {
+            SqlLexerState::Plain => self.step_plain(next),
+            SqlLexerState::SingleQuoted { escapes } => self.step_quoted(next, '\'', *escapes),
+            SqlLexerState::DoubleQuoted => self.step_quoted(next, '"', false),
+            SqlLexerState::DollarQuoted(tag) => {
+                let Some(start) = next.find(tag.as_str()) else { return next.len() };
+                let end = start + tag.len();
                 self.state = SqlLexerState::Plain;
-                return length;
+                end
             }
-            _ => return 1,
+            SqlLexerState::BlockComment(_) => {
+                let depth = match next.as_bytes() {
+                    [b'/', b'*', ..] => 1,
+                    [b'*', b'/', ..] => -1,
+                    _ => return next.ceil_char_boundary(1),
+                };
+                self.change_comment_depth(depth);
+                2
+            }
         }
-        if pair == ('/', '*') { 2 } else { 1 }
+    }
+
+    fn step_quoted(&mut self, next: &str, quote: char, escapes: bool) -> usize {
+        let Some(index) = next.find(quote) else { return next.len() };
+        let backslashes = next[..index].bytes().rev().take_while(|byte| *byte == b'\\');
+        if escapes && backslashes.count() % 2 == 1 {
+            return index + 1;
+        }
+        if next[index + 1..].starts_with(quote) {
+            return index + 2;
+        }
+        self.state = SqlLexerState::Plain;
+        index + 1
     }
 
     fn change_comment_depth(&mut self, by: i32) {
@@ -138,13 +147,15 @@ impl Splitter {
         }
     }
 
-    /// Does [`Self::step`] outside of quotes and comments. `pair` has the first two characters.
-    fn step_plain(&mut self, next: &[char], pair: (char, char)) -> usize {
+    /// Does [`Self::step`] outside of quotes and comments.
+    fn step_plain(&mut self, next: &str) -> usize {
+        let mut chars = next.chars();
+        let pair = (chars.next().unwrap_or('\n'), chars.next().unwrap_or('\n'));
         let comments = matches!(pair, ('-', '-') | ('/', '*'));
         self.has_code |= !comments && pair.0 != ';' && !pair.0.is_whitespace();
         match pair {
             ('-', '-') => {
-                return next.iter().position(|c| matches!(c, '\n' | '\r')).unwrap_or(next.len());
+                return next.find(['\n', '\r']).unwrap_or(next.len());
             }
             ('/', '*') => {
                 self.state = SqlLexerState::BlockComment(1);
@@ -156,23 +167,24 @@ impl Splitter {
             (')', _) => self.parens = self.parens.saturating_sub(1),
             ('$', _) => {
                 if let Some(tag) = dollar_tag(next) {
-                    let length = tag.chars().count();
-                    self.state = SqlLexerState::DollarQuoted(tag);
-                    return length;
+                    self.state = SqlLexerState::DollarQuoted(tag.into());
+                    return tag.len();
                 }
             }
             (c, _) if is_word(c) => return self.step_word(next),
             _ => {}
         }
-        1
+        pair.0.len_utf8()
     }
 
     /// Takes a whole word, and tracks the blocks of a routine's body. `E'` opens a string with
     /// backslash escapes.
-    fn step_word(&mut self, next: &[char]) -> usize {
-        let length = next.iter().position(|c| !is_word(*c) && *c != '$').unwrap_or(next.len());
-        let word: String = next[..length].iter().collect::<String>().to_ascii_lowercase();
-        if word == "e" && next.get(1) == Some(&'\'') {
+    fn step_word(&mut self, next: &str) -> usize {
+        let length = next.find(|c| !is_word(c) && c != '$').unwrap_or(next.len());
+        // Numbers fill a dump, and no keyword that matters is longer than `procedure`.
+        let may_be_keyword = length <= "procedure".len() && !next.as_bytes()[0].is_ascii_digit();
+        let word = if may_be_keyword { next[..length].to_ascii_lowercase() } else { String::new() };
+        if word == "e" && next[length..].starts_with('\'') {
             self.state = SqlLexerState::SingleQuoted { escapes: true };
             return 2;
         }
@@ -205,18 +217,12 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-fn starts_with(next: &[char], text: &str) -> bool {
-    let mut chars = next.iter();
-    text.chars().all(|c| chars.next() == Some(&c))
-}
-
 /// Returns the `$tag$` or `$$` at the start of `next`. `$1` is a parameter.
-fn dollar_tag(next: &[char]) -> Option<String> {
-    let end = next.iter().skip(1).position(|c| *c == '$')? + 1;
-    let tag = &next[1..end];
-    let is_valid =
-        tag.iter().all(|c| is_word(*c)) && tag.first().is_none_or(|c| !c.is_ascii_digit());
-    is_valid.then(|| next[..=end].iter().collect())
+fn dollar_tag(next: &str) -> Option<&str> {
+    let tag = &next[1..];
+    let length = tag.find(|c| !is_word(c))?;
+    let is_valid = tag[length..].starts_with('$') && !tag.starts_with(|c: char| c.is_ascii_digit());
+    is_valid.then(|| &next[..length + 2])
 }
 
 #[cfg(test)]
@@ -243,6 +249,7 @@ mod tests {
             "select ';', '''; ', \"a;\"\"b\";",
             r"select E'\';', 'a\';",
             r"select E'a''\';';",
+            r"select E'\\', E'é\\\';', /* é; */ § ';';",
             "create function f(begin int) returns int return 1;",
             "select $$ ; $$, $x$ ; $$ ; $x$;",
             "select 1 -- ; '\n;",

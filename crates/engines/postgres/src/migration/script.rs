@@ -9,6 +9,7 @@ mod cron;
 mod extension;
 mod lines;
 mod notes;
+mod reading;
 mod statement;
 mod trial;
 mod triggers;
@@ -28,11 +29,11 @@ use crate::{
     parameters::custom,
 };
 use accounts::Accounts;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use commands::Command;
 use cron::CronJobs;
 use futures::SinkExt;
-use lines::{BLOCK_BYTES, Decoder, Lines};
+use lines::{Decoder, Lines};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
@@ -99,6 +100,7 @@ pub(super) async fn load(node: &Node, dump: DumpFile, mode: Mode) -> Result<Load
         has_bom: dump.encoding != Encoding::Unmarked,
         has_new_line_ends: dump.has_new_line_ends,
         splitter: Splitter::default(),
+        statement_line: 0,
         decoder: Decoder::default(),
         triggers: Triggers::default(),
         notes: Notes::default(),
@@ -170,11 +172,6 @@ fn incomplete_dump_error(reason: &str) -> Error {
     invalid_dump(format!("the dump is not complete: {reason}; create or copy it again"))
 }
 
-/// Whether the line is `\.`. An editor may have added spaces, and no row begins like that.
-fn is_end_of_rows(line: &[u8]) -> bool {
-    line.strip_prefix(b"\\.").is_some_and(|rest| String::from_utf8_lossy(rest).trim().is_empty())
-}
-
 /// The state of one load.
 struct Loader<'a> {
     node: &'a Node,
@@ -193,6 +190,8 @@ struct Loader<'a> {
     /// Whether the program that saved the file has changed its line ends, as PowerShell's `>` does.
     has_new_line_ends: bool,
     splitter: Splitter,
+    /// The line in which the unfinished statement of `splitter` begins.
+    statement_line: u64,
     decoder: Decoder,
     triggers: Triggers,
     notes: Notes,
@@ -243,7 +242,7 @@ impl Loader<'_> {
                 _ => {}
             }
         }
-        for text in self.splitter.push_line(text) {
+        for text in self.split_line(line.slice_ref(text.as_bytes())).await? {
             self.handle_statement(Statement::new(text, &self.splitter)).await?;
         }
         Ok(())
@@ -374,7 +373,7 @@ impl Loader<'_> {
         if statement.involves_hypertable() {
             return Err(invalid_dump(HYPERTABLES_MESSAGE).into());
         }
-        if self.has_new_line_ends && statement.writes_line_end() {
+        if self.has_new_line_ends && statement.writes_line_end(&self.splitter) {
             let reason = "a text has a line end, and the dump is in UTF-16, as PowerShell's `>` writes it, which changes line ends";
             let reason = format!("{reason}; create it again with pg_dump --file in place of `>`");
             return Err(invalid_dump(reason).into());
@@ -605,24 +604,6 @@ impl Loader<'_> {
                 &[&statement.written_table(), &self.missing_extensions.is_empty()],
             )
             .await
-    }
-
-    /// Returns the next block of rows, and whether it is the last.
-    async fn next_rows(&mut self) -> Result<(Bytes, bool)> {
-        let mut rows = BytesMut::new();
-        let mut is_last = false;
-        while !is_last && rows.len() < BLOCK_BYTES {
-            let line = self
-                .lines
-                .next()
-                .await?
-                .ok_or_else(|| incomplete_dump_error("it ends in the middle of a table"))?;
-            is_last = is_end_of_rows(&line);
-            if !is_last {
-                rows.extend_from_slice(&line);
-            }
-        }
-        Ok((self.decoder.decode(rows.freeze()).await?, is_last))
     }
 
     /// Whether a transaction is open. The two times are equal only in the first statement of a

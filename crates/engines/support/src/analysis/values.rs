@@ -11,6 +11,8 @@ use std::{collections::BTreeMap, ops::Range};
 
 /// How many characters before a placeholder go into its label.
 const LABEL_CHARS: usize = 40;
+/// How far before a placeholder the words of its label may begin.
+const LABEL_SEARCH_BYTES: usize = 10 * LABEL_CHARS;
 /// The limit for a filled statement. A long value for a parameter that is used many times could
 /// otherwise exhaust the memory.
 const MAX_FILLED_BYTES: usize = 10 * MAX_STATEMENT_CHARS;
@@ -37,9 +39,13 @@ fn by_number(placeholders: &[Placeholder]) -> BTreeMap<usize, &Placeholder> {
 /// Returns one parameter for each number, labelled with the text before its first placeholder.
 pub fn parameters(statement: &str, placeholders: &[Placeholder]) -> Vec<QueryParameter> {
     let parameter = |placeholder: &Placeholder| {
+        // Without a limit, each label in a long list without spaces would read the whole list.
+        let end = placeholder.range.end;
+        let before =
+            &statement[statement.floor_char_boundary(end.saturating_sub(LABEL_SEARCH_BYTES))..end];
         let mut words = vec![];
         let mut length = 0;
-        for word in statement[..placeholder.range.end].split_whitespace().rev() {
+        for word in before.split_whitespace().rev() {
             length += word.chars().count() + 1;
             if length > LABEL_CHARS {
                 break;
@@ -48,7 +54,6 @@ pub fn parameters(statement: &str, placeholders: &[Placeholder]) -> Vec<QueryPar
         }
         if words.is_empty() {
             // Text without spaces is cut inside a word, as a bare placeholder tells nothing.
-            let before = &statement[..placeholder.range.end];
             let start = before.char_indices().rev().nth(LABEL_CHARS - 1).map_or(0, |(at, _)| at);
             words.push(&before[start..]);
         }

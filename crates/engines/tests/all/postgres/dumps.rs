@@ -407,3 +407,18 @@ INSERT INTO ahead VALUES (3); INSERT INTO computed VALUES (700); INSERT INTO cyc
     assert!(!notes.contains("ahead"), "{notes}");
     assert!(!notes.contains("not checked"), "{notes}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_lines_load_and_a_statement_without_an_end_is_refused() {
+    let target = DumpTarget::new().await;
+    let value = "é\\\\.".repeat(400_000);
+    let rows = vec!["('a;')"; 100_000].join(",");
+    let dump = format!(
+        "CREATE TABLE t (v text);\nCOPY t FROM stdin;\n{value}\n\\.\nINSERT INTO t VALUES ('{value}'),{rows};"
+    );
+    target.load_and_compare_with_psql(dump.as_bytes(), dump.as_bytes()).await;
+    let endless = format!("{}\n", "x".repeat(200_000)).repeat(1_400);
+    let dump = format!("CREATE TABLE t (v text);\nINSERT INTO t VALUES ('\n{endless}");
+    let message = target.load(dump.as_bytes()).await.unwrap_err().message;
+    assert!(message.contains("from line 2 on: a statement or line is longer"), "{message}");
+}

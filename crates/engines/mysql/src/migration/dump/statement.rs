@@ -5,6 +5,9 @@ use std::ops::Range;
 
 /// How many tokens of an `INSERT` or `REPLACE` are read. They are enough to find its table.
 const MAX_INSERT_TOKENS: usize = 8;
+/// How many tokens of another statement are read. No definition has more, and each token takes more
+/// memory than its text.
+const MAX_TOKENS: usize = 1_000_000;
 
 /// A word, a quoted string or name, or one other byte.
 #[derive(Debug, Clone, Copy, Default)]
@@ -124,7 +127,7 @@ impl<'a> Statement<'a> {
             .next()
             .is_some_and(|verb| verb.is_any(&["INSERT", "REPLACE"]));
         let tokens = tokens(text, backslash_escapes)
-            .take(if has_rows { MAX_INSERT_TOKENS } else { usize::MAX })
+            .take(if has_rows { MAX_INSERT_TOKENS } else { MAX_TOKENS })
             .collect();
         Statement { text, backslash_escapes, tokens, edits: vec![] }
     }

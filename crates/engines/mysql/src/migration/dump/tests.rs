@@ -251,3 +251,14 @@ fn a_dump_for_a_further_database_names_no_other() {
     load("CREATE DATABASE app; USE app; DO 1;").unwrap();
     assert!(load("USE shop;").unwrap_err().to_string().contains("--into shop"));
 }
+
+#[test]
+fn a_statement_beyond_the_limit_is_refused_with_its_first_line() {
+    let mut dump = DumpFilter::for_upload(Vendor::MySql, upload());
+    for line in ["DO 1;\n", "INSERT INTO t VALUES\n"] {
+        dump.line(line.as_bytes(), &mut io::sink()).unwrap();
+    }
+    let long = vec![b'1'; MAX_DUMP_STATEMENT_BYTES];
+    let message = dump.line(&long, &mut io::sink()).unwrap_err().to_string();
+    assert!(message.starts_with("line 2: a statement or line is longer than 256 MiB"), "{message}");
+}

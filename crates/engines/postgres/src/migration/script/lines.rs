@@ -4,16 +4,17 @@ use super::super::login;
 use crate::connect::sql;
 use bytes::Bytes;
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::migrating::unreadable;
+use mainstay_engine_support::{
+    dump_file::{MAX_DUMP_STATEMENT_BYTES, long_statement_message},
+    migrating::unreadable,
+};
 use mainstay_model::Error;
 use std::io::{BufRead, Read};
 use tokio::sync::mpsc;
 use tokio_postgres::Client;
 
-/// Lines are handed over in blocks of about this size.
+/// Lines are handed over in blocks of about this size. Only a longer line is divided.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
-/// No row of PostgreSQL is longer than this.
-const MAX_LINE_BYTES: u64 = 1 << 30;
 
 pub(super) struct Lines {
     blocks: mpsc::Receiver<Result<Vec<u8>>>,
@@ -21,6 +22,9 @@ pub(super) struct Lines {
     block: Bytes,
     /// The number of the line that was returned last, counted from 1.
     pub number: u64,
+    /// Whether that line has not ended yet.
+    pub is_in_line: bool,
+    has_ended: bool,
 }
 
 impl Lines {
@@ -36,44 +40,55 @@ impl Lines {
                 }
             }
         });
-        Lines { blocks, block: Bytes::new(), number: 0 }
+        Lines { blocks, block: Bytes::new(), number: 0, is_in_line: false, has_ended: false }
     }
 
-    /// Returns the next line with its line end, if it has one. It must not be called again after
-    /// `None`.
+    /// Returns the next line with its line end, if it has one.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        if self.block.is_empty() {
-            self.block = self
-                .blocks
-                .recv()
-                .await
-                .ok_or_else(|| Error::internal("the reader of the dump has ended"))??
-                .into();
+        let first = self.next_part().await?;
+        let Some(first) = first.as_ref().filter(|_| self.is_in_line) else { return Ok(first) };
+        let mut line = first.to_vec();
+        while self.is_in_line
+            && let Some(part) = self.next_part().await?
+        {
+            line.extend_from_slice(&part);
+            if line.len() > MAX_DUMP_STATEMENT_BYTES {
+                return Err(
+                    long_statement_error().context(format!("line {} of the dump", self.number))
+                );
+            }
         }
-        let end =
-            self.block.iter().position(|b| *b == b'\n').map_or(self.block.len(), |index| index + 1);
-        self.number += u64::from(end > 0);
-        Ok((end > 0).then(|| self.block.split_to(end)))
+        Ok(Some(line.into()))
+    }
+
+    /// Returns the next line, or the next part of a long one.
+    pub async fn next_part(&mut self) -> Result<Option<Bytes>> {
+        if self.block.is_empty() && !self.has_ended {
+            let block = self.blocks.recv().await;
+            self.block =
+                block.ok_or_else(|| Error::internal("the reader of the dump has ended"))??.into();
+            self.has_ended = self.block.is_empty();
+        }
+        if self.has_ended {
+            return Ok(None);
+        }
+        let length = (&self.block[..]).skip_until(b'\n')?;
+        let part = self.block.split_to(length);
+        self.number += u64::from(!self.is_in_line);
+        self.is_in_line = !part.ends_with(b"\n");
+        Ok(Some(part))
     }
 }
 
-/// Reads a block of whole lines. The block is empty at the end of the input.
+pub(super) fn long_statement_error() -> Error {
+    Error::invalid("file", long_statement_message("dump again with COPY in place of INSERT"))
+}
+
+/// Reads a block, which ends with a line unless that is long. It is empty at the end of the input.
 fn next_block(reader: &mut impl BufRead) -> Result<Vec<u8>> {
     let mut block = vec![];
-    while block.len() < BLOCK_BYTES {
-        match reader
-            .by_ref()
-            .take(MAX_LINE_BYTES)
-            .read_until(b'\n', &mut block)
-            .map_err(unreadable)? as u64
-        {
-            0 => break,
-            MAX_LINE_BYTES if !block.ends_with(b"\n") => {
-                return Err(Error::invalid("file", "the dump has a line of more than 1 GB"));
-            }
-            _ => {}
-        }
-    }
+    reader.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block).map_err(unreadable)?;
+    reader.by_ref().take(BLOCK_BYTES as u64).read_until(b'\n', &mut block).map_err(unreadable)?;
     Ok(block)
 }
 
@@ -92,6 +107,11 @@ impl Decoder {
         } else {
             Some((encoding.into(), login::target_client(node).await?))
         }))
+    }
+
+    /// Whether it converts, and so needs whole characters.
+    pub fn is_converting(&self) -> bool {
+        self.0.is_some()
     }
 
     pub async fn decode(&self, lines: Bytes) -> Result<Bytes> {
@@ -115,13 +135,23 @@ mod tests {
 
     #[tokio::test]
     async fn lines_come_whole_whatever_the_blocks_are() {
-        let text: String = (0..50_000).map(|n| format!("line {n}\n")).collect::<String>() + "end";
+        let short: String = (0..50_000).map(|n| format!("line {n}\n")).collect();
+        let text = format!("{short}{}\nend", "x".repeat(5 * BLOCK_BYTES));
         let mut lines = Lines::read(std::io::Cursor::new(text.clone()));
         let mut all = vec![];
         while let Some(line) = lines.next().await.unwrap() {
-            all.extend(line);
+            all.push(line);
         }
-        assert!(all == text.as_bytes());
-        assert!(lines.number == 50_001);
+        assert!(all.iter().eq(text.split_inclusive('\n')));
+        assert!(lines.number == 50_002);
+    }
+
+    #[tokio::test]
+    async fn a_line_without_an_end_is_refused() {
+        let mut lines = Lines::read(std::io::BufReader::new(std::io::repeat(b'x')));
+        let message = lines.next().await.unwrap_err().message;
+        assert!(
+            message.starts_with("line 1 of the dump: a statement or line is longer than 256 MiB")
+        );
     }
 }

@@ -17,6 +17,11 @@ pub(super) const STATISTICS_REASON: &str = "the statistics are computed again";
 const TIMESCALE_REASON: &str = "TimescaleDB keeps its own catalogue";
 const CRON_REASON: &str = "pg_cron's log of past runs is not copied";
 
+/// How many tokens of an `INSERT` are kept, and of another statement. A token takes more memory than
+/// its text, and only rows and lists of values make a statement longer than this.
+const MAX_INSERT_TOKENS: usize = 1_000;
+const MAX_TOKENS: usize = 1_000_000;
+
 /// The beginnings of the statements that are never sent, grouped by the reason.
 const SKIPPED: [(&str, &[&str]); 3] = [
     (ACCOUNTS_REASON, &["GRANT", "REVOKE", "REASSIGN OWNED", "DROP OWNED"]),
@@ -80,12 +85,16 @@ impl ToleratedError {
 
 pub(crate) struct Statement {
     pub text: String,
+    /// A very long statement has only its first tokens here.
     tokens: Vec<Range<usize>>,
 }
 
 impl Statement {
     pub fn new(text: String, splitter: &Splitter) -> Statement {
-        Statement { tokens: splitter.tokens(&text).collect(), text }
+        let verb = splitter.tokens(&text).next().map_or("", |range| &text[range]);
+        let most = if verb.eq_ignore_ascii_case("INSERT") { MAX_INSERT_TOKENS } else { MAX_TOKENS };
+        let tokens = splitter.tokens(&text).take(most).collect();
+        Statement { text, tokens }
     }
 
     /// Returns the token at this index, or an empty text beyond the end.
@@ -438,9 +447,9 @@ impl Statement {
     }
 
     /// Whether the statement writes a text that has a line end.
-    pub fn writes_line_end(&self) -> bool {
+    pub fn writes_line_end(&self, splitter: &Splitter) -> bool {
         self.target_index().is_some()
-            && (0..self.tokens.len()).any(|index| self.token(index).contains('\n'))
+            && splitter.tokens(&self.text).any(|range| self.text[range].contains('\n'))
     }
 
     /// Parses `DISABLE TRIGGER ALL` or `ENABLE TRIGGER ALL`. Returns the table, whether the
