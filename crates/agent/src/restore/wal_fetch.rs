@@ -4,7 +4,7 @@
 use crate::{
     agent::Agent,
     host::files::blocking,
-    node::locks::cancelled,
+    node::{heartbeat::with_heartbeat, locks::cancelled},
     restore::{sinks::DirectorySink, stage_restore::StagedRestore},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -111,7 +111,8 @@ impl Agent {
             download.show();
             Box::pin(self.download_wal(staged, &download)).await?;
         }
-        archiver.prepare_replay(&staged.node, &download.dir, replay.until).await
+        let preparing = archiver.prepare_replay(&staged.node, &download.dir, replay.until);
+        with_heartbeat(&staged.context.progress, "reading the WAL archive", preparing).await
     }
 
     /// Downloads all parts. After a failure it waits for the parts that are under way, so that

@@ -16,7 +16,7 @@ use crate::{
     migration,
     probe::ServerStatus,
     renaming,
-    restore_checks::{check_recovery_point, reports_damage},
+    restore_checks::{check_databases_open, check_recovery_point, reports_damage},
     restore_checksums::CheckedRestore,
     restored_files::{RereadFiles, finish, prepare, require_libraries},
     roles,
@@ -113,6 +113,7 @@ impl Backups for Postgres {
         if let Some(edition) = edition::for_node(node) {
             checks.extend(edition.check_works(node).await?);
         }
+        checks.push(check_databases_open(node, &session).await?);
         let survey = DatabaseSurvey::take(node, &session).await?;
         if !metadata.exact.is_empty() {
             checks.push(check_table_counts(&survey, node, metadata));

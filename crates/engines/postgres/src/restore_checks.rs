@@ -1,16 +1,45 @@
-//! Checks for restore tests, beyond those of every restore: how far recovery got, and signs of
-//! corruption in the server's log. Tables and indexes are checked in [`super::amcheck`].
+//! Checks of restored data: that every database opens, and for restore tests how far recovery got,
+//! and signs of corruption in the server's log. Tables and indexes are checked in
+//! [`super::amcheck`].
 
 use crate::{
-    connect::{connect_admin, sql},
+    cells::Cells,
+    connect::{Session, connect_admin, connect_admin_to, sql},
     error_classes::is_host_error,
+    names::Name,
     tools::{format_lsn, parse_lsn},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     backup::{BackupMetadata, Check},
     node::WalPosition,
+    text::pluralize,
 };
+
+/// Opens every database that allows connections, templates too. One that an interrupted
+/// `DROP DATABASE` has left invalid is only named, as it must not keep the others from a restore.
+pub(super) async fn check_databases_open(node: &Node, session: &Session) -> Result<Check> {
+    const NAME: &str = "databases";
+    const DATABASES: &str = "
+        SELECT textsend(datname::text), datconnlimit = -2
+        FROM pg_database
+        WHERE datallowconn
+        ORDER BY datname";
+    let mut opened = 0u64;
+    let mut invalid = String::new();
+    for row in session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
+        let database = Name::new(row.cell(0)?);
+        if row.cell::<bool>(1)? {
+            invalid += &format!("; {database} is invalid since an unfinished DROP DATABASE");
+        } else if connect_admin_to(node, &database).await?.is_some() {
+            opened += 1;
+        } else {
+            let detail = format!("database {database} cannot be opened: its files are missing");
+            return Ok(Check::new(NAME, false, detail));
+        }
+    }
+    Ok(Check::new(NAME, true, format!("{} opened{invalid}", pluralize(opened, "database"))))
+}
 
 /// Checks that recovery has reached the backup's stop LSN; otherwise the data is older than the
 /// backup. A later LSN passes: the backup's WAL ends at the stop LSN, but the server may report the

@@ -12,16 +12,16 @@
 use crate::{
     Postgres,
     access::REPLICATION,
-    config::{
-        ARCHIVE_SLOT, auto_conf_path, pass_file, pass_file_spec, quote_value, read_auto_conf,
-    },
+    config::{ARCHIVE_SLOT, auto_conf_path, pass_file, pass_file_spec, read_auto_conf},
     connect::{connect_admin, sql},
     next_timeline,
     probe::ServerStatus,
+    recovery_target,
     replicate::{drop_slot, ensure_slot},
     restore::wait_for_recovery,
     short_segment,
-    tools::{SHORT_TIMEOUT, Tool, format_lsn, parse_lsn, wal_position},
+    tools::{format_lsn, parse_lsn, wal_position},
+    unfinished_drops,
     wal_names::{HISTORY_SUFFIX, PARTIAL_SUFFIX, is_hex, segment_start_lsn},
 };
 use async_trait::async_trait;
@@ -227,14 +227,8 @@ impl WalArchiver for Postgres {
         settings.push_str(&format!(
             "recovery_target_timeline = '{timeline}'\nrecovery_target_action = 'promote'\n"
         ));
-        // Recovery fails if the WAL ends before a transaction after the target time. Without such a
-        // transaction, all WAL belongs to the wanted moment and needs no target.
-        if has_transaction_after(node, &segments, until).await? {
-            settings.push_str(&format!(
-                "recovery_target_time = {}\nrecovery_target_inclusive = on\n",
-                quote_value(&format_target_time(until))
-            ));
-        }
+        settings += &recovery_target::settings(node, &segments, timeline, fetched, until).await?;
+        unfinished_drops::record_before_replay(node).await?;
         node.put_files(vec![private_file(auto_conf_path(&node.paths.data), settings)]).await
     }
 
@@ -246,10 +240,13 @@ impl WalArchiver for Postgres {
             .await
             .map_err(sql("reading how far the WAL was replayed"))?;
         let last = last.map(|seconds| Time((seconds * 1e6).round() as i64));
-        let detail = match last {
+        let mut detail = match last {
             Some(last) => format!("replayed to {goal}: the last transaction is from {last}"),
             None => format!("replayed to {goal}: no transaction finished since the backup"),
         };
+        for note in unfinished_drops::take_back(node, &session).await? {
+            detail += &format!("; {note}");
+        }
         Ok(Check::new("replay", last.is_none_or(|last| last <= goal.until), detail))
     }
 }
@@ -380,45 +377,6 @@ fn install_segments(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
     Ok(segments)
 }
 
-/// Whether any transaction in the WAL ended after `until`. The search goes backwards, and the first
-/// segment with a commit or abort decides.
-async fn has_transaction_after(node: &Node, segments: &[String], until: Time) -> Result<bool> {
-    for name in segments.iter().rev() {
-        let file = node.paths.data.join("pg_wal").join(name);
-        let args = vec!["--rmgr=Transaction".into(), arg(&file)];
-        // The tool's exit status is ignored, as it fails if the WAL ends within the file.
-        let out =
-            Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT }
-                .run(node)
-                .await?;
-        let text = String::from_utf8_lossy(&out.stdout).into_owned();
-        let newest = text.lines().filter_map(transaction_end_time).max();
-        if let Some(newest) = newest {
-            return Ok(newest > until);
-        }
-    }
-    Ok(false)
-}
-
-/// Formats a time as `2026-11-30 09:00:00.123456+00`, which the server can read before it has
-/// loaded the names of time zones.
-fn format_target_time(time: Time) -> String {
-    let text = time.to_string();
-    format!("{}+00", text.strip_suffix('Z').unwrap_or(&text).replacen('T', " ", 1))
-}
-
-/// Parses the time from `... desc: COMMIT 2026-11-30 09:00:00.123456 UTC`. A two-phase commit has
-/// more words before the time.
-fn transaction_end_time(line: &str) -> Option<Time> {
-    let (_, description) = line.split_once("desc: ")?;
-    if !description.starts_with("COMMIT") && !description.starts_with("ABORT") {
-        return None;
-    }
-    let words: Vec<&str> = description.split([' ', ';']).collect();
-    let zone = words.iter().position(|w| *w == "UTC").filter(|at| *at >= 2)?;
-    Time::parse(&format!("{}T{}Z", words[zone - 2], words[zone - 1]))
-}
-
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
@@ -440,25 +398,6 @@ mod tests {
             format_lsn(segment_start_lsn("0000000A00000001000000FF", SIZE).unwrap()),
             "1/FF000000"
         );
-    }
-
-    #[test]
-    fn times_are_written_as_the_server_reads_them() {
-        assert_eq!(
-            format_target_time(Time::parse("2026-11-30T09:00:01.25Z").unwrap()),
-            "2026-11-30 09:00:01.250000+00"
-        );
-    }
-
-    #[test]
-    fn ends_of_transactions_are_read() {
-        let line = "rmgr: Transaction len (rec/tot): 34/34, tx: 735, lsn: 0/01, prev 0/00, desc: COMMIT 2026-11-30 09:00:01.250000 UTC; inval msgs: x";
-        assert_eq!(transaction_end_time(line), Time::parse("2026-11-30T09:00:01.25Z"));
-        assert_eq!(
-            transaction_end_time(&line.replace("COMMIT ", "COMMIT_PREPARED 735: ")),
-            Time::parse("2026-11-30T09:00:01.25Z")
-        );
-        assert_eq!(transaction_end_time(&line.replace("COMMIT", "ASSIGNMENT")), None);
     }
 
     #[test]

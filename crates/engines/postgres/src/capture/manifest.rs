@@ -107,6 +107,12 @@ pub(crate) fn without_files(manifest: &[u8], is_omitted: impl Fn(&str) -> bool) 
     ))
 }
 
+/// Returns the LSN from which the backup is consistent.
+pub(crate) fn stop_lsn(manifest: &[u8]) -> Option<u64> {
+    let ManifestWalRanges { ranges: [range] } = serde_json::from_slice(manifest).ok()?;
+    parse_lsn(range["End-LSN"].as_str()?)
+}
+
 #[derive(Deserialize)]
 struct ManifestWalRanges {
     #[serde(rename = "WAL-Ranges")]

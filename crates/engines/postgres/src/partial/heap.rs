@@ -19,7 +19,7 @@ const LP_NORMAL: usize = 1;
 const NAME_LENGTH: usize = 64;
 
 /// The columns of a row, which are addressed by their offsets.
-pub(super) struct Tuple<'a>(&'a [u8]);
+pub(crate) struct Tuple<'a>(&'a [u8]);
 
 impl Tuple<'_> {
     pub fn oid(&self, offset: usize) -> Option<u32> {
@@ -37,7 +37,7 @@ impl Tuple<'_> {
 }
 
 /// Reads the rows of a relation in `directory`. It has none if it was not fetched.
-pub(super) fn scan<T>(
+pub(crate) fn scan<T>(
     directory: &Path,
     filenode: u32,
     read: impl Fn(Tuple) -> Option<T>,
@@ -71,7 +71,7 @@ fn tuples(page: &[u8; PAGE_BYTES]) -> impl Iterator<Item = Tuple<'_>> {
 
 /// Reads `pg_filenode.map`: the filenodes, by OID, of the catalogues for which `pg_class` has none.
 /// The map is empty if it was not fetched.
-pub(super) fn filenode_map(directory: &Path) -> Result<BTreeMap<u32, u32>> {
+pub(crate) fn filenode_map(directory: &Path) -> Result<BTreeMap<u32, u32>> {
     let bytes = match files::read(directory.join("pg_filenode.map")) {
         Err(e) if e.kind() == ErrorKind::NotFound => vec![],
         read => read?,

@@ -5,7 +5,7 @@
 //! the recovered server reports which files are [`needed`].
 
 mod guess;
-mod heap;
+pub(crate) mod heap;
 mod needed;
 mod placeholders;
 mod relation;

@@ -1,0 +1,238 @@
+//! Finds the WAL record with which a restore to a point in time ends.
+//!
+//! `recovery_target_time` stops only at the first commit after that time. What precedes that commit
+//! is replayed, and some of it is never rolled back: `DROP DATABASE` deletes its files, and `setval`
+//! changes its sequence. So the target is the LSN of the last transaction that ended in time.
+//!
+//! A transaction *ends* when it is committed, rolled back or prepared.
+
+use crate::{
+    capture::manifest,
+    tools::{LONG_TIMEOUT, SHORT_TIMEOUT, Tool, format_lsn, parse_lsn, waldump_range},
+    wal_names::{segment_name, segment_start_lsn},
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files::{self, unblocked},
+    runtime::{ToolOutput, ToolStreams},
+};
+use mainstay_engine_support::{arg, remove_dir, stderr_summary};
+use mainstay_model::{Error, ErrorCode, Time};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, BufRead, BufReader, Read},
+    ops::Range,
+    os::fd::OwnedFd,
+    path::Path,
+};
+
+/// The errors with which `pg_waldump` reports the end of the WAL, before and after a first record.
+const NO_RECORD: &str = "could not find a valid record after";
+const NO_FURTHER_RECORD: &str = "error in WAL record at";
+
+const TRANSACTIONS_ONLY: &str = "--rmgr=Transaction";
+
+/// The record with which a transaction ended.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct TransactionEnd {
+    lsn: u64,
+    time: Time,
+}
+
+#[derive(Debug, PartialEq)]
+struct ScanResult {
+    /// The last transaction before the first one that ended too late.
+    last: Option<TransactionEnd>,
+    has_later: bool,
+}
+
+/// Links to the segments that recovery will read, all named as if they were of its last timeline.
+/// `pg_waldump` follows no timeline switch, and would miss a record that spans two of its runs.
+struct LinkedWal<'a> {
+    dir: &'a Path,
+    timeline: u32,
+    segment_bytes: u64,
+    /// The LSNs from the end of the backup to the end of the last segment.
+    range: Range<u64>,
+}
+
+/// Returns the settings with which recovery stops at `until`. `segments` are the archive's files in
+/// `pg_wal`, those of `timeline` last. The directory `scratch` is created and removed.
+pub(super) async fn settings(
+    node: &Node,
+    segments: &[String],
+    timeline: u32,
+    scratch: &Path,
+    until: Time,
+) -> Result<String> {
+    node.put_dir(scratch).await?;
+    let wal = link_segments(node, segments, timeline, scratch).await?;
+    let target = find_target(node, &wal, until).await?;
+    remove_dir(scratch).await?;
+    Ok(target)
+}
+
+async fn link_segments<'a>(
+    node: &Node,
+    segments: &[String],
+    timeline: u32,
+    dir: &'a Path,
+) -> Result<LinkedWal<'a>> {
+    let pg_wal = node.paths.data.join("pg_wal");
+    let manifest = unblocked::read(node.paths.data.join("backup_manifest")).await?;
+    let backup_end = manifest::stop_lsn(&manifest)
+        .ok_or_else(|| Error::integrity("the backup does not say where its WAL ends"))?;
+    let last = segments.last().map_or("", String::as_str);
+    let segment_bytes = files::metadata(pg_wal.join(last))?.len();
+    let last_begin = segment_start_lsn(last, segment_bytes).ok_or_else(|| {
+        Error::integrity(format!("the segment {last} of the WAL archive has a wrong size"))
+    })?;
+    // Of the files with the same number, recovery reads that of the latest timeline.
+    let mut by_number: BTreeMap<&str, &str> = BTreeMap::new();
+    for name in segments {
+        let latest = by_number.entry(&name[8..]).or_default();
+        *latest = name.as_str().max(*latest);
+    }
+    for (number, name) in by_number {
+        files::symlink(pg_wal.join(name), dir.join(format!("{timeline:08X}{number}")))?;
+    }
+    Ok(LinkedWal { dir, timeline, segment_bytes, range: backup_end..last_begin + segment_bytes })
+}
+
+async fn find_target(node: &Node, wal: &LinkedWal<'_>, until: Time) -> Result<String> {
+    if wal.range.is_empty() {
+        return Ok(String::new());
+    }
+    let (found, output) = scan(node, wal, until).await?;
+    if !found.has_later {
+        require_complete_scan(node, wal, found.last, &output).await?;
+    }
+    let (lsn, inclusive) = match found.last {
+        Some(last) => (last.lsn, "on"),
+        // Recovery fails if it does not reach its target, and no record follows the backup.
+        None if output.stderr.contains(NO_RECORD) => return Ok(String::new()),
+        None => (wal.range.start, "off"),
+    };
+    let lsn = format_lsn(lsn);
+    Ok(format!("recovery_target_lsn = '{lsn}'\nrecovery_target_inclusive = {inclusive}\n"))
+}
+
+/// Reads the WAL up to the first transaction after `until`. The tool then ends at its closed pipe.
+async fn scan(node: &Node, wal: &LinkedWal<'_>, until: Time) -> Result<(ScanResult, ToolOutput)> {
+    let mut args = vec![TRANSACTIONS_ONLY.to_string()];
+    args.extend(waldump_range(wal.dir, wal.timeline, wal.segment_bytes, wal.range.clone()));
+    let (listing, output) = io::pipe()?;
+    let reading = tokio::task::spawn_blocking(move || read_listing(listing, until));
+    let streams = ToolStreams { input: None, output: Some(File::from(OwnedFd::from(output))) };
+    let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT };
+    let output = tool.run_with_streams(node, streams).await?;
+    Ok((reading.await.map_err(Error::internal)??, output))
+}
+
+fn read_listing(listing: impl Read, until: Time) -> io::Result<ScanResult> {
+    let mut last = None;
+    for line in BufReader::new(listing).split(b'\n') {
+        match parse_transaction_end(&String::from_utf8_lossy(&line?)) {
+            Some(end) if end.time > until => return Ok(ScanResult { last, has_later: true }),
+            Some(end) => last = Some(end),
+            None => {}
+        }
+    }
+    Ok(ScanResult { last, has_later: false })
+}
+
+/// Fails unless the scan has reached the end of the archive. The tool reports that end like a
+/// damaged record, so the segments after the `last` transaction are searched one by one.
+async fn require_complete_scan(
+    node: &Node,
+    wal: &LinkedWal<'_>,
+    last: Option<TransactionEnd>,
+    output: &ToolOutput,
+) -> Result<()> {
+    let reached = last.map_or(wal.range.start, |last| last.lsn);
+    for number in reached / wal.segment_bytes + 1..wal.range.end / wal.segment_bytes {
+        let file = wal.dir.join(segment_name(wal.timeline, number, wal.segment_bytes));
+        let args = vec![TRANSACTIONS_ONLY.into(), arg(&file)];
+        let tool =
+            Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT };
+        let listing = tool.run(node).await?.stdout;
+        let listing = String::from_utf8_lossy(&listing);
+        if listing.lines().any(|line| parse_transaction_end(line).is_some()) {
+            return Err(unreadable_error(last, output));
+        }
+    }
+    let is_at_end = [NO_RECORD, NO_FURTHER_RECORD].iter().any(|end| output.stderr.contains(end));
+    if output.status == 0 || is_at_end {
+        return Ok(());
+    }
+    let message = format!(
+        "pg_waldump could not read the WAL archive (exit status {}): {}",
+        output.status,
+        stderr_summary(output)
+    );
+    Err(Error::failed(ErrorCode::ToolFailed, message))
+}
+
+fn unreadable_error(last: Option<TransactionEnd>, output: &ToolOutput) -> Error {
+    let reason = stderr_summary(output);
+    let error = Error::integrity(format!("a part of the WAL archive cannot be read: {reason}"));
+    let error = error.with_code(ErrorCode::LogMissing);
+    match last {
+        Some(last) => {
+            error.with_hint(format!("the last readable transaction is from {}", last.time))
+        }
+        None => error.with_hint("restore the backup itself, without a time"),
+    }
+}
+
+/// Parses `… lsn: 0/3000148, prev 0/3000108, desc: COMMIT 2026-11-30 09:00:00.123456 UTC`. The
+/// records of a two-phase commit have more words before the time.
+fn parse_transaction_end(line: &str) -> Option<TransactionEnd> {
+    let (header, description) = line.split_once("desc: ")?;
+    if !["COMMIT", "ABORT", "PREPARE"].iter().any(|kind| description.starts_with(kind)) {
+        return None;
+    }
+    let lsn = parse_lsn(header.split_once("lsn: ")?.1.split_once(',')?.0)?;
+    let mut words = description.split_once(" UTC")?.0.rsplit(' ');
+    let clock = words.next()?;
+    let date = words.next()?;
+    Some(TransactionEnd { lsn, time: Time::parse(&format!("{date}T{clock}Z"))? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(lsn: u64, description: &str, second: u32) -> String {
+        format!(
+            "rmgr: Transaction len (rec/tot): 34/34, tx: 735, lsn: 0/{lsn:08X}, prev 0/00, \
+             desc: {description} 2026-11-30 09:00:{second:02}.250000 UTC; inval msgs: x\n"
+        )
+    }
+
+    #[test]
+    fn the_target_is_the_last_transaction_before_the_first_late_one() {
+        let listing = [
+            line(0x10, "COMMIT", 1),
+            line(0x20, "ABORT", 2),
+            line(0x30, "PREPARE gid a b:", 3),
+            line(0x40, "ASSIGNMENT", 3),
+            line(0x50, "COMMIT_PREPARED 735:", 5),
+            line(0x60, "COMMIT", 4),
+        ]
+        .concat();
+        for (second, lsn, has_later) in [
+            (0, None, true),
+            (1, Some(0x10), true),
+            (2, Some(0x20), true),
+            (4, Some(0x30), true),
+            (5, Some(0x60), false),
+        ] {
+            let until = Time::parse(&format!("2026-11-30T09:00:0{second}.25Z")).unwrap();
+            let found = read_listing(listing.as_bytes(), until).unwrap();
+            assert_eq!((found.last.map(|last| last.lsn), found.has_later), (lsn, has_later));
+        }
+    }
+}
