@@ -11,8 +11,10 @@
 //! The spool is a directory of copied logs that wait to be archived. Shared code measures positions
 //! in bytes, so each transaction counts as `TRANSACTION_BYTES`.
 
+mod commit_times;
 pub(super) mod end;
 pub(super) mod events;
+pub(super) mod exec_mode;
 pub(super) mod purge;
 pub(super) mod replay;
 pub(super) mod spool;
@@ -30,7 +32,7 @@ use mainstay_drivers::{
     wal_archive::{ReplayTarget, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_model::{
-    Error, ErrorCode, Time,
+    Error, ErrorCode, NodeId, Time,
     backup::Check,
     node::{TRANSACTION_BYTES, WalPosition},
 };
@@ -75,6 +77,7 @@ impl WalArchiver for MariaDb {
             return Ok(diverged_spool_end(position));
         }
         let logs = ServerLogs::list(&mut session).await?;
+        commit_times::keep_sampling(node);
         spool_new_logs(node, spool, logs, MariaDb).await
     }
 
@@ -131,6 +134,10 @@ impl LogReader for MariaDb {
             from: events.previous_number(),
             last: events.last().map(gtid::Gtid::position),
         })
+    }
+
+    fn correct_times(&self, node: &NodeId, log: &SourceLog, copy: &Path, from: u64) -> Result<()> {
+        commit_times::correct(node, &log.file, copy, from..log.bytes)
     }
 }
 
@@ -212,7 +219,6 @@ mod tests {
         events::written::{gtids, log},
         *,
     };
-    use mainstay_model::NodeId;
 
     #[test]
     fn a_part_has_the_logs_with_its_transactions() {

@@ -3,6 +3,7 @@
 
 use super::{
     events::{self, Events, Transaction, Xa},
+    exec_mode::ModeSwitch,
     walk::FIRST_EVENT_OFFSET,
 };
 use crate::{
@@ -115,15 +116,13 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
         .await?;
     // The log does not say that a session turned this off to create a table.
     session.run(ACTION, "SET GLOBAL innodb_strict_mode = OFF").await?;
-    if has_memory_tables(&mut session).await? {
-        session.run(ACTION, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
-    }
+    let mut switch = ModeSwitch::new(&mut session, "GLOBAL slave_exec_mode").await?;
     defaults::apply_or_warn(node).await;
     // Consecutive steps share one client, unless a step has errors to ignore.
     for steps in
         plan.steps.chunk_by(|a, b| a.harmless_errors.is_empty() && b.harmless_errors.is_empty())
     {
-        replay_steps(node, steps).await?;
+        switch = replay_steps(node, steps, switch).await?;
     }
     let reached = gtid::position(&session.scalar(ACTION, "SELECT @@gtid_binlog_pos").await?);
     // The log may have brought an old password back.
@@ -158,13 +157,6 @@ fn overshoot_warning(second: Time, until: Time) -> Option<String> {
         )
     };
     (until < second.plus_seconds(1)).then(message)
-}
-
-/// Whether the replay must ignore missing rows. A backup has no rows of `MEMORY` tables, so the log
-/// may change rows that do not exist. The servers can ignore that only for all tables at once. The
-/// log is checked for gaps in either case.
-pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
-    Ok(!crate::counts::memory_tables(session).await?.is_empty())
 }
 
 /// Returns the XIDs of the prepared XA transactions, as statements take them. Only their
@@ -225,7 +217,9 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
     if logs.is_empty() {
         return Err(missing_log_error(&base.position().text));
     }
-    let is_later = |transaction: &Transaction| transaction.second >= end_second;
+    // Only the log of a transaction's own primary has its commit time. So a transaction that is
+    // later there is also later in the next primary's log.
+    let mut first_later = u64::MAX;
     let mut plan = BinlogReplayPlan { steps: vec![], last: base, last_time: None };
     let mut xids_without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(read_log_events).peekable();
@@ -250,6 +244,10 @@ fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPl
         let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = with_errors
             .filter(|(transaction, _)| transaction.gtid.number > plan.last.number)
             .unzip();
+        if let Some(later) = new.iter().find(|transaction| transaction.second >= end_second) {
+            first_later = first_later.min(later.gtid.number);
+        }
+        let is_later = |transaction: &Transaction| transaction.gtid.number >= first_later;
         let stop = new
             .iter()
             .position(|transaction| is_later(transaction) || transaction.gtid.number > next_start);
@@ -332,16 +330,18 @@ pub(crate) fn diverged_backup_error(last: &str) -> Error {
 
 /// Replays steps that have the same harmless errors through one client. The client's error is
 /// reported first, because it explains a failure of `mariadb-binlog`.
-async fn replay_steps(node: &Node, steps: &[ReplayStep]) -> Result<()> {
+async fn replay_steps(node: &Node, steps: &[ReplayStep], switch: ModeSwitch) -> Result<ModeSwitch> {
     let login = LoginFile::for_admin(node).await?;
     let harmless = steps.first().map_or(&[][..], |step| &step.harmless_errors);
     let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     args.extend((!harmless.is_empty()).then(|| "--force".into()));
     let client = ToolCommand { timeout: LONG_TIMEOUT, ..tool(node, "mariadb", args)? };
-    let (input, output) = io::pipe()?;
+    let (switch_input, output) = io::pipe()?;
+    let (input, switch_output) = io::pipe()?;
     let input = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output: None };
-    let (applied, read) = tokio::join!(
+    let (applied, switched, read) = tokio::join!(
         node.runtime.exec_with_streams(client, input),
+        switch.run(switch_input, switch_output),
         write_steps_as_sql(node, steps, output)
     );
     let applied = applied?;
@@ -359,7 +359,7 @@ async fn replay_steps(node: &Node, steps: &[ReplayStep]) -> Result<()> {
     if ignored.is_empty() || applied.status < 0 {
         require_success("mariadb", node, applied)?;
     }
-    read
+    read.and(switched)
 }
 
 /// Writes the steps as SQL with `mariadb-binlog`.

@@ -76,6 +76,12 @@ pub(crate) trait LogReader {
     /// Reads the events between two offsets. `before` is the number of transactions before `from`,
     /// unless that is the start of the log.
     fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<TransactionSpan>;
+
+    /// Gives the transactions in `copy` their commit times, from an offset on, if the server does
+    /// not log those.
+    fn correct_times(&self, _: &NodeId, _: &SourceLog, _copy: &Path, _from: u64) -> Result<()> {
+        Ok(())
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -173,8 +179,10 @@ pub(super) fn copy_new_logs(
             Some(log) => log.number,
             None => logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1),
         };
-        append(&data.join(&source.file), &spool.join(log_name(number)), known_bytes, source.bytes)?;
-        let (from, last) = read_span(&spool.join(log_name(number)), source, existing_copy, format)?;
+        let copy = spool.join(log_name(number));
+        append(&data.join(&source.file), &copy, known_bytes, source.bytes)?;
+        format.correct_times(node, source, &copy, known_bytes)?;
+        let (from, last) = read_span(&copy, source, existing_copy, format)?;
         if logs.last().is_some_and(|before| from > before.end_count()) {
             return Err(Error::integrity(format!(
                 "the binary log before {} is damaged: transactions are missing in it",

@@ -16,7 +16,7 @@ const SIZE_AT: usize = 9;
 /// The offset of the first event, after the magic number.
 pub(crate) const FIRST_EVENT_OFFSET: u64 = 4;
 
-const HEADER_BYTES: usize = 19;
+pub(super) const HEADER_BYTES: usize = 19;
 
 pub(crate) struct Event<'a> {
     /// The offset in the file.

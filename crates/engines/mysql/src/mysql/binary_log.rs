@@ -3,7 +3,7 @@
 
 use super::create_select;
 use crate::{
-    binlog::replay::has_memory_tables,
+    binlog::exec_mode::ModeSwitch,
     connect::{LONG_TIMEOUT, Session, admin_session},
     login_file::LoginFile,
     tools::{require_success, tool},
@@ -83,27 +83,29 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
         return Ok(());
     }
     let login = LoginFile::for_admin(node).await?;
+    let mut session = admin_session(node).await?.with_long_timeout();
+    let switch = ModeSwitch::new(&mut session, "SESSION rbr_exec_mode").await?;
     let mut reader_args = vec!["--no-defaults".to_string()];
-    if has_memory_tables(&mut admin_session(node).await?.with_long_timeout()).await? {
-        reader_args.push("--idempotent".into());
-    }
     reader_args.extend(stop.map(|offset| format!("--stop-position={offset}")));
     reader_args.extend(logs.iter().map(|log| arg(log)));
     // The largest rows make the largest statements.
     let client_args =
         vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     let (filter_input, tool_output) = io::pipe()?;
-    let (client_input, filter_output) = io::pipe()?;
+    let (switch_input, filter_output) = io::pipe()?;
+    let (client_input, switch_output) = io::pipe()?;
     let filtering =
         tokio::task::spawn_blocking(move || create_select::split(filter_input, filter_output));
     let input = Some(File::from(OwnedFd::from(client_input)));
     let output = Some(File::from(OwnedFd::from(tool_output)));
     let reading = run_tool(node, "mysqlbinlog", reader_args, ToolStreams { input: None, output });
     let writing = run_tool(node, "mysql", client_args, ToolStreams { input, output: None });
-    let (read, written) = tokio::join!(reading, writing);
+    let switching = switch.run(switch_input, switch_output);
+    let (read, switched, written) = tokio::join!(reading, switching, writing);
     // The client's error comes first, because `mysqlbinlog` then only reports a broken pipe.
     require_success("mysql", node, written?)?;
     require_success("mysqlbinlog", node, read?)?;
+    switched?;
     Ok(filtering.await.map_err(Error::internal)??)
 }
 
