@@ -9,6 +9,7 @@ mod major_upgrades;
 mod masking;
 mod migrations;
 mod missing_rows;
+mod moments;
 mod moved_roles;
 mod node_certificates;
 mod plans;
