@@ -34,6 +34,16 @@ pub struct HistoryPoint {
     /// The number of the history.
     pub history: u32,
     pub at: Time,
+    /// If this is the data of a backup, when that backup began. Some engines tell the time of their
+    /// data in whole seconds, so `at` alone does not tell it from a later backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_created_at: Option<Time>,
+}
+
+impl HistoryPoint {
+    pub fn new(history: u32, at: Time) -> HistoryPoint {
+        HistoryPoint { history, at, backup_created_at: None }
+    }
 }
 
 /// A history after the first one, which has the number 0 and no record.
@@ -127,6 +137,9 @@ pub struct Provenance {
     pub overruled: Vec<RangeInclusive<i64>>,
     /// Whether a recovery made the backup, before Mainstay was started on its result.
     pub is_attempt: bool,
+    /// In a safety backup, whether a restore made it. Releases before 0.5.0 did not record that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub precedes_restore: Option<bool>,
 }
 
 impl Provenance {

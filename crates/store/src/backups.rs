@@ -163,21 +163,9 @@ pub async fn list(
     Ok(Page::from_rows(items, paging, LIST, |b: &Backup| (b.created_at.micros(), b.id.to_string())))
 }
 
-/// Returns the cluster's newest good backup ([`Backup::is_good`]). A safety backup contains data
-/// that a restore replaced, so it is returned only if there is no other good backup.
+/// Returns the cluster's newest good backup ([`Backup::is_good`]), even if its data was replaced.
 pub async fn last_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Option<Backup>> {
-    let without_safety_backups = "SELECT doc FROM backups \
-        WHERE cluster = $1 AND good = 1 AND kind <> 'pre_restore' \
-        ORDER BY created_at DESC, id DESC LIMIT 1";
-    let with_safety_backups = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 \
-        ORDER BY created_at DESC, id DESC LIMIT 1";
-    for sql in [without_safety_backups, with_safety_backups] {
-        let row = Query::new(sql).bind(cluster.as_str()).fetch_optional(conn).await?;
-        if let Some(row) = row {
-            return doc::read(&row).map(Some);
-        }
-    }
-    Ok(None)
+    Ok(newest_good(conn, cluster, 1).await?.pop())
 }
 
 /// Returns all backups of a cluster, newest first.

@@ -26,6 +26,7 @@ pub mod hosts;
 pub mod idempotency;
 pub mod kv;
 pub mod lease;
+pub mod lineages;
 pub mod links;
 pub mod machines;
 pub mod members;

@@ -30,20 +30,19 @@ pub struct Overview {
     pub has_enabled_schedule: bool,
     /// Whether the cluster has a WAL archive, or parts of one.
     pub has_archive: bool,
+    /// Whether the cluster's data may have been replaced at some time.
+    pub has_lineage: bool,
 }
 
 /// The query, without the table `page` of cluster IDs that [`sql`] puts in front of it. The table
-/// `good` has each cluster's newest good backup; a `pre_restore` backup counts only if there is no
-/// other one. `$1` is `recent_days` in microseconds.
+/// `good` has each cluster's newest good backup. `$1` is `recent_days` in microseconds.
 ///
 /// Each result row has three columns: a value, a tag that `Overview::add` maps to a field, and the
 /// cluster's ID. That ID is empty for an alert that belongs to no single cluster. `CROSS JOIN`
 /// keeps SQLite from changing the order in which the tables are joined.
 const PARTS: &str = "
-    good (cluster, backup) AS (SELECT p.id, COALESCE(
-        (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 AND b.kind <> 'pre_restore'
-            ORDER BY b.created_at DESC, b.id DESC LIMIT 1),
-        (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 ORDER BY b.created_at DESC, b.id DESC LIMIT 1)) FROM page p)
+    good (cluster, backup) AS (SELECT p.id,
+        (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 ORDER BY b.created_at DESC, b.id DESC LIMIT 1) FROM page p)
     SELECT n.doc, 'node', p.id FROM page p CROSS JOIN nodes n WHERE n.cluster = p.id
     UNION ALL SELECT b.doc, 'last_good', g.cluster FROM good g CROSS JOIN backups b WHERE b.id = g.backup
     UNION ALL SELECT DISTINCT c.storage, 'storage', g.cluster FROM good g CROSS JOIN backups l CROSS JOIN backups b CROSS JOIN backup_copies c
@@ -57,6 +56,7 @@ const PARTS: &str = "
     UNION ALL SELECT s.doc, 'schedule', p.id FROM page p CROSS JOIN schedules s WHERE s.cluster = p.id
     UNION ALL SELECT '', 'archive', p.id FROM page p
         WHERE EXISTS (SELECT 1 FROM log_archives a WHERE a.cluster = p.id) OR EXISTS (SELECT 1 FROM log_parts l WHERE l.cluster = p.id)
+    UNION ALL SELECT '', 'lineage', p.id FROM page p WHERE EXISTS (SELECT 1 FROM kv k WHERE k.name = 'lineage/' || p.id)
     UNION ALL SELECT a.doc, 'alert', p.id FROM page p CROSS JOIN alerts a WHERE a.cluster = p.id AND a.cleared_at IS NULL
     UNION ALL SELECT a.doc, 'shared_alert', '' FROM alerts a WHERE a.cluster IS NULL AND a.cleared_at IS NULL";
 
@@ -130,6 +130,7 @@ impl Overview {
             "retention" => self.retention = doc::read(row)?,
             "schedule" => self.has_enabled_schedule |= doc::read::<Schedule>(row)?.enabled,
             "archive" => self.has_archive = true,
+            "lineage" => self.has_lineage = true,
             "alert" => self.alerts.push(doc::read(row)?),
             other => return Err(Error::internal(format!("an overview has no part {other}"))),
         }

@@ -47,3 +47,24 @@ async fn it_skips_a_safety_backup_and_refuses_a_suspicious_one() {
         problem["detail"]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_follows_the_live_data() {
+    let s = serve_world().await;
+    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
+    let latest = async || s.get("/clusters/shop/backups/latest").await["id"].clone();
+    let first = back_up(&s, |_| {}).await;
+    let before_deletion = back_up(&s, |backup| {
+        backup.kind = BackupKind::PreRestore;
+        let provenance = backup.metadata.as_mut().unwrap().provenance.as_mut().unwrap();
+        provenance.precedes_restore = Some(false);
+    })
+    .await;
+    assert_eq!(latest().await, before_deletion);
+    let request = json!({ "backup": first, "to": "shop", "confirm": "shop" });
+    let plan = s.admin("POST", "/restores/plan", request.clone()).await.1;
+    let headers = [("if-match", plan["hash"].as_str().unwrap())];
+    let accepted = s.send("POST", "/restores", Some(&s.admin), Some(request), &headers).await;
+    s.ends(accepted.json().await.unwrap()).await;
+    assert_eq!(latest().await, first);
+}

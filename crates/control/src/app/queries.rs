@@ -2,6 +2,7 @@
 //! of an open transaction: inside one, call `store` with that transaction.
 
 use super::App;
+use crate::plan::backups::histories;
 use mainstay_model::{
     BackupId, ClusterId, HostId, NodeId, ProjectId, Result, StorageId,
     alert::Alert,
@@ -61,9 +62,17 @@ impl App {
         store::backups::of_cluster(&mut *self.store.read().await?, cluster).await
     }
 
-    /// See [`store::backups::last_good`].
+    /// The cluster's newest good backup. One whose data was replaced counts only if there is no
+    /// other.
     pub async fn last_good_backup(&self, cluster: &ClusterId) -> Result<Option<Backup>> {
-        store::backups::last_good(&mut *self.store.read().await?, cluster).await
+        let conn = &mut *self.store.read().await?;
+        let lineage = store::lineages::get(conn, cluster).await?.lineage;
+        let newest = store::backups::last_good(conn, cluster).await?;
+        if newest.as_ref().is_none_or(|backup| histories::is_current(&lineage, backup)) {
+            return Ok(newest);
+        }
+        let all = store::backups::of_cluster(conn, cluster).await?;
+        Ok(histories::latest(&lineage, all.iter().filter(|backup| backup.is_good())).cloned())
     }
 
     pub async fn storage(&self, id: &StorageId) -> Result<StorageRow> {

@@ -17,6 +17,7 @@ use crate::{
         backups::{back_up, child_backup, delete_backup, restore_test, verify},
         submit,
     },
+    plan::backups::histories,
     services::{
         backups::{
             self, DEFAULT_RETENTION_DAYS, cold,
@@ -176,17 +177,18 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup>
 }
 
 /// The backup that `latest` means: the newest one that can be restored, from `storage` if one is
-/// given. A safety backup does not count, as it has data that a user chose to replace.
+/// given. One whose data was replaced counts only if there is no other, and then only if it is no
+/// safety backup of a restore.
 pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
     let is_in_storage = |b: &Backup| {
         storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id))
     };
-    let all = app.cluster_backups(cluster).await?;
-    let why = match all
-        .into_iter()
-        .find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_in_storage(b))
-    {
-        Some(backup) if backup.is_good() => return Ok(backup),
+    let lineage = backups::histories::lineage(&mut *app.store.read().await?, cluster).await?;
+    let mut all = app.cluster_backups(cluster).await?;
+    all.retain(|b| b.is_restorable() && is_in_storage(b));
+    all.retain(|b| histories::is_current(&lineage, b) || !histories::precedes_restore(b));
+    let why = match histories::latest(&lineage, &all) {
+        Some(backup) if backup.is_good() => return Ok(backup.clone()),
         Some(backup) => format!(
             "the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID",
             backup.id

@@ -39,6 +39,7 @@ use crate::{
     },
     plan::{
         backups::{
+            histories::precedes_restore,
             offsite::Offsite,
             recoverability::{self, CopyLocation, LatestRestoreTests, RECENT_DAYS, Recoverability},
         },
@@ -259,6 +260,9 @@ async fn view_with(
 ) -> Result<ClusterView> {
     let offsite =
         context.recovery_scope.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
+    if overview.has_lineage || overview.last_good.as_ref().is_some_and(precedes_restore) {
+        overview.last_good = app.last_good_backup(&cluster.id).await?;
+    }
     // A recovered cluster without a backup of its own can still be restored from that of its
     // source.
     if let Some(source) =

@@ -12,7 +12,7 @@ mod tests;
 use mainstay_drivers::storage::DiscoveredBackup;
 use mainstay_model::{
     Error, ErrorCode, Time,
-    backup::{Backup, BackupMetadata},
+    backup::{Backup, BackupKind, BackupMetadata},
     error::sanitize,
     history::{History, HistoryCause, HistoryPoint, Lineage, Provenance},
 };
@@ -57,7 +57,7 @@ impl Descent {
     /// The descent of the history that was live at `until`, or of the live one.
     pub fn new(lineage: &Lineage, until: Option<Time>) -> Descent {
         let at = until.unwrap_or(Time(i64::MAX));
-        let newest = HistoryPoint { history: lineage.number_at(at), at };
+        let newest = HistoryPoint::new(lineage.number_at(at), at);
         let origin = |point: &HistoryPoint| {
             let history = lineage.get(point.history)?;
             let is_usable = history.cause != HistoryCause::Upgrade;
@@ -67,7 +67,7 @@ impl Descent {
         if lineage.get(newest.history).is_none() {
             // Among histories that are no longer remembered, only the time can decide.
             let forgotten = (0..newest.history).rev().take(MAX_FORGOTTEN);
-            points.extend(forgotten.map(|history| HistoryPoint { history, at }));
+            points.extend(forgotten.map(|history| HistoryPoint::new(history, at)));
         }
         Descent(points)
     }
@@ -77,9 +77,13 @@ impl Descent {
         self.0.iter().find(|point| point.history == history).map(|point| point.at)
     }
 
-    /// Whether the data that this history had at the time `at` is a part of the descent.
-    pub fn contains(&self, history: u32, at: Time) -> bool {
-        self.limit(history).is_some_and(|limit| at <= limit)
+    /// Whether the descent has the data of a backup of this history, which began at `created_at`
+    /// and has the data of the time `at`.
+    pub fn contains(&self, history: u32, at: Time, created_at: Time) -> bool {
+        let end = self.0.iter().find(|point| point.history == history);
+        end.is_some_and(|end| {
+            (at, created_at) <= (end.at, end.backup_created_at.unwrap_or(created_at))
+        })
     }
 
     /// Whether the history is an ancestor of the newest one, and not that one itself. The history
@@ -91,6 +95,38 @@ impl Descent {
 
 /// Limits how many histories that the lineage no longer lists are added to a descent.
 const MAX_FORGOTTEN: usize = 1000;
+
+/// Whether the history that was live at `until`, or the live one, descends from this backup.
+pub fn is_live(lineage: &Lineage, backup: &Backup, until: Option<Time>) -> bool {
+    let descent = Descent::new(lineage, until);
+    history_number_of(lineage, backup)
+        .is_some_and(|history| descent.contains(history, backup.data_as_of(), backup.created_at))
+}
+
+/// Whether a restore made this backup, of the data that it was about to replace. Any safety backup
+/// of an earlier release counts as one.
+pub fn precedes_restore(backup: &Backup) -> bool {
+    let recorded = backup.metadata.as_ref().and_then(|facts| provenance(facts).precedes_restore);
+    backup.kind == BackupKind::PreRestore && recorded != Some(false)
+}
+
+/// Whether the backup has live data that no user wants to replace. The safety backup of a restore
+/// that has not finished does not: a second attempt must not restore that backup.
+pub fn is_current(lineage: &Lineage, backup: &Backup) -> bool {
+    let is_newest_history = history_number_of(lineage, backup) == Some(lineage.live_number());
+    is_live(lineage, backup, None) && !(is_newest_history && precedes_restore(backup))
+}
+
+/// The newest of the backups with current data, or else the newest of all.
+pub fn latest<'a>(
+    lineage: &Lineage,
+    backups: impl IntoIterator<Item = &'a Backup>,
+) -> Option<&'a Backup> {
+    backups.into_iter().max_by_key(|&backup| {
+        let history = history_number_of(lineage, backup);
+        (is_current(lineage, backup), history, backup.created_at, &backup.id)
+    })
+}
 
 /// Names the event that began the history, such as `the restore at TIME`.
 pub fn describe(history: &History) -> String {
@@ -162,7 +198,7 @@ pub fn live_history_candidates<'a>(backups: &[&'a DiscoveredBackup]) -> Vec<&'a 
                 let number =
                     history_number_in(lineage_of(tip), Some(&backup.facts), backup.created_at);
                 number.is_some_and(|history| {
-                    let point = HistoryPoint { history, at: data_as_of(backup) };
+                    let point = HistoryPoint::new(history, data_as_of(backup));
                     history.saturating_add(1) == recovery.number && branched_before(recovery, point)
                 })
             };

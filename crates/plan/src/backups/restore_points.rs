@@ -16,7 +16,7 @@ use crate::backups::{
 };
 use mainstay_model::{
     ActionKind, BackupId, ClusterId, ClusterName, Message, StorageId, Time,
-    backup::{Backup, BackupKind, DEFINITIONS_ONLY, Verification, WITH_MESSAGES},
+    backup::{Backup, DEFINITIONS_ONLY, Verification, WITH_MESSAGES},
     group::{GroupBackup, GroupBackupStatus},
     history::{History, HistoryPoint, Lineage},
     wal::WalPart,
@@ -67,9 +67,7 @@ impl Inventory {
     }
 
     /// Returns the restore points in `descent` up to the time `latest`, one for each good copy of a
-    /// backup. Later histories come first, and within a history later points. An unrecorded restore
-    /// may have replaced the data of a safety backup (one made before a restore), so that comes
-    /// last in the newest history, unless WAL continues it.
+    /// backup. Later histories come first, and within a history later points.
     fn points_in(&self, descent: &Descent, latest: Time) -> Vec<RestorePoint> {
         let stretches = pitr::stretches(&self.parts);
         let mut ranked = vec![];
@@ -78,9 +76,12 @@ impl Inventory {
                 continue;
             };
             let Some(limit) = descent.limit(history).map(|at| at.min(latest)) else { continue };
-            let is_ancestor = descent.is_ancestor(history);
+            let as_of = backup.data_as_of();
+            if limit == as_of && !descent.contains(history, as_of, backup.created_at) {
+                continue;
+            }
             // A later history began with exactly this backup, so no WAL is replayed onto it.
-            let is_origin = is_ancestor && limit == backup.data_as_of();
+            let is_origin = descent.is_ancestor(history) && limit == as_of;
             let wal_end = stretches
                 .iter()
                 .filter(|stretch| !is_origin && stretch.continues(backup))
@@ -89,9 +90,7 @@ impl Inventory {
             // The time until which WAL is replayed. `None` if the backup is restored as it is.
             let replayed = wal_end
                 .filter(|end| pitr::consistent_at(backup).is_some_and(|start| start <= *end));
-            let at = replayed.unwrap_or(backup.data_as_of());
-            let is_preferred =
-                backup.kind != BackupKind::PreRestore || replayed.is_some() || is_ancestor;
+            let at = replayed.unwrap_or(as_of);
             for copy in backup.copies.iter().filter(|copy| copy.is_good() && at <= limit) {
                 let point = RestorePoint {
                     at,
@@ -100,7 +99,7 @@ impl Inventory {
                     replays_wal: replayed.is_some(),
                     history,
                 };
-                ranked.push((Reverse((history, is_preferred, at, backup.created_at)), point));
+                ranked.push((Reverse((history, at, backup.created_at)), point));
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
@@ -109,9 +108,7 @@ impl Inventory {
 
     /// Whether the history that was live at `until`, or the live one, descends from this backup.
     pub fn is_live(&self, backup: &Backup, until: Option<Time>) -> bool {
-        let descent = Descent::new(&self.lineage, until);
-        histories::history_number_of(&self.lineage, backup)
-            .is_some_and(|history| descent.contains(history, backup.data_as_of()))
+        histories::is_live(&self.lineage, backup, until)
     }
 
     /// The inventory as it was before the history with that number began.
@@ -138,7 +135,7 @@ impl Inventory {
         for recovery in histories::recoveries_on_probation(&self.lineage, newest.at) {
             let Some(rival) = self.before(recovery.number).newest() else { continue };
             let at = rival.at.plus_seconds(-tolerance_seconds);
-            if histories::branched_before(recovery, HistoryPoint { history: rival.history, at }) {
+            if histories::branched_before(recovery, HistoryPoint::new(rival.history, at)) {
                 rivals.push((recovery, rival));
             }
         }
@@ -152,6 +149,19 @@ impl Inventory {
         let event = histories::describe(next);
         let sentence = format!("backup {} has data that was replaced by {event}", backup.id);
         (!self.is_live(backup, None)).then_some(sentence)
+    }
+
+    /// A note for a recovery to this point, if a restore may have replaced its data unrecorded.
+    pub fn unfinished_restore_note(&self, point: &RestorePoint) -> Option<String> {
+        let backup = self.backups.iter().find(|backup| backup.id == point.backup)?;
+        let is_last = point.history == self.lineage.live_number() && !point.replays_wal;
+        (is_last && histories::precedes_restore(backup)).then(|| {
+            format!(
+                "it gets the data of safety backup {}, as no storage shows that a restore has \
+                 replaced that data. If you had begun a restore, repeat it",
+                backup.id
+            )
+        })
     }
 
     /// The end of the stored WAL that is newer than the point, but cannot be replayed because of a
@@ -176,11 +186,6 @@ impl Inventory {
 
     /// A warning for a restore to `at`, if the cluster can be restored to a later time.
     pub fn newer_data_warning(&self, at: Time, cluster: &ClusterName) -> Option<Message> {
-        let is_safety_backup = |id: &BackupId| {
-            self.backups
-                .iter()
-                .any(|backup| backup.id == *id && backup.kind == BackupKind::PreRestore)
-        };
         let newest = self.newest().filter(|point| point.at.seconds_since(at) >= 1.0)?;
         match newest {
             RestorePoint { replays_wal: true, at, .. } => {
@@ -192,7 +197,6 @@ impl Inventory {
                 );
                 Some(Message::new(warning, [option]))
             }
-            RestorePoint { backup, .. } if is_safety_backup(&backup) => None,
             RestorePoint { at, backup, .. } => {
                 let warning =
                     format!("newer data is available: backup {backup} has the data of {at}");

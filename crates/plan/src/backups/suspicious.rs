@@ -89,8 +89,7 @@ pub fn baseline(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backu
         let done = matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone);
         r.target == b.cluster && done && r.finished_at.is_none_or(|t| t >= b.created_at)
     };
-    last_good
-        .filter(|b| b.kind != BackupKind::PreRestore && !restores.iter().any(|r| replaced(b, r)))
+    last_good.filter(|b| !restores.iter().any(|r| replaced(b, r)))
 }
 
 /// The restore that the data of a cluster comes from. `None` if the latest one was undone.
@@ -235,14 +234,20 @@ pub fn default_backup(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>>
     let descent = Descent::new(lineage, None);
     let history =
         |b: &DiscoveredBackup| histories::history_number_in(lineage, Some(&b.facts), b.created_at);
-    complete.retain(|b| history(b).is_some_and(|n| descent.contains(n, histories::data_as_of(b))));
+    complete.retain(|b| {
+        history(b).is_some_and(|n| descent.contains(n, histories::data_as_of(b), b.created_at))
+    });
     complete.sort_by_key(|b| history(b));
     let newest = *complete.last()?;
-    // A safety backup contains the data that a restore replaced. A final backup counts only if it
-    // is the latest one.
-    let is_set_aside = |b: &DiscoveredBackup| {
+    // The storage may not know yet of the restore that has followed a safety backup.
+    let may_be_replaced = |b: &DiscoveredBackup| {
         has_kind(b, BackupKind::PreRestore)
-            || has_kind(b, BackupKind::Final) && b.backup != newest.backup
+            && histories::provenance(&b.facts).precedes_restore != Some(false)
+            && history(b) == history(newest)
+    };
+    // A final backup counts only if it is the latest one.
+    let is_set_aside = |b: &DiscoveredBackup| {
+        may_be_replaced(b) || has_kind(b, BackupKind::Final) && b.backup != newest.backup
     };
     let is_sound = |b: &&&DiscoveredBackup| !doubts.contains_key(&b.backup);
     let newest_sound = complete
@@ -256,7 +261,7 @@ pub fn default_backup(backups: &[DiscoveredBackup]) -> Option<DefaultBackup<'_>>
     };
     let why = doubts
         .remove(&newest.backup)
-        .unwrap_or_else(|| "it contains the data that a restore replaced right after it".into());
+        .unwrap_or_else(|| "a restore may have replaced its data right after it".into());
     Some(DefaultBackup::NeedsChoice { newest, why, older })
 }
 
@@ -412,7 +417,7 @@ mod tests {
         assert!(by(&[restore(11, RestoreStatus::Failed)]));
         assert!(!by(&[restore(11, RestoreStatus::Completed)]));
         assert!(!by(&[restore(11, RestoreStatus::Undone)]));
-        assert_eq!(baseline(Some(made(10, backup::BackupKind::PreRestore)), &[]), None);
+        assert!(baseline(Some(made(10, backup::BackupKind::PreRestore)), &[]).is_some());
 
         let first = restore(11, RestoreStatus::Completed);
         let second = restore(12, RestoreStatus::Completed);
@@ -506,6 +511,10 @@ mod tests {
             Some(DefaultBackup::Newest(&all[1])),
             "there is no other"
         );
+        let mut before_deletion = of("pre_restore", 100);
+        before_deletion.facts.provenance.get_or_insert_default().precedes_restore = Some(false);
+        let unreplaced = [of("manual", 100), before_deletion];
+        assert_eq!(default_backup(&unreplaced), Some(DefaultBackup::Newest(&unreplaced[1])));
         let shrunk = [of("manual", 900), of("final", 1000), of("manual", 100)];
         assert_eq!(asks(&shrunk), Some((&shrunk[2].backup, &shrunk[0].backup)));
         assert_eq!(

@@ -355,12 +355,11 @@ async fn overview_queries(store: &Store) {
         storages::insert(&mut tx, row).await.unwrap();
     }
     let good = backup(&shop, NOW, &[&near]);
-    let [safety, only] = [&shop, &restored]
-        .map(|of| Backup { kind: BackupKind::PreRestore, ..backup(of, at(1), &[&near]) });
+    let only = Backup { kind: BackupKind::PreRestore, ..backup(&restored, at(1), &[&near]) };
+    mainstay_store::lineages::put(&mut tx, &restored.id, &Default::default()).await.unwrap();
     let failed = Backup { status: BackupStatus::Failed, ..backup(&shop, at(2), &[&old]) };
     for one in [
         &good,
-        &safety,
         &only,
         &failed,
         &backup(&shop, NOW.plus_days(-7), &[&far]),
@@ -398,6 +397,7 @@ async fn overview_queries(store: &Store) {
     assert_eq!(shown[1].last_good, Some(good));
     assert_eq!(shown[1].recent_storages, [near.id, far.id]);
     assert_eq!(shown[1].alerts, [shared, own]);
-    assert_eq!(shown[2].last_good, Some(only), "a safety backup counts where there is no other");
+    assert_eq!(shown[2].last_good, Some(only));
+    assert_eq!((shown[1].has_lineage, shown[2].has_lineage), (false, true));
     assert_eq!(overviews::read(&mut tx, &[], 7).await.unwrap(), []);
 }

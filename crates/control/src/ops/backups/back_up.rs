@@ -340,8 +340,7 @@ async fn capture_to_all(
         .iter()
         .map(|storage| preflight::expected_added_bytes(&earlier_backups, storage))
         .collect();
-    let provenance =
-        histories::provenance(&mut *cx.app.store.read().await?, &state.cluster).await?;
+    let provenance = histories::backup_provenance(&mut *cx.app.store.read().await?, backup).await?;
     // Only a backup of the live history can be the base, because two restores of one backup reach
     // the same positions with different data.
     let lineage = &provenance.lineage;

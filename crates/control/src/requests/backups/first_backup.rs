@@ -119,14 +119,17 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     next_progress.save(tx, &cluster.id).await.map(|()| false)
 }
 
-/// Whether the backup counts as the first one: it is restorable, is no safety backup, and was made
-/// in this history by this control plane.
+/// Whether the backup counts as the first one: it is restorable, was not made by a restore, and was
+/// made in this history by this control plane.
 fn has_provenance(backup: &Backup, wanted: &Provenance) -> bool {
     let actual = backup.metadata.as_ref().map(plan::backups::histories::provenance);
+    // Only the IDs are compared, as a host of an earlier release records less of a history.
+    let live_id = |provenance: &Provenance| provenance.lineage.live().map(|live| live.id.clone());
     backup.is_restorable()
-        && backup.kind != BackupKind::PreRestore
-        && actual
-            .is_some_and(|actual| actual.lineage == wanted.lineage && actual.claim == wanted.claim)
+        && !plan::backups::histories::precedes_restore(backup)
+        && actual.is_some_and(|actual| {
+            live_id(actual) == live_id(wanted) && actual.claim == wanted.claim
+        })
 }
 
 /// Whether the delay since the last attempt has passed. It is short again once an off-site storage

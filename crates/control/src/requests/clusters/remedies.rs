@@ -20,6 +20,7 @@ use crate::{
         },
     },
     plan::{
+        backups::histories,
         clusters::remedies::{
             self, LockingOperation, NodeFacts, RemedyFacts, RestorePoint, UnreachableHost,
         },
@@ -45,7 +46,7 @@ use mainstay_model::{
 };
 use mainstay_operations::{ExecutionStatus, LockMode, Operation};
 use mainstay_store::{self as store, Paging, dry_run::until_effect, restores::RestoreFilter};
-use std::{cmp::Reverse, time::Duration};
+use std::time::Duration;
 
 /// A remedy whose dry run takes longer than this is offered all the same.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -366,8 +367,6 @@ async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoin
     // Without WAL, the remaining restore points are the backups themselves.
     inventory.parts.clear();
     let mut plain = inventory.restore_points(None);
-    // A running Mainstay knows of every restore, so it need not doubt a safety backup.
-    plain.sort_by_key(|point| Reverse((point.history, point.at)));
     plain.dedup_by_key(|point| point.backup.clone());
     let replayed = replayed.filter(|end| plain.first().is_none_or(|newest| newest.at < end.at));
     let own = replayed.into_iter().chain(plain.into_iter().take(MAX_BACKUPS_TRIED));
@@ -380,7 +379,15 @@ async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoin
         })
         .collect();
     if let Some(source) = &view.cluster.setup.recovered_from {
-        for backup in store::backups::newest_good(conn, source, MAX_BACKUPS_TRIED as i64).await? {
+        let mut backups = store::backups::of_cluster(conn, source).await?;
+        backups.retain(|backup| backup.is_good());
+        // Only the backups themselves tell the lineage of a cluster of another installation.
+        let recorded = backups.iter().filter_map(|backup| backup.metadata.as_ref());
+        let lineages = recorded.map(|facts| &histories::provenance(facts).lineage);
+        let lineage = lineages.max_by_key(|lineage| lineage.live_number()).cloned();
+        let lineage = lineage.unwrap_or_default();
+        backups.retain(|backup| histories::is_live(&lineage, backup, None));
+        for backup in backups.into_iter().take(MAX_BACKUPS_TRIED) {
             let as_of = backup.data_as_of();
             points.push(RestorePoint { backup: backup.id, until: None, as_of, is_replaced: false });
         }

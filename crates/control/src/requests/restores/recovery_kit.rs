@@ -5,14 +5,13 @@
 use crate::{
     App,
     ops::restores::set_recovery_keys,
+    plan::backups::histories,
     requests::{backups, people::projects},
     services::storages,
 };
 use mainstay_drivers::storage::{RepositoryRef, StorageLocation, StorageSpec};
 use mainstay_model::{
-    BackupId, ClusterName, Result, Secret, Time,
-    backup::{Backup, BackupKind},
-    project::Project,
+    BackupId, ClusterName, Result, Secret, Time, backup::Backup, history::Lineage, project::Project,
 };
 use mainstay_rpc::verbs::ExportKey;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
@@ -123,27 +122,30 @@ async fn restore_guides(app: &App, project: &Project) -> Result<Vec<KitRestoreGu
     Ok(all)
 }
 
-/// The latest good backup of each cluster. A safety backup only if there is no other, as it
-/// contains the data that a restore replaced.
+/// The latest restorable backup of each cluster. One whose data was replaced only if there is no
+/// other.
 async fn newest_backups(app: &App, project: &Project) -> Result<Vec<Backup>> {
+    let conn = &mut *app.store.read().await?;
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
-    let mut newest: Vec<Backup> = Vec::new();
+    let mut newest: Vec<(Backup, Lineage)> = Vec::new();
     let mut paging = Paging::default();
     loop {
-        let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
+        let page = store::backups::list(conn, &filter, &paging).await?;
         for backup in page.items.into_iter().filter(|b| b.is_restorable()) {
-            match newest.iter_mut().find(|b| b.cluster == backup.cluster) {
-                Some(known)
-                    if known.kind == BackupKind::PreRestore
-                        && backup.kind != BackupKind::PreRestore =>
-                {
-                    *known = backup
+            match newest.iter_mut().find(|(known, _)| known.cluster == backup.cluster) {
+                Some((known, lineage)) => {
+                    if histories::latest(lineage, [&*known, &backup]) == Some(&backup) {
+                        *known = backup;
+                    }
                 }
-                Some(_) => {}
-                None => newest.push(backup),
+                None => {
+                    let lineage = store::lineages::get(conn, &backup.cluster).await?.lineage;
+                    newest.push((backup, lineage));
+                }
             }
         }
-        let Some(next) = page.next else { return Ok(newest) };
+        let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
+    Ok(newest.into_iter().map(|(backup, _)| backup).collect())
 }

@@ -59,22 +59,18 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
 }
 
 /// Chooses the backup to restore from: the latest of the final backup and the good ones, from the
-/// live history if that has any. A safety backup is taken only if there is no other, as it contains
-/// data that a restore replaced. The last resort is a backup that is restorable but not good.
+/// live history if that has any. The last resort is a backup that is restorable but not good.
 pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
     let all = &inventory.backups;
     let is_preferred = |b: &&Backup| match b.kind {
         BackupKind::Final => b.is_restorable(),
-        BackupKind::PreRestore => false,
         _ => b.is_good(),
     };
     let live = || all.iter().filter(|backup| inventory.is_live(backup, None));
     let chosen = live()
         .find(is_preferred)
-        .or_else(|| live().find(|b| b.is_good()))
         .or_else(|| all.iter().find(is_preferred))
-        .or_else(|| all.iter().find(|b| b.is_good()))
         .or_else(|| all.iter().find(|b| b.is_restorable()));
     let none = || {
         Error::conflict(

@@ -5,12 +5,13 @@
 use crate::{plan::backups::histories, services::backups::own_history};
 use mainstay_model::{
     BackupId, ClusterId, OperationId, OptionalExtension, Result, Time,
+    backup::{Backup, BackupKind},
     cluster::Cluster,
     history::{HistoryCause, HistoryPoint, Lineage, Provenance},
     restore::{Restore, RestoreStatus},
 };
 use mainstay_operations::Tx;
-use mainstay_store::{self as store, Paging, restores::RestoreFilter};
+use mainstay_store::{self as store, Paging, lineages::StoredLineage, restores::RestoreFilter};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of the keys of [`FirstBackup`] in the store's key-value table.
@@ -18,23 +19,8 @@ const FIRST_BACKUP_PREFIX: &str = "first_backup_due/";
 /// This key is set once [`infer_once`] has run.
 const INFERRED_FLAG_KEY: &str = "histories_inferred";
 
-#[derive(Default, Serialize, Deserialize)]
-struct StoredLineage {
-    lineage: Lineage,
-    /// Whether Mainstay's own database was recovered since the live history began.
-    may_be_lost: bool,
-}
-
-fn key(cluster: &ClusterId) -> String {
-    format!("lineage/{cluster}")
-}
-
-async fn load_stored_lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<StoredLineage> {
-    Ok(store::kv::get_json(conn, &key(cluster)).await?.unwrap_or_default())
-}
-
 pub(crate) async fn lineage(conn: &mut Tx, cluster: &ClusterId) -> Result<Lineage> {
-    Ok(load_stored_lineage(conn, cluster).await?.lineage)
+    Ok(store::lineages::get(conn, cluster).await?.lineage)
 }
 
 /// Returns the provenance that a backup of the cluster records if it is made now.
@@ -43,17 +29,32 @@ pub(crate) async fn provenance(conn: &mut Tx, cluster: &ClusterId) -> Result<Pro
     Ok(Provenance { lineage, ..own_history::provenance(conn).await? })
 }
 
+/// Like [`provenance`], with what only this backup records.
+pub(crate) async fn backup_provenance(conn: &mut Tx, backup: &Backup) -> Result<Provenance> {
+    let mut provenance = provenance(conn, &backup.cluster).await?;
+    if backup.kind == BackupKind::PreRestore {
+        let filter = RestoreFilter {
+            target: Some(backup.cluster.clone()),
+            status: Some(RestoreStatus::Running),
+            ..RestoreFilter::default()
+        };
+        let running = store::restores::list(conn, &filter, &Paging::default()).await?.items;
+        provenance.precedes_restore = Some(!running.is_empty());
+    }
+    Ok(provenance)
+}
+
 /// Sets the lineage that a recovery of Mainstay's own database has found.
 pub(crate) async fn set_recovered(
     tx: &mut Tx,
     cluster: &ClusterId,
     lineage: Lineage,
 ) -> Result<()> {
-    store::kv::put_json(tx, &key(cluster), &StoredLineage { lineage, may_be_lost: true }).await
+    store::lineages::put(tx, cluster, &StoredLineage { lineage, may_be_lost: true }).await
 }
 
 pub(crate) async fn forget(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
-    store::kv::delete(tx, &key(cluster)).await
+    store::lineages::delete(tx, cluster).await
 }
 
 /// How an operation has replaced a cluster's data.
@@ -82,7 +83,7 @@ pub(crate) async fn begin(
     replacement: Replacement<'_>,
     now: Time,
 ) -> Result<()> {
-    let StoredLineage { mut lineage, may_be_lost } = load_stored_lineage(tx, cluster).await?;
+    let StoredLineage { mut lineage, may_be_lost } = store::lineages::get(tx, cluster).await?;
     let (cause, origin) = match replacement {
         Replacement::Restore { backup, until, was_serving } => {
             let is_recovery = may_be_lost && !was_serving;
@@ -91,13 +92,12 @@ pub(crate) async fn begin(
         }
         Replacement::Undo { aside } => (HistoryCause::Undo, point_before(&lineage, aside)),
         Replacement::Upgrade => {
-            (HistoryCause::Upgrade, Some(HistoryPoint { history: lineage.live_number(), at: now }))
+            (HistoryCause::Upgrade, Some(HistoryPoint::new(lineage.live_number(), now)))
         }
         Replacement::Unrelated => (HistoryCause::Other, None),
     };
     if lineage.begin(operation.as_str(), cause, now, origin) {
-        store::kv::put_json(tx, &key(cluster), &StoredLineage { lineage, may_be_lost: false })
-            .await?;
+        store::lineages::put(tx, cluster, &StoredLineage { lineage, may_be_lost: false }).await?;
         FirstBackup::default().save(tx, cluster).await?;
         own_history::note_urgent_change(tx, now).await?;
     }
@@ -116,7 +116,9 @@ async fn restored_point(
     let backup = store::backups::get(conn, backup).await.optional()?;
     let Some(backup) = backup.filter(|backup| backup.cluster == *cluster) else { return Ok(None) };
     let at = until.unwrap_or(backup.data_as_of());
-    Ok(histories::history_number_of(lineage, &backup).map(|history| HistoryPoint { history, at }))
+    let backup_created_at = until.is_none().then_some(backup.created_at);
+    let history = histories::history_number_of(lineage, &backup);
+    Ok(history.map(|history| HistoryPoint { history, at, backup_created_at }))
 }
 
 /// Earlier releases recorded restores and upgrades, but no histories. This derives them, once.
@@ -128,7 +130,7 @@ pub(crate) async fn infer_once(tx: &mut Tx) -> Result<()> {
         let lineage = infer(tx, &cluster).await?;
         if lineage.live().is_some() {
             let record = StoredLineage { lineage, may_be_lost: false };
-            store::kv::put_json(tx, &key(&cluster.id), &record).await?;
+            store::lineages::put(tx, &cluster.id, &record).await?;
         }
     }
     store::kv::put(tx, INFERRED_FLAG_KEY, "yes").await
@@ -184,7 +186,7 @@ async fn infer(conn: &mut Tx, cluster: &Cluster) -> Result<Lineage> {
 /// history.
 fn point_before(lineage: &Lineage, name: &str) -> Option<HistoryPoint> {
     let history = lineage.histories().iter().find(|history| name.ends_with(&history.id))?;
-    Some(HistoryPoint { history: history.number.saturating_sub(1), at: history.began_at })
+    Some(HistoryPoint::new(history.number.saturating_sub(1), history.began_at))
 }
 
 /// A backup that is due because a history has begun, or because this control plane has taken over.

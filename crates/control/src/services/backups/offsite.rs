@@ -27,7 +27,7 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, ProjectId, Result, StorageId, Time,
-    backup::{Backup, BackupKind},
+    backup::Backup,
     cluster::Cluster,
     group::{Group, GroupBackup},
     history::Lineage,
@@ -294,10 +294,8 @@ async fn newest_restore_point(
             }
         }
         let lineage = histories::lineage(conn, &cluster.id).await?;
-        let is_usual = |backup: &Backup| {
-            backup.kind != BackupKind::PreRestore
-                && history_number_of(&lineage, backup) == Some(lineage.live_number())
-        };
+        let is_usual =
+            |backup: &Backup| history_number_of(&lineage, backup) == Some(lineage.live_number());
         if backups.iter().all(is_usual) {
             return Ok(Inventory { backups, parts: vec![], lineage }.within(storages).newest());
         }

@@ -64,7 +64,7 @@ async fn change(tx: &mut Tx, change: impl FnOnce(&mut OwnHistory)) -> Result<()>
 pub(crate) async fn provenance(conn: &mut Tx) -> Result<Provenance> {
     let OwnHistory { lineage, overruled, is_attempt, .. } = OwnHistory::load(conn).await?;
     let claim = claims::read(conn).await?.unwrap_or_default().claim;
-    Ok(Provenance { lineage, claim, overruled, is_attempt })
+    Ok(Provenance { lineage, claim, overruled, is_attempt, precedes_restore: None })
 }
 
 /// Begins a history in a database that comes from this backup. `passed_over` are the
@@ -77,7 +77,7 @@ pub async fn begin_recovery(
 ) -> Result<()> {
     let mut tx = recovered.begin_write().await?;
     change(&mut tx, |own| {
-        let origin = HistoryPoint { history: own.lineage.live_number(), at: backup.created_at };
+        let origin = HistoryPoint::new(own.lineage.live_number(), backup.created_at);
         own.lineage.begin(OperationId::new().as_str(), HistoryCause::Recovery, now, Some(origin));
         passed_over.iter().for_each(|claim| own.overrule(*claim..=*claim));
         own.is_attempt = true;

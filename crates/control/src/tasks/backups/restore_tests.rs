@@ -11,7 +11,7 @@
 use crate::{
     Actor, App, ops,
     plan::{
-        backups::{pitr, test_schedule},
+        backups::{histories, pitr, test_schedule},
         storages::read_budget::Reader,
     },
     requests::{self, restores::recovery_keys},
@@ -20,7 +20,7 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, ErrorKind, OperationId, OptionalExtension, Result, StorageId, Time,
-    backup::{Backup, BackupKind, StoredCopy, Verification},
+    backup::{Backup, StoredCopy, Verification},
     cluster::{Cluster, DesiredState},
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
 };
@@ -185,9 +185,13 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<DueTest>> {
             .filter(test_schedule::needs_clearing_test),
     );
     newest.sort_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
-    // A cluster with nothing but safety backups needs no test.
-    if newest.iter().any(|b| b.kind != BackupKind::PreRestore) {
-        newest.retain(|b| b.kind != BackupKind::PreRestore);
+    // Replaced data is tested only to clear a suspicion, or if there is no other.
+    let lineage = store::lineages::get(&mut conn, &cluster.id).await?.lineage;
+    if newest.iter().any(|b| histories::is_current(&lineage, b)) {
+        newest.retain(|b| {
+            histories::is_current(&lineage, b)
+                || test_schedule::needs_clearing_test(b) && !histories::precedes_restore(b)
+        });
     }
     let Some(backup) = test_schedule::choose_backup(app.now(), &newest, rules(app)) else {
         return Ok(None);

@@ -15,7 +15,7 @@ type Event = (HistoryCause, i64, Option<(u32, i64)>);
 fn lineage(events: &[Event]) -> Lineage {
     let mut lineage = Lineage::default();
     for (cause, began, origin) in events {
-        let origin = origin.map(|(history, time)| HistoryPoint { history, at: at(time) });
+        let origin = origin.map(|(history, time)| HistoryPoint::new(history, at(time)));
         lineage.begin(&began.to_string(), *cause, at(*began), origin);
     }
     lineage
@@ -63,6 +63,45 @@ fn an_undo_returns_to_the_safety_backup() {
     let backups = [backup(10, &[]), safety, backup(40, &[RESTORED])];
     let undone = inventory(&backups, &[RESTORED, (Undo, 50, Some((0, 30)))]);
     assert_eq!(best(&undone, None), Some(at(29)));
+}
+
+fn safety_backup(made: u64, precedes_restore: bool) -> Backup {
+    let mut safety = Backup { kind: BackupKind::PreRestore, ..backup(made, &[]) };
+    let provenance = safety.metadata.as_mut().unwrap().provenance.as_mut().unwrap();
+    provenance.precedes_restore = Some(precedes_restore);
+    safety
+}
+
+#[test]
+fn latest_goes_by_whether_the_data_was_replaced() {
+    let undone = [RESTORED, (Undo, 50, Some((0, 30)))];
+    let rows: [(&str, bool, &[Event], u64); 5] = [
+        ("a database was deleted", false, &[], 29),
+        ("a restore has failed", true, &[], 20),
+        ("a restore has replaced both later backups", true, &[RESTORED], 10),
+        ("that restore was undone", true, &undone, 29),
+        ("no backup has live data", false, &[(Upgrade, 30, Some((0, 30)))], 29),
+    ];
+    for (case, precedes_restore, events, expected) in rows {
+        let backups = [backup(10, &[]), safety_backup(29, precedes_restore), backup(20, &[])];
+        let chosen = latest(&lineage(events), &backups).unwrap();
+        assert_eq!(chosen.data_as_of(), at(expected as i64), "{case}");
+    }
+}
+
+#[test]
+fn a_later_backup_of_the_same_second_has_replaced_data() {
+    let restored = backup(10, &[]);
+    let later = Backup { created_at: Time(restored.created_at.micros() + 1), ..backup(10, &[]) };
+    let origin = HistoryPoint {
+        backup_created_at: Some(restored.created_at),
+        ..HistoryPoint::new(0, restored.data_as_of())
+    };
+    let mut inventory = inventory(&[later.clone(), restored.clone()], &[]);
+    inventory.lineage.begin("restore", Restore, at(11), Some(origin));
+    let offered: Vec<_> = inventory.restore_points(None).into_iter().map(|p| p.backup).collect();
+    assert_eq!(offered, [restored.id]);
+    assert!(inventory.replaced_data_warning(&later).is_some());
 }
 
 #[test]
@@ -115,7 +154,7 @@ fn found(made: i64, events: &[Event], claim: i64, overruled: Option<i64>) -> Dis
         lineage: lineage(events),
         claim: LeadershipClaim::new(claim, at(0), "laptop"),
         overruled: Vec::from_iter(overruled.map(|number| number..=number)),
-        is_attempt: false,
+        ..Provenance::default()
     };
     DiscoveredBackup {
         snapshot: "s".into(),

@@ -1,5 +1,6 @@
 use super::*;
 use crate::backups::pitr::tests::{FAR, NEAR, at, base, part};
+use mainstay_model::backup::BackupKind;
 use mainstay_testkit::backups::good_copy;
 
 fn far(stop: u64) -> Backup {
@@ -49,16 +50,14 @@ fn no_restore_point_is_after_the_chosen_time() {
 }
 
 #[test]
-fn suspicious_and_safety_backups_are_not_chosen_over_good_ones() {
+fn the_newest_good_backup_is_chosen_whatever_its_kind() {
     let suspicious = Backup { verification: Verification::Suspicious, ..far(300) };
     let safety = Backup { kind: BackupKind::PreRestore, ..far(200) };
     let inventory = offsite(&[far(50), safety.clone(), suspicious], &[]);
-    assert_eq!(newest(&inventory, None), Some((far(50).data_as_of(), false)));
+    let point = inventory.newest().unwrap();
+    assert_eq!(point.backup, safety.id);
+    assert!(inventory.unfinished_restore_note(&point).is_some());
     assert_eq!(inventory.describe_unusable_data().len(), 1);
-    assert_eq!(
-        offsite(std::slice::from_ref(&safety), &[]).newest().map(|point| point.backup),
-        Some(safety.id)
-    );
 }
 
 #[test]

@@ -276,6 +276,9 @@ impl RecoveryContext<'_> {
         }
         plan.notes.extend(plan.origin_note(self.options.until));
         plan.notes.extend(
+            plan.best().and_then(|(point, _)| plan.inventory.unfinished_restore_note(point)),
+        );
+        plan.notes.extend(
             plan.best().and_then(|(_, backup)| describe_restore_losses(backup.metadata.as_ref()?)),
         );
         plan.notes.extend(

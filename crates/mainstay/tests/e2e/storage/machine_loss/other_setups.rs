@@ -133,3 +133,26 @@ fn a_disk_that_is_too_small_is_named_and_the_same_command_continues() {
     assert!(format!("{}{}", full.out, full.err).contains("free"), "{full:?}");
     assert_eq!((back.code, rows.trim()), (0, "60000"), "{back:?}");
 }
+
+#[test]
+fn the_backup_before_a_deleted_database_is_the_newest() {
+    let mut m = Mainstay::start();
+    add_offsite(&m, None);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
+    m.cli(&["database", "create", "shop", "scratch"]);
+    m.cli(&["backup", "create", "shop"]);
+    m.psql("shop", "create table t as select generate_series(1, 500) n");
+    m.cli(&["database", "delete", "shop", "scratch", "--yes"]);
+    let latest = m.cli(&["backup", "show", "latest", "--from-cluster", "shop"]);
+    assert_eq!(latest["kind"], "pre_restore");
+    m.cli(&["backup", "control-plane", "--now"]);
+    let promised = super::time(&latest["data_as_of"]);
+    until("that backup is off-site", || offsite_point(&m, "shop") == promised);
+
+    let shop = m.credentials("shop");
+    lose_data_dir(&mut m);
+    let back = recover(&m, &["--yes"]);
+    assert_eq!(back.code, 0, "{back:?}");
+    m.up();
+    assert_eq!(shop.psql("select count(*) from t").out.trim(), "500");
+}
