@@ -35,7 +35,7 @@ fetch() {
   app-clients) app_clients ;;
   released) released 23d561c ;;
   third-release) released 8d7ff56 ;;
-  last-release) released bf7dae2 ;;
+  last-release) released 2bab038 ;;
   linters) python linter-requirements.txt ;;
   minio) conda minio-server=2025.01.20.14.49.07 ;;
   opentofu) conda opentofu=1.11.5 ;;

@@ -9,7 +9,7 @@ package=$(realpath -m "${1:?FILE is missing}")
 program=${MAINSTAY_LAST_RELEASE:+$(realpath "$MAINSTAY_LAST_RELEASE")}
 cd "$(dirname "$0")/../.."
 # The commit of `last-release` in scripts/fetch.sh.
-commit=bf7dae2
+commit=2bab038
 
 if [ -z "$program" ]; then
   scripts/fetch.sh last-release .deps/last-release

@@ -4,15 +4,21 @@
 use mainstay_control::ops;
 
 /// A line has the kind of an operation, its version, and the names of its steps.
-const RELEASED: [&str; 3] = [
+const RELEASED: [&str; 4] = [
     include_str!("../../../../../tests/released/8d7ff56.steps.txt"),
     include_str!("../../../../../tests/released/f383125.steps.txt"),
     include_str!("../../../../../tests/released/bf7dae2.steps.txt"),
+    include_str!("../../../../../tests/released/2bab038.steps.txt"),
 ];
 
 #[test]
 fn released_operations_keep_their_version_and_steps() {
     let registry = ops::registry();
+    // With `scripts/test.sh -v`, these are the lines for the next release.
+    for kind in registry.kinds() {
+        let names: Vec<&str> = registry.steps(kind).unwrap().iter().map(|step| step.name).collect();
+        println!("{kind} {} {}", registry.version(kind).unwrap(), names.join(" "));
+    }
     for line in RELEASED.iter().flat_map(|steps| steps.lines()) {
         let (kind, _) = line.split_once(' ').unwrap();
         let version =
