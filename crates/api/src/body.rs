@@ -164,7 +164,7 @@ fn in_words(expected: &str) -> String {
 pub struct Query(Vec<(String, String)>);
 
 /// Parameters that are `true` or `false`.
-const SWITCHES: [&str; 4] = ["dry_run", "deleted", "active", "refused"];
+const SWITCHES: [&str; 5] = ["dry_run", "allow_data_loss", "deleted", "active", "refused"];
 
 impl Query {
     pub fn read(uri: &Uri) -> Result<Self> {

@@ -224,6 +224,7 @@ async fn admit(
     audited.actor = actor.clone();
     let query = Query::read(&parts.uri)?;
     audited.is_dry_run = query.is_true("dry_run");
+    audited.allows_data_loss = query.is_true("allow_data_loss");
     // Routes for any known user have no project, so their handlers get only a `Visitor`.
     let caller = match actor.clone() {
         Some(actor) if !matches!(endpoint.need, RouteAccess::Known) => {
@@ -308,6 +309,7 @@ async fn caller(
     let named = in_path.as_deref().or(query.get("project")).or(operation_project.as_deref());
     let project = auth::project(&shared.app, &actor, named).await?;
     actor.role = actor.role_in(&project.id).unwrap_or(actor.role);
+    actor.allows_data_loss = audited.allows_data_loss;
     audited.project = Some(project.clone());
     // A limited token has no role. `admit` keeps it to the routes that allow it.
     if actor.copy_scope.is_none() {

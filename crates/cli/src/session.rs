@@ -295,6 +295,9 @@ impl Session {
         if dry_run {
             request.add_query(&[("dry_run", "true")]);
         }
+        if self.common.allow_data_loss && request.is_lossy {
+            request.add_query(&[("allow_data_loss", "true")]);
+        }
         let idempotency_key =
             (request.method == Method::Post).then(|| format!("{:032x}", rand::random::<u128>()));
         self.client.call(&request, idempotency_key).await

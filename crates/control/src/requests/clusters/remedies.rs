@@ -282,12 +282,14 @@ async fn gather_cluster_state<'a>(
     let nodes =
         join_all(topology.nodes.iter().map(|node| gather_node_state(app, view, topology, node)))
             .await;
+    let properties = crate::services::hosts::engines::properties(app, &cluster.engine).await?;
     let mut facts = RemedyFacts {
         cluster: &topology.cluster,
         status: view.status,
         status_reason: view.status_reason.as_deref(),
         nodes: nodes.into_iter().collect::<Result<_>>()?,
         votes: view.votes,
+        delays_writes: properties.is_some_and(|properties| properties.delays_writes),
         holder,
         restore_points: vec![],
         abandoned_restore: None,
