@@ -114,7 +114,9 @@ class Mainstay:
         self.log = open(self.dir + "/up.log", "ab")
         # Another build installs its own engines, as it may not be able to run those that this one has fetched.
         env = {name: value for name, value in os.environ.items() if self.program == BIN or name != "MAINSTAY_ENGINE_DIRS"}
-        self.proc = subprocess.Popen([self.program, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *self.flags], env=env, stdout=self.log, stderr=self.log)
+        # Each benchmark turns on what its peer has too. Earlier builds turn on nothing by default.
+        bare = ["--no-default-protection"] if self.program == BIN else []
+        self.proc = subprocess.Popen([self.program, "up", "--data-dir", self.dir + "/data", "--listen", self.url[7:], *bare, *self.flags], env=env, stdout=self.log, stderr=self.log)
         for _ in range(600):
             try:
                 if urllib.request.urlopen(self.url + "/readyz", timeout=1).status == 200:

@@ -73,6 +73,16 @@ class Changes(World):
         apply_with(storages=["local", "far"], pitr_storages=["far"])
         self.assertEqual(self.storages_of_shop(), [["far", "local"], ["far", "local"], ["far"]])
 
+    def test_a_cluster_with_only_a_name_is_protected(self) -> None:
+        bare = resource("cluster", "bare", engine="postgres", pitr_days=0, first_backup=False, maintenance_window="off")
+        self.configure(resource("cluster", "shop", engine="postgres"), bare)
+        self.apply()
+        shop = self.mainstay("cluster", "show", "shop")
+        self.assertIsNotNone(shop["point_in_time"]["from"])
+        self.assertEqual((shop["maintenance_window"]["window"], shop["maintenance_window"]["auto_upgrade"]), ("sun 03:00-05:00", True))
+        self.assertEqual([backup["cluster"] for backup in self.mainstay("backup", "list")], ["shop"])
+        self.assertEqual((self.state("bare")["pitr_days"], self.state("bare")["maintenance_window"]), (0, "off"))
+
     def test_a_plan_shows_the_warnings_of_the_server(self) -> None:
         self.configure(resource("cluster", "cache", engine="valkey", settings={"maxmemory-policy": "allkeys-lru"}))
         self.apply()

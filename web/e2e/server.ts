@@ -9,7 +9,10 @@ export const BINARY = process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../
 const FLAGS = process.env.MAINSTAY_SOAK ? ['--disable-task=schedule'] : ['--disable-task=schedule,self_backup,scrub,refresh', '--task-period=archive_wal=3s', '--backup-priority=normal'];
 const disablesTasks = (flag: string) => flag.startsWith('--disable-task=');
 /** A test's own list of disabled tasks replaces the usual one. */
-const withDefaults = (flags: string[]) => [...FLAGS.filter((flag) => !disablesTasks(flag) || !flags.some(disablesTasks)), ...flags];
+const withTasks = (flags: string[]) => [...FLAGS.filter((flag) => !disablesTasks(flag) || !flags.some(disablesTasks)), ...flags];
+/** In a test's flags, it gives clusters the default protection, as users have it. Other tests set up what they need. */
+export const PROTECTED = 'protected';
+const withDefaults = (flags: string[]) => (flags.includes(PROTECTED) ? withTasks(flags.filter((flag) => flag !== PROTECTED)) : ['--no-default-protection', ...withTasks(flags)]);
 const RUNNING = /Mainstay is running at (\S+) /;
 
 export const PERSON = { name: 'Ada', email: 'ada@example.org', password: 'correct horse battery' };

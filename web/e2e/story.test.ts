@@ -4,9 +4,10 @@ import type { Page } from 'playwright-core';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
+import { PROTECTED } from './server';
 import { expectComplaints, ownWorld, PERSON, SHOTS } from './world';
 
-const world = ownWorld('nobody');
+const world = ownWorld('nobody', [PROTECTED]);
 
 let page: Page;
 let clusters: Clusters;
@@ -77,7 +78,9 @@ describe('a first cluster and its backup', () => {
     await page.getByRole('button', { name: 'Create cluster' }).click();
     await page.getByRole('heading', { level: 1, name: /orders-db/ }).waitFor();
     await clusters.status('Running').waitFor({ timeout: 180_000 });
-    await page.getByRole('region', { name: 'Recovery', exact: true }).getByText(/^No backup yet\. The first|^The latest restore point is/).waitFor();
+    await page.getByRole('region', { name: 'Recovery', exact: true }).getByText(/^The latest restore point is/).waitFor();
+    const created: unknown = await page.evaluate(async () => (await fetch('/api/v1/clusters/orders-db')).json());
+    expect(created).toMatchObject({ point_in_time: { on: true, from: expect.any(String) }, maintenance_window: { window: 'sun 03:00-05:00', auto_upgrade: true } });
     const turnedDown = await page.evaluate(async () => (await (await fetch('/api/v1/audit?action=createCluster&result=refused')).json()) as { items: unknown[] });
     expect(turnedDown.items).toEqual([]);
     await page.screenshot({ path: join(SHOTS, 'ready.png') });

@@ -321,18 +321,24 @@ pub struct CreateCluster {
     /// Refuse clients that do not use TLS. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_tls: bool,
-    /// Maintenance window of the cluster, and what happens in it. Default: no window.
+    /// Maintenance window of the cluster, and what happens in it. Default: `sun 03:00-05:00`, with
+    /// patches if the engine has the capability `auto_upgrade`. The window `off` sets none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<crate::SetMaintenanceWindow>,
     /// First backup schedule of the cluster. Default: every day at 03:00, backups kept for 7 days,
     /// in the storage `local`. The storages do not have to be reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<crate::SetSchedule>,
-    /// Point-in-time recovery (PITR) of the cluster. Default: off. If `storages` is empty, the WAL
-    /// archive goes to the storages of `schedule`. Only for engines with the capability
-    /// `point_in_time`.
+    /// Point-in-time recovery (PITR) of the cluster. Default: on, if the engine has the capability
+    /// `point_in_time` and the mode is not `multi-primary`. If `storages` is empty, the WAL archive
+    /// goes to the storages of `schedule`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_in_time: Option<crate::SetPointInTime>,
+    /// Whether the creation ends with a backup, so that every later write is in the recovery
+    /// window. If that backup fails, the cluster is still created, and Mainstay tries again.
+    /// Default: `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_backup: Option<bool>,
     /// Storages that backups and the WAL archive use unless they name others. Default: `local` and
     /// the project's off-site storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -74,6 +74,10 @@ pub struct RestoreRequest {
     /// Name of a new cluster to create.
     #[serde(default)]
     pub new: Option<String>,
+    /// Time after which the cluster in `new` is deleted, such as `2h` or `3d`. It is then a copy,
+    /// which is not backed up. Default: it stays, and is protected like its original.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
     /// Name or ID of the backup storage to read from. Default: selected automatically.
     #[serde(default)]
     pub storage: Option<String>,

@@ -66,6 +66,7 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<ManualClock>) -> Res
         agent: mainstay_rpc::AgentClient::local(dir.join("nobody.sock"))?,
         clock: clock.clone(),
         options: ControlOptions {
+            protects_by_default: false,
             default_storage: dir.join("storage"),
             ..ControlOptions::default()
         },

@@ -109,6 +109,9 @@ pub struct ControlOptions {
     /// How long a machine may take to appear at its provider or to disappear there, and a host to
     /// answer. A boot may take twice as long.
     pub machine_timeout: Duration,
+    /// Whether new clusters get a first backup, point-in-time recovery and a maintenance window, and
+    /// the first off-site storage covers all clusters. Only tests turn it off.
+    pub protects_by_default: bool,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest
     /// is deleted.
     pub wal_spool_bytes: u64,
@@ -172,6 +175,7 @@ impl Default for ControlOptions {
             copy_retry_seconds: 600,
             lease_ms: None,
             machine_timeout: Duration::from_secs(300),
+            protects_by_default: true,
             wal_spool_bytes: 4 << 30,
             endpoint_address: None,
             shared_address: Default::default(),

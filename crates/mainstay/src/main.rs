@@ -194,6 +194,7 @@ fn up_config(args: Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
         copy_again_after: args.copy_again_after,
         storage_roots: non_empty_dirs(&args.storage_roots),
         machine_timeout: args.testing.machine_timeout,
+        protects_by_default: !args.testing.no_default_protection,
         pause_dir: args.testing.pause_dir.clone(),
         lease_ms: args.testing.lease_ms,
         tasks: testing::task_overrides(args.testing),

@@ -395,6 +395,9 @@ pub struct ClusterSetup {
     /// What the last failover or forced promotion has lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_loss: Option<Box<FailoverLoss>>,
+    /// The backup that was made when the cluster was created, before it had any data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub empty_backup: Option<crate::BackupId>,
 }
 
 impl ClusterSetup {
@@ -511,6 +514,24 @@ impl CopyConfig {
     /// The version of Mainstay's masking procedure. Increase it when a release removes original
     /// values that earlier releases left in masked copies.
     pub const MASKING_REVISION: u32 = 1;
+
+    /// A copy that has no script, is not refreshed, and is deleted at this time.
+    pub fn expiring(source: ClusterId, at: Time) -> Self {
+        CopyConfig {
+            source,
+            latest: false,
+            script: None,
+            keep_databases: vec![],
+            allow_no_changes: false,
+            refresh: None,
+            next_at: None,
+            problem: None,
+            expires_at: Some(at),
+            token: None,
+            verification: None,
+            masking_revision: Self::MASKING_REVISION,
+        }
+    }
 
     /// Whether the copy can be deleted without a final backup: by its expiry, or by the copy-only
     /// API token that created it.

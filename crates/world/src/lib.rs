@@ -71,6 +71,8 @@ pub struct World {
     storages: Mutex<Option<Arc<dyn Storages>>>,
     /// Control planes opened while this is set back up their own database.
     pub backs_itself_up: AtomicBool,
+    /// Control planes opened while this is set give clusters the default protection.
+    pub protects_by_default: AtomicBool,
     /// How long a node may go without progress. It applies to later agents and control planes.
     pub stall_timeout: Mutex<Option<Duration>>,
     pub hosts: Arc<hosts::Hosts>,
@@ -147,6 +149,7 @@ impl World {
             clock: Mutex::new(Arc::new(SystemClock)),
             storages: Mutex::new(storages),
             backs_itself_up: AtomicBool::new(false),
+            protects_by_default: AtomicBool::new(false),
             stall_timeout: Mutex::default(),
             hosts: Arc::default(),
             disruptive_steps: Mutex::default(),
@@ -267,6 +270,7 @@ impl World {
             clock: self.clock.lock().clone(),
             options: ControlOptions {
                 catch_up_ms: 2_000,
+                protects_by_default: self.protects_by_default.load(Ordering::Relaxed),
                 dashboard_url: Some("http://127.0.0.1:8420".into()),
                 group_barrier_ms: 1_000,
                 machine_timeout: Duration::from_millis(500),

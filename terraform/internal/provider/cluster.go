@@ -30,9 +30,10 @@ var clusterAttributes = inProject(attributes{
 	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
 	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
 	"storages":           {stringSet, defaulted | normalized, "Names of the storages for backups and the WAL archive. Default: local and an off-site one."},
-	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off."},
+	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off. Default: 7, if the engine has it."},
+	"first_backup":       {types.BoolType, 0, "Whether the creation ends with a backup. Default: true."},
 	"pitr_storages":      {stringSet, defaulted | normalized, "Names of the storages for the WAL archive. Default: the cluster's storages."},
-	"maintenance_window": {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, such as sun 03:00-05:00, or off."},
+	"maintenance_window": {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, or off. Default: sun 03:00-05:00, with patches."},
 	"time_zone":          {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
 	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
 	"weekly_restart":     {types.BoolType, defaulted, "Whether the nodes restart in the window every week."},
@@ -57,6 +58,7 @@ type cluster struct {
 	AutoFailover   types.Bool   `tfsdk:"auto_failover"`
 	Protected      types.Bool   `tfsdk:"protected"`
 	Storages       types.Set    `tfsdk:"storages"`
+	FirstBackup    types.Bool   `tfsdk:"first_backup"`
 	PITRDays       types.Int64  `tfsdk:"pitr_days"`
 	PITRStorages   types.Set    `tfsdk:"pitr_storages"`
 	Window         types.String `tfsdk:"maintenance_window"`
@@ -101,8 +103,11 @@ func (c *cluster) creation() api.CreateCluster {
 		RequireTls:        toBool(c.RequireTLS),
 		AutoFailover:      toBool(c.AutoFailover),
 		Storages:          toStrings[string](c.Storages),
-		PointInTime:       new(c.pitr()),
+		FirstBackup:       toBool(c.FirstBackup),
 		MaintenanceWindow: new(c.windowChange(&cluster{})),
+	}
+	if isSet(c.PITRDays) {
+		body.PointInTime = new(c.pitr())
 	}
 	if c.MultiPrimary.ValueBool() {
 		body.Mode = new(api.ModeMultiPrimary)

@@ -75,7 +75,10 @@ func (c *cluster) dryRun(ctx context.Context, s session, prior *cluster) error {
 	pitr.Storages = nil
 	if prior.id() == "" {
 		body := c.creation()
-		body.Storages, body.PointInTime = nil, &pitr
+		body.Storages = nil
+		if body.PointInTime != nil {
+			body.PointInTime = &pitr
+		}
 		return invalidValue(s.CreateCluster(ctx, &api.CreateClusterParams{DryRun: yes}, body))
 	}
 	var refusals []error

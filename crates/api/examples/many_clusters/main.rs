@@ -275,6 +275,7 @@ async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
         agent: AgentClient::local(dir.join("h0"))?,
         clock: Arc::new(SystemClock),
         options: ControlOptions {
+            protects_by_default: false,
             default_storage: dir.join("storage"),
             ..ControlOptions::default()
         },

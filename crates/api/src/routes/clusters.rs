@@ -123,7 +123,8 @@ pub(crate) async fn create(
             body.maintenance_window.unwrap_or_default(),
         ),
         schedule: schedules::wish(body.schedule.unwrap_or_default())?,
-        pitr: pitr::wish(body.point_in_time.unwrap_or_default()),
+        pitr: body.point_in_time.map(pitr::wish),
+        first_backup: body.first_backup,
         storages: body.storages,
     };
     if query.is_true("dry_run") {
@@ -188,14 +189,21 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
                 .join(", ")
         )),
     };
+    let dry_run = match new.has_first_backup(&shared.app) {
+        true => dry_run,
+        false => dry_run.without(&[mainstay_control::ops::backups::first_backup::STEP]),
+    };
     let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
     let dry_run = backups
         .into_iter()
         .chain(new.require_tls.then(|| "clients must use TLS".into()))
         .fold(dry_run, DryRunPlan::also);
-    let window =
-        maintenance_window::for_new_cluster(&shared.app, &planned.engine, &new.maintenance_window)
-            .await?;
+    let window = requests::clusters::protection::window(
+        &shared.app,
+        &planned.engine,
+        &new.maintenance_window,
+    )
+    .await?;
     let dry_run =
         window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
     let sentence = |setting: mainstay_model::engine::RecommendedSetting| {

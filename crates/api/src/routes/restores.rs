@@ -39,13 +39,15 @@ use mainstay_control::{
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result,
+    cluster_copy::parse_lifetime,
     restore::{Restore, RestoreStatus},
     role::Role,
 };
 use mainstay_store::restores::RestoreFilter;
 
-fn to_request(body: dto::RestoreRequest) -> RestoreRequest {
+fn to_request(body: dto::RestoreRequest) -> Result<RestoreRequest> {
     let dto::RestoreRequest {
+        expires,
         backup,
         until,
         from_cluster,
@@ -59,7 +61,7 @@ fn to_request(body: dto::RestoreRequest) -> RestoreRequest {
         delta,
         skip_safety_backup,
     } = body;
-    RestoreRequest {
+    Ok(RestoreRequest {
         backup,
         until,
         from_cluster,
@@ -70,12 +72,13 @@ fn to_request(body: dto::RestoreRequest) -> RestoreRequest {
         accept_differences,
         follow_version: false,
         is_copy: false,
+        lifetime_seconds: expires.as_deref().map(parse_lifetime).transpose()?.flatten(),
         undoes: None,
         use_installed,
         shards,
         delta,
         skip_safety_backup,
-    }
+    })
 }
 
 pub(crate) async fn plan(
@@ -83,7 +86,7 @@ pub(crate) async fn plan(
     Extension(caller): Extension<Caller>,
     Body(body): Body<dto::RestoreRequest>,
 ) -> Answer {
-    let planned = restores::plan(&shared.app, &caller.project.id, &to_request(body)).await?;
+    let planned = restores::plan(&shared.app, &caller.project.id, &to_request(body)?).await?;
     Ok(Json(views::plan(planned)).into_response())
 }
 
@@ -99,7 +102,7 @@ pub(crate) async fn run(
         // A refusal then has the remedies of that cluster. The plan reports a name that is wrong.
         super::on_cluster::find(&shared, &caller, to).await.ok();
     }
-    let request = to_request(body);
+    let request = to_request(body)?;
     if query.is_true("dry_run") {
         let plan = restores::plan(&shared.app, &caller.project.id, &request).await?.plan;
         let moment = plan.until.map(|t| format!(" as of {t}")).unwrap_or_default();
@@ -110,6 +113,10 @@ pub(crate) async fn run(
             }
             Some(_) if request.delta => DryRunPlan::of::<DeltaRestore>(summary),
             Some(_) => DryRunPlan::of::<restore_in_place::RestoreInPlace>(summary),
+            None if request.lifetime_seconds.is_some() => {
+                DryRunPlan::of::<restore_new::RestoreNew>(summary)
+                    .without(&[mainstay_control::ops::backups::first_backup::STEP])
+            }
             None => DryRunPlan::of::<restore_new::RestoreNew>(summary),
         };
         // `GATHER` and `MEET` are steps that only the restore of a group needs.

@@ -223,6 +223,7 @@ async fn over(performer: Arc<dyn VerbHandler>, world: Option<FakeWorld>) -> Serv
         default_storage: dir.path().join("storage"),
         plans_file: Some(dir.path().join("plans.toml")),
         ca_certificate: Some("-----BEGIN CERTIFICATE-----".into()),
+        protects_by_default: false,
         ..ControlOptions::default()
     };
     let parts = AppDependencies {

@@ -360,9 +360,15 @@ pub struct Create {
     pub storages: Vec<List>,
     #[command(flatten)]
     pub schedule: FirstSchedule,
-    /// Enable point-in-time recovery; WAL is archived to the same storages as the backups
+    /// Fail unless the cluster can have point-in-time recovery [default: it is on where possible]
     #[arg(long)]
     pub pitr: bool,
+    /// Disable point-in-time recovery
+    #[arg(long, conflicts_with = "pitr")]
+    pub no_pitr: bool,
+    /// Do not end the creation with a backup
+    #[arg(long)]
+    pub no_first_backup: bool,
 }
 
 #[derive(Debug, Args)]
@@ -402,7 +408,9 @@ fn create_help() -> String {
             format!("Mode multi-primary with {title}:\n  {}\n\n", notes.join("\n  "))
         })
         .collect();
-    format!("Nodes can also be added later with `mainstay node add`.\n\n{notes}{CREATE_EXAMPLES}")
+    format!(
+        "A new cluster gets a first backup and daily ones, point-in-time recovery if its engine has it, and patches in a weekly\nwindow. Nodes can also be added later with `mainstay node add`.\n\n{notes}{CREATE_EXAMPLES}"
+    )
 }
 
 const CREATE_EXAMPLES: &str = "\
@@ -412,7 +420,7 @@ Examples:
   mainstay cluster create shop --engine ENGINE --mode multi-primary
   mainstay cluster create cache --engine ENGINE --shards 3 --replicas 1
   mainstay cluster create shop --engine ENGINE --plan small
-  mainstay cluster create shop --engine ENGINE --backup-times 01:30 --storage local,far --pitr
+  mainstay cluster create shop --engine ENGINE --backup-times 01:30 --storage local,far
   mainstay cluster create shop --engine ENGINE --dry-run";
 
 /// Delete a cluster, by default after a final backup

@@ -33,8 +33,8 @@ pub struct Maintenance {
 // The options of `mainstay cluster create` that give the new cluster a maintenance window.
 #[derive(Debug, Args)]
 pub struct FirstWindow {
-    /// Maintenance window, such as 'sun 03:00-05:00' [default: none; sun 03:00-05:00 with
-    /// --auto-upgrade or --weekly-restart]
+    /// Maintenance window, such as 'sat 01:00-03:00', or off [default: sun 03:00-05:00, with
+    /// patches]
     #[arg(long, value_name = "DAYS FROM-TO")]
     maintenance_window: Option<String>,
     /// Time zone of the maintenance window, such as Europe/Berlin [default: the time zone of the

@@ -107,6 +107,10 @@ pub struct RestoreOptions {
     /// get this name too
     #[arg(long, value_name = "NAME", group = "target")]
     pub new: Option<String>,
+    /// Delete the cluster of --new after this time, such as 2h or 3d, and do not back it up
+    /// [default: it stays, and is protected like its original]
+    #[arg(long, value_name = "TIME", conflicts_with = "to")]
+    pub expires: Option<String>,
     /// Number of shards of the cluster of --new; 0 for none [default: as many as the backup has]
     #[arg(long, value_name = "N", conflicts_with = "to")]
     pub shards: Option<u32>,

@@ -207,7 +207,9 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
         maintenance_window: args.maintenance.requested_change(),
         schedule: first_schedule(args.schedule),
         storages: (!args.storages.is_empty()).then(|| args.storages.concat()),
-        point_in_time: args.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
+        point_in_time: (args.pitr || args.no_pitr)
+            .then(|| SetPointInTime { on: args.pitr, ..SetPointInTime::default() }),
+        first_backup: args.no_first_backup.then_some(false),
     };
     let request = routes::create_cluster(&body);
     if body.machines.is_some() {
@@ -220,21 +222,14 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
         "automatic backups are enabled; to see the schedule: mainstay schedule show {}",
         args.name
     ));
-    if !args.pitr && can_have_pitr(session, &cluster).await {
+    if !args.no_first_backup && cluster.recoverability.to.is_none() {
         note(format!(
-            "point-in-time recovery is off, so a restore loses all writes since the last backup; to turn it on: mainstay cluster pitr on {}",
+            "warning: the cluster has no backup yet, and Mainstay tries again; to see why: mainstay backup list {}",
             args.name
         ));
     }
     note(format!("next: mainstay cluster credentials {}", args.name));
     Ok(Exit::Done)
-}
-
-/// False if the server does not answer: the cluster is created, so the command must not fail.
-async fn can_have_pitr(session: &Session, cluster: &Cluster) -> bool {
-    let Ok(engine) = session.get(routes::show_engine(&cluster.engine)).await else { return false };
-    cluster.mode != ClusterMode::MultiPrimary
-        && engine.capabilities.iter().any(|name| name == "point_in_time")
 }
 
 /// Runs an operation, and shows its cluster.

@@ -8,6 +8,7 @@ pub mod copy_backup;
 pub mod delete_backup;
 pub mod delete_expired;
 pub(crate) mod delete_snapshots;
+pub mod first_backup;
 pub mod last_wal;
 pub mod restore_test;
 pub mod set_pitr;

@@ -15,6 +15,7 @@ pub mod maintenance_window;
 pub mod migrations;
 pub mod minor_upgrades;
 pub mod pooling;
+pub mod protection;
 pub mod remedies;
 pub mod resize;
 pub mod settings;

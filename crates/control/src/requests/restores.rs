@@ -26,10 +26,11 @@ use crate::{
     Actor, App, app,
     ops::{
         self,
+        backups::first_backup,
         restores::{fresh_backup, restore_delta, restore_in_place, restore_new, undo_restore},
     },
     plan::{backups::damage, nodes::slot_map},
-    requests::{self, backups::schedules},
+    requests::{self, backups::schedules, clusters::protection},
     services::{self, hosts::engines, people::projects, restores::replaced_data},
 };
 use mainstay_model::{
@@ -262,7 +263,7 @@ pub(crate) fn prepare_in_place(
 }
 
 /// Prepares a restore into a new cluster, which gets one node, or one for each shard. It inherits
-/// the settings of the cluster that was backed up.
+/// the settings of the cluster that was backed up, and its protection unless it is a copy.
 async fn prepare_new(
     app: &App,
     by: &Actor,
@@ -293,7 +294,7 @@ async fn prepare_new(
     };
     let mut cluster = services::clusters::new_cluster_record(app, &project, &deployment);
     cluster.phase_reason = Some("being restored from a backup".into());
-    if let Some(origin) = planned.origin {
+    if let Some(origin) = planned.origin.clone() {
         cluster.settings = origin.settings;
         // With the original's URL, the new cluster would send its users to the original.
         if let Some(name) = engines::public_url_setting(app, &cluster.engine).await? {
@@ -306,6 +307,11 @@ async fn prepare_new(
         .settings
         .extend(planned.backup.metadata.iter().flat_map(|facts| facts.fixed_settings.clone()));
     cluster.setup.copy = planned.copy;
+    let mut first_backup = first_backup::Progress::Skipped;
+    if cluster.setup.copy.is_none() {
+        protection::inherit(app, &mut cluster, planned.origin.as_ref()).await?;
+        first_backup = first_backup::Progress::after_restore(app, planned.backup.data_bytes);
+    }
     let host = match &planned.shares_with {
         Some(node) => services::hosts::placement::name_if_free(app, &cluster, &node.host).await?,
         None => None,
@@ -331,7 +337,8 @@ async fn prepare_new(
         planned.backup.id.clone(),
         planned.plan.storage.clone(),
     )
-    .until(planned.until);
+    .until(planned.until)
+    .with_first_backup(first_backup);
     let state = restore_new::State {
         group: group.map(Into::into),
         accepted: planned.accept_differences.then(Vec::new),

@@ -301,6 +301,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
         Box::pin(backups::catch_up::all(app, behind))
     });
     tasks.every("first_backups", Duration::from_secs(2), |app| async move {
+        backups::archive_wal::begin_new_chains(&app).await?;
         crate::requests::backups::first_backup::start_all(&app).await
     });
     tasks.every("offsite_copies", Duration::from_secs(5), |app| async move {

@@ -44,6 +44,7 @@ pub(super) async fn open_app(
         shared_address: config.shared_address.clone(),
         wal_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
+        protects_by_default: config.protects_by_default,
         // The storage `local` stays in the data directory of the host that created it, also while a
         // standby leads.
         default_storage: local_storage(

@@ -53,6 +53,8 @@ pub struct Config {
     pub lease_ms: Option<u64>,
     /// Overrides how long a provider's machine is waited for, for tests.
     pub machine_timeout: Option<Duration>,
+    /// False only in tests that set up the protection of their clusters themselves.
+    pub protects_by_default: bool,
     /// The directory in which a test names the steps at which operations pause.
     pub pause_dir: Option<PathBuf>,
     pub tasks: tasks::Overrides,
@@ -88,6 +90,7 @@ impl Config {
             storage_roots: vec![],
             lease_ms: None,
             machine_timeout: None,
+            protects_by_default: true,
             pause_dir: None,
             tasks: tasks::Overrides::default(),
             is_recovering: false,

@@ -220,6 +220,12 @@ pub fn lacks_base(bases: &[Backup], parts: &[WalPart], storage: &StorageId) -> O
     Some(!bases.iter().any(|b| fits(&b)))
 }
 
+/// Whether the chain has just begun: none of its WAL is stored yet, and no backup was made since.
+pub fn awaits_first_base(bases: &[Backup], parts: &[WalPart], chain: &WalChain) -> bool {
+    parts.iter().all(|part| part.chain_id != chain.id)
+        && !bases.iter().any(|base| base.is_restorable() && base.created_at >= chain.started_at)
+}
+
 /// Returns the newest base backup of the storage's latest WAL, unless the storage has a copy of
 /// such a backup or is receiving one.
 pub fn base_to_copy<'a>(

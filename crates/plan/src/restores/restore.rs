@@ -126,14 +126,24 @@ pub fn add_inherited_settings(plan: &mut RestorePlan, origin_name: &str, origin:
         "the new cluster gets the settings and the allow-list of {origin_name}{tls}{replicas}"
     ));
     plan.notes.push("it gets its own address and login, so applications need its URL".into());
-    if origin.pitr.is_some() {
-        plan.notes.push("it has no point-in-time recovery until you turn that on".into());
-    }
     if origin.is_open_to_all() {
         plan.warn("any IP address can connect to the new cluster");
     }
-    if origin.deleted_at.is_none() {
-        plan.warn("the backup schedules are copied, but paused until you resume them");
+}
+
+/// Says how a restored cluster is backed up. `origin` is the cluster that it is restored from.
+pub fn describe_protection(origin: Option<&Cluster>, is_copy: bool) -> String {
+    match origin.filter(|origin| origin.setup.copy.is_none()) {
+        _ if is_copy => "it is a copy, and is not backed up".into(),
+        None => "it gets the same backups and maintenance window as a new cluster".into(),
+        Some(origin) => {
+            let pitr = if origin.pitr.is_some() { "with" } else { "without" };
+            let protected = if origin.protected { ", and has termination protection" } else { "" };
+            format!(
+                "it is backed up like {}, {pitr} point-in-time recovery{protected}",
+                origin.name
+            )
+        }
     }
 }
 

@@ -54,7 +54,7 @@ pub async fn submit(
                 app,
                 by,
                 &project,
-                NewCluster { pitr, ..cluster_request(name, engine, 0) },
+                NewCluster { pitr: Some(pitr), ..cluster_request(name, engine, 0) },
             )
             .await?
             .1

@@ -88,13 +88,13 @@ it('gives the cluster local and an off-site storage, unless others were chosen',
   expect(sent(), 'the server chooses while the storages are not loaded').toBeUndefined();
 });
 
-it('asks for point-in-time recovery where the service can and nobody said no', () => {
+it('leaves point-in-time recovery to the server unless it is turned off', () => {
   const ask = (name: string, pitr?: false) => {
     const choice = chosen({ engine: name }, [engine(name)])!;
     return bodyOf(choice, 'shop', true, keptOf({ storages: ['far'], pitr }, choice)).point_in_time;
   };
-  expect(ask('postgres')).toEqual({ on: true });
-  expect([ask('postgres', false), ask('valkey')]).toEqual([undefined, undefined]);
+  expect(ask('postgres', false)).toEqual({ on: false });
+  expect([ask('postgres'), ask('valkey')]).toEqual([undefined, undefined]);
 });
 
 it('asks for three primaries without point-in-time recovery, and says what the mode promises', () => {

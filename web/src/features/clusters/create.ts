@@ -83,7 +83,7 @@ export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Ke
   ...planOf(choice, failover),
   ...(kept.storages.length > 0 ? { storages: [...kept.storages] } : {}),
   schedule: scheduleOf(kept),
-  ...(kept.pitr ? { point_in_time: { on: true } } : {}),
+  ...(canPitr(choice) && !kept.pitr ? { point_in_time: { on: false } } : {}),
 });
 
 /** Returns the request that attaches an existing cluster. Empty fields are left out: the server reads an empty setting as one to remove. */

@@ -10,7 +10,7 @@ export interface WindowChoice {
 }
 
 /** For a cluster that has no window yet. */
-export const suggestedWindow = (canUpgrade: boolean, zone: string): WindowChoice => ({ on: canUpgrade, window: 'sun 03:00-05:00', zone, autoUpgrade: canUpgrade, weeklyRestart: false });
+export const suggestedWindow = (canUpgrade: boolean, zone: string): WindowChoice => ({ on: true, window: 'sun 03:00-05:00', zone, autoUpgrade: canUpgrade, weeklyRestart: false });
 
 export const savedWindow = (saved: MaintenanceWindow): WindowChoice => ({ on: true, window: saved.window, zone: saved.time_zone, autoUpgrade: saved.auto_upgrade, weeklyRestart: saved.weekly_restart });
 

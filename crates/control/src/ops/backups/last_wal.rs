@@ -95,6 +95,12 @@ pub(crate) async fn archive_before_release(app: &App, topology: &Topology) -> Re
     Ok(())
 }
 
+/// Archives all WAL that a running cluster has written so far.
+pub(crate) async fn archive_now(app: &App, topology: &Topology) -> Result<()> {
+    let Some(end) = receive_all(app, &topology.cluster).await? else { return Ok(()) };
+    store_end(app, topology, &end, Instant::now() + LIMIT, OFFSITE_LIMIT).await
+}
+
 /// Like [`receive`], but tries again for up to [`LIMIT`] while the WAL receiver is behind.
 async fn receive_all(app: &App, cluster: &Cluster) -> Result<Option<WalEnd>> {
     let deadline = Instant::now() + LIMIT;

@@ -31,6 +31,7 @@ impl State {
             default_port: 0,
             placing: Default::default(),
             with_read_only: false,
+            first_backup: Default::default(),
         }
     }
 }
@@ -64,11 +65,11 @@ impl Operation for AttachCluster {
     async fn db(
         &self,
         Db::Ready: Db,
-        _cx: &StepContext<App>,
+        cx: &StepContext<App>,
         tx: &mut Tx,
         state: &mut State,
     ) -> Result<()> {
-        create_cluster::ready(tx, &state.as_created()).await
+        create_cluster::ready(&cx.app, tx, &state.as_created()).await
     }
 
     async fn undo(

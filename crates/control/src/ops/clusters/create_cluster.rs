@@ -1,5 +1,5 @@
 //! Create a cluster: assign addresses, create directories, start the primary and its replicas, open
-//! the endpoint.
+//! the endpoint, and make the first backup.
 //!
 //! The cluster's rows are written together with the operation, so that a taken name is refused at
 //! once. If a step fails, the rows and everything else of the cluster are removed.
@@ -8,6 +8,7 @@ use crate::{
     App,
     app::call_agent,
     ops::{
+        backups::first_backup,
         clusters::addresses::{self, AddressAssignment},
         nodes::{cold_start, node_steps, shard_steps},
     },
@@ -34,6 +35,8 @@ pub struct State {
     pub placing: AddressAssignment,
     /// Whether the cluster gets a read-only endpoint.
     pub with_read_only: bool,
+    #[serde(default)]
+    pub first_backup: first_backup::Progress,
 }
 
 steps! {
@@ -44,6 +47,7 @@ steps! {
     StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo("removed with the node")),
     SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo("removed with the node")),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    FirstBackup = effect(first_backup::STEP, first_backup::TITLE, no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
 }
 
@@ -64,6 +68,7 @@ impl Operation for CreateCluster {
             Effect::StartPrimary => start_primary(cx, &state.cluster).await,
             Effect::SeedReplicas => seed_replicas(cx, &state.cluster).await,
             Effect::OpenEndpoint => open_endpoint(cx, state).await,
+            Effect::FirstBackup => back_up(cx, state).await,
         }
     }
 
@@ -77,7 +82,10 @@ impl Operation for CreateCluster {
         match step {
             Db::TakeAddresses => take(&cx.app, tx, state).await,
             Db::RecordAddresses => record(tx, state).await,
-            Db::Ready => ready(tx, state).await,
+            Db::Ready => {
+                first_backup::note_empty(tx, &state.cluster, &state.first_backup).await?;
+                ready(&cx.app, tx, state).await
+            }
         }
     }
 
@@ -101,6 +109,10 @@ impl Operation for CreateCluster {
             | OperationOutcome::Abandoned => forget(tx, state).await,
             OperationOutcome::Succeeded | OperationOutcome::Stuck(_) => Ok(()),
         }
+    }
+
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::FirstBackup || state.first_backup.needs_step()
     }
 
     fn output(&self, state: &State) -> impl Serialize {
@@ -189,8 +201,15 @@ pub(crate) async fn open_endpoint(cx: &StepContext<App>, state: &State) -> Resul
     probe::probe_cluster(&cx.app, &topology).await.map(drop)
 }
 
+/// Makes the first backup. It cannot fail: the task `first_backups` tries again.
+pub(crate) async fn back_up(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    first_backup::make(cx, &state.cluster, &mut state.first_backup).await;
+    Ok(())
+}
+
 /// Clears the phase of the cluster and its nodes, which marks them as created.
-pub(crate) async fn ready(tx: &mut Tx, state: &State) -> Result<()> {
+pub(crate) async fn ready(app: &App, tx: &mut Tx, state: &State) -> Result<()> {
+    first_backup::leave_to_task(tx, &state.cluster, &state.first_backup, app.now()).await?;
     for mut node in store::nodes::of_cluster(tx, &state.cluster).await? {
         node.phase = None;
         store::nodes::update(tx, &node).await?;

@@ -176,6 +176,13 @@ impl<O: PlacesNodes> Operation for OnMachines<O> {
         self.0.finished(end, cx, tx, &mut state.then).await
     }
 
+    fn needs_step(&self, step: Self::Steps, state: &Self::State) -> bool {
+        match step {
+            ChainedSteps::Own(_) => true,
+            ChainedSteps::Then(step) => self.0.needs_step(step, &state.then),
+        }
+    }
+
     fn output(&self, state: &Self::State) -> impl Serialize {
         self.0.output(&state.then)
     }

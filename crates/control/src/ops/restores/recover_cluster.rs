@@ -124,6 +124,13 @@ impl Operation for RecoverCluster {
         RestoreNew.finished(end, cx, tx, &mut state.new).await
     }
 
+    fn needs_step(&self, step: Self::Steps, state: &State) -> bool {
+        match step {
+            ChainedSteps::Own(_) => true,
+            ChainedSteps::Then(step) => RestoreNew.needs_step(step, &state.new),
+        }
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         // The result lists the newer backups that were skipped because they have an error.
         let newest_first =

@@ -6,7 +6,10 @@ use crate::{
     App,
     app::call_agent,
     ops::{
-        backups::restore_test::{self, Refused},
+        backups::{
+            first_backup,
+            restore_test::{self, Refused},
+        },
         clusters::{addresses::AddressAssignment, create_cluster},
         nodes::shard_steps,
         restores::{
@@ -97,6 +100,7 @@ steps! {
     Start = effect("start", "Start the node with the new cluster's credentials", no_undo(GOES)),
     Meet = effect(MEET, "Wait for the other members of a group", undo),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    FirstBackup = effect(first_backup::STEP, first_backup::TITLE, no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
 }
 
@@ -122,6 +126,7 @@ impl Operation for RestoreNew {
             Effect::Start => start(cx, state).await,
             Effect::Meet => group_barrier::wait(cx, state.group.as_deref(), MEET).await,
             Effect::OpenEndpoint => create_cluster::open_endpoint(cx, &state.create).await,
+            Effect::FirstBackup => create_cluster::back_up(cx, &mut state.create).await,
         }
     }
 
@@ -144,7 +149,7 @@ impl Operation for RestoreNew {
             }
             Db::Ready => {
                 postpone_expiry(tx, &state.create.cluster, cx.app.now()).await?;
-                create_cluster::ready(tx, &state.create).await
+                create_cluster::ready(&cx.app, tx, &state.create).await
             }
         }
     }
@@ -189,7 +194,11 @@ impl Operation for RestoreNew {
     }
 
     fn needs_step(&self, step: Steps, state: &State) -> bool {
-        step != Steps::Meet || state.group.is_some()
+        match step {
+            Steps::Meet => state.group.is_some(),
+            Steps::FirstBackup => state.create.first_backup.needs_step(),
+            _ => true,
+        }
     }
 
     fn output(&self, state: &State) -> impl Serialize {
@@ -254,6 +263,7 @@ impl State {
             default_port,
             placing: AddressAssignment::default(),
             with_read_only: false,
+            first_backup: Default::default(),
         };
         State {
             create,
@@ -283,6 +293,11 @@ impl State {
             delta: self.delta,
             passed_over: vec![],
         }
+    }
+
+    pub(crate) fn with_first_backup(mut self, progress: first_backup::Progress) -> Self {
+        self.create.first_backup = progress;
+        self
     }
 
     pub fn until(self, until: Option<Time>) -> Self {

@@ -8,6 +8,7 @@
 use crate::{
     App,
     ops::{
+        backups::first_backup,
         clusters::{addresses, create_cluster},
         restores::restore_new,
     },
@@ -38,6 +39,7 @@ steps! {
     Start = effect("start", "Start the primary with the cluster's credentials", no_undo(GOES)),
     SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(GOES)),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    FirstBackup = effect(first_backup::STEP, first_backup::TITLE, no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running and resume its schedules", no_undo("put back when the operation ends")),
 }
 
@@ -62,6 +64,7 @@ impl Operation for UndeleteCluster {
             Effect::Start => restore_new::start(cx, &state.restore).await,
             Effect::SeedReplicas => create_cluster::seed_replicas(cx, &create.cluster).await,
             Effect::OpenEndpoint => create_cluster::open_endpoint(cx, create).await,
+            Effect::FirstBackup => create_cluster::back_up(cx, create).await,
         }
     }
 
@@ -125,6 +128,10 @@ impl Operation for UndeleteCluster {
         }
     }
 
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::FirstBackup || state.restore.create.first_backup.needs_step()
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         let restore_new::State { restore, create, .. } = &state.restore;
         let address = create.placing.read_write.as_ref().map(ToString::to_string);
@@ -139,7 +146,7 @@ impl Operation for UndeleteCluster {
 }
 
 async fn ready(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
-    create_cluster::ready(tx, &state.restore.create).await?;
+    create_cluster::ready(&cx.app, tx, &state.restore.create).await?;
     let cluster = store::clusters::get(tx, &state.was.id).await?;
     if cluster.name != state.was.name {
         rename(tx, &cluster).await?;

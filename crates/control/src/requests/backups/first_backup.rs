@@ -4,7 +4,7 @@
 //! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
 //! backup's provenance says which history it belongs to, and which control plane made it. A control
 //! plane is identified by its claim, which changes when another host takes over. A take-over needs
-//! a first backup too.
+//! a first backup too, and so do a new cluster and one that gets its first off-site storage.
 
 use crate::{
     Actor, App,
@@ -76,10 +76,12 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     let history = provenance.lineage.live().filter(|live| live.began_at >= provenance.claim.at);
     let is_recovered = history.is_some_and(|live| live.cause == HistoryCause::Recovery);
     // Without an off-site storage, and for a test copy, only a recovery needs a first backup.
-    if !is_recovered && (offsite.is_empty() || cluster.setup.copy.is_some()) {
+    let is_due = is_recovered || progress.since.is_some();
+    if !is_due && (offsite.is_empty() || cluster.setup.copy.is_some()) {
         return Ok(true);
     }
-    if let Some(first) = cluster_backups.iter().find(|backup| has_provenance(backup, &provenance)) {
+    let mut recent = cluster_backups.iter().filter(|b| Some(b.created_at) >= progress.since);
+    if let Some(first) = recent.find(|backup| has_provenance(backup, &provenance)) {
         // Only storages without any copy are queued. A copy that has failed is retried like any
         // other.
         let lacks = |id: &StorageId| first.copies.iter().all(|copy| copy.storage != *id);
@@ -88,17 +90,24 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
     }
     let is_running = cluster_backups.iter().any(|backup| backup.status == BackupStatus::Running);
     // The WAL archive of a new history asks for its base backup by itself.
-    let awaits_base = cluster.pitr.is_some() && history.is_some();
+    let archive = store::wal::archive_state(tx, &cluster.id).await?;
+    let is_archive_new = match progress.since {
+        Some(_) => archive.is_none_or(|archive| archive.chain.is_none()),
+        None => history.is_some(),
+    };
+    let awaits_base = cluster.pitr.is_some() && is_archive_new;
     if is_running || awaits_base || !is_retry_due(&progress, &offsite, app.now()) {
         return Ok(false);
     }
     let mut storages = cluster_storages::load_ids(tx, cluster).await?;
-    for row in offsite {
+    for row in &offsite {
         if !storages.contains(&row.id) {
-            storages.push(row.id);
+            storages.push(row.id.clone());
         }
     }
     let description = match history.map(|live| live.cause) {
+        _ if progress.since.is_some() && offsite.is_empty() => "first backup",
+        _ if progress.since.is_some() => "first off-site backup",
         Some(HistoryCause::Recovery) => "first backup after a recovery",
         Some(_) => "first backup after the data was replaced",
         None => "first backup after a take-over",
@@ -114,8 +123,8 @@ async fn advance(app: &App, tx: &mut Tx, cluster: &Cluster, progress: FirstBacku
         copies,
     );
     let operation = child_backup::begin(app, tx, cluster, &backup, &Actor::mainstay().name).await?;
-    let next_progress =
-        FirstBackup { attempts: progress.attempts + 1, last: Some((operation, app.now())) };
+    let last = Some((operation, app.now()));
+    let next_progress = FirstBackup { attempts: progress.attempts + 1, last, ..progress };
     next_progress.save(tx, &cluster.id).await.map(|()| false)
 }
 

@@ -162,9 +162,9 @@ async fn assign_storages(
     store::clusters::update(tx, &row).await
 }
 
-/// Copies the schedules and assertions to a restored cluster. The schedules are paused, so that a
-/// temporary cluster does not fill the storages. If the source was deleted, the new cluster gets
-/// the default schedule.
+/// Copies the schedules and assertions to a restored cluster. A copy's schedules are paused, so that
+/// it does not fill the storages. Any other cluster gets one that runs, as users often pause the
+/// original's after an accident. If the source was deleted or has no schedule, that is the default.
 pub(crate) async fn copy_to_restored_cluster(
     app: &App,
     tx: &mut Tx,
@@ -179,10 +179,16 @@ pub(crate) async fn copy_to_restored_cluster(
         return insert_first(app, tx, cluster, SetSchedule::default()).await;
     }
     assign_storages(tx, cluster, None).await?;
-    for source in store::schedules::of_cluster(tx, from).await? {
+    let schedules = store::schedules::of_cluster(tx, from).await?;
+    let is_copy = cluster.setup.copy.is_some();
+    let are_all_paused = schedules.iter().all(|schedule| !schedule.enabled);
+    if schedules.is_empty() && !is_copy {
+        insert_first(app, tx, cluster, SetSchedule::default()).await?;
+    }
+    for source in schedules {
         let mut copy =
             new_schedule(app, &cluster.project, cluster.into(), source.name, source.storages);
-        copy.enabled = false;
+        copy.enabled = !is_copy && (source.enabled || are_all_paused);
         copy.timing = source.timing;
         copy.retention = source.retention;
         copy.overlap = source.overlap;

@@ -3,6 +3,7 @@
 use crate::{
     Actor, App,
     ops::{
+        backups::first_backup,
         clusters::create_cluster::{self, CreateCluster},
         hosts::on_machines::{self, OnMachines},
         submit,
@@ -11,7 +12,7 @@ use crate::{
     requests::{
         self,
         backups::{pitr, schedules},
-        clusters::maintenance_window::{self, WindowChange},
+        clusters::{maintenance_window::WindowChange, protection},
         hosts::machines::{self, PlannedRental, RentalRequest, SpreadRule},
     },
     services::{
@@ -62,8 +63,17 @@ pub struct NewCluster {
     /// Names or IDs. `None`: `local`, and an off-site storage if the project has one.
     pub storages: Option<Vec<String>>,
     pub schedule: schedules::SetSchedule,
-    /// Where no storage is named, the WAL goes where the schedule's backups go.
-    pub pitr: pitr::PitrRequest,
+    /// `None`: on, if the engine and the mode have it. Where no storage is named, the WAL goes
+    /// where the schedule's backups go.
+    pub pitr: Option<pitr::PitrRequest>,
+    /// Whether the creation ends with a backup. `None`: yes.
+    pub first_backup: Option<bool>,
+}
+
+impl NewCluster {
+    pub fn has_first_backup(&self, app: &App) -> bool {
+        self.first_backup.unwrap_or(app.options.protects_by_default)
+    }
 }
 
 /// Returns the mode and the number of replicas, which is per shard in a sharded cluster. Each is
@@ -169,7 +179,7 @@ pub async fn plan_create(
     if new.require_tls {
         gateways::require_tls_support(app, &ClusterId::new()).await?;
     }
-    maintenance_window::for_new_cluster(app, &entry.name, &new.maintenance_window).await?;
+    protection::window(app, &entry.name, &new.maintenance_window).await?;
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
     let download =
@@ -349,12 +359,14 @@ pub async fn submit_planned(
         .extend(requests::clusters::settings::normalize(app, release, &new.settings).await?);
     cluster.setup.storages = choose_storages(app, project, &new).await?;
     cluster.pitr = initial_pitr_config(app, &cluster, &new).await?;
+    let first_backup = match new.has_first_backup(app) {
+        true => first_backup::Progress::Awaited,
+        false => first_backup::Progress::Skipped,
+    };
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
     cluster.setup.maintenance_window =
-        maintenance_window::for_new_cluster(app, &cluster.engine, &new.maintenance_window)
-            .await?
-            .map(Box::new);
+        protection::window(app, &cluster.engine, &new.maintenance_window).await?.map(Box::new);
     let shards = deployment.shards;
     let count = deployment.replicas + 1;
     let nodes = match &rental {
@@ -375,6 +387,7 @@ pub async fn submit_planned(
         default_port: deployment.port,
         placing: Default::default(),
         with_read_only: deployment.replicas > 0,
+        first_backup,
     };
     let subject = Some(submit::subject(&cluster));
     let submit = match rental {
@@ -421,14 +434,16 @@ async fn choose_storages(app: &App, project: &Project, new: &NewCluster) -> Resu
 }
 
 /// Returns the settings for point-in-time recovery, or `None` if it is off. The storages are not
-/// contacted: WAL archiving begins by itself when the cluster runs, and keeps trying if one cannot
-/// be reached.
+/// contacted: WAL archiving keeps trying if one cannot be reached.
 async fn initial_pitr_config(
     app: &App,
     cluster: &Cluster,
     new: &NewCluster,
 ) -> Result<Option<PitrConfig>> {
-    let mut wanted = new.pitr.clone();
+    let mut wanted = match &new.pitr {
+        Some(chosen) => chosen.clone(),
+        None => protection::default_pitr(app, cluster).await?,
+    };
     if !wanted.on {
         return Ok(None);
     }

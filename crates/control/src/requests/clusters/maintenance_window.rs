@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 use mainstay_store as store;
 
-const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
+pub(crate) const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
 const SHORTEST_MINUTES: i64 = 30;
 
 /// A field that is `None` stays as it is.
@@ -23,6 +23,13 @@ pub struct WindowChange {
     pub time_zone: Option<String>,
     pub auto_upgrade: Option<bool>,
     pub weekly_restart: Option<bool>,
+}
+
+impl WindowChange {
+    pub(crate) fn turns_off(&self) -> bool {
+        let typed = self.window.as_deref().unwrap_or_default().trim();
+        ["off", "none"].iter().any(|word| typed.eq_ignore_ascii_case(word))
+    }
 }
 
 /// Saves the changed window, and returns the updated cluster.
@@ -61,8 +68,8 @@ pub fn preview(
     Ok((wanted, windows::upcoming(&after, now).is_some_and(|span| span.begins <= now)))
 }
 
-/// The window of a new cluster.
-pub async fn for_new_cluster(
+/// The window of a cluster that has none yet.
+pub(crate) async fn for_new_cluster(
     app: &App,
     engine: &str,
     change: &WindowChange,
@@ -98,7 +105,7 @@ fn apply_change(
 ) -> Result<Option<MaintenanceWindow>> {
     let turns_on = change.auto_upgrade == Some(true) || change.weekly_restart == Some(true);
     let is_off = match &change.window {
-        Some(typed) => ["off", "none"].iter().any(|word| typed.trim().eq_ignore_ascii_case(word)),
+        Some(_) => change.turns_off(),
         None => before.is_none() && !turns_on,
     };
     if is_off {

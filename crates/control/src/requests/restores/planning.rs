@@ -5,6 +5,7 @@
 
 use crate::{
     App,
+    ops::backups::first_backup,
     ops::restores::{
         group_barrier::{GATHER, MEET},
         restore_in_place, restore_new,
@@ -91,6 +92,9 @@ pub async fn plan(
         let why =
             format!("an existing cluster keeps its number of shards; change it with {change}");
         return Err(Error::invalid("shards", why).with_action(change));
+    }
+    if request.lifetime_seconds.is_some() && request.to.is_some() {
+        return Err(Error::invalid("expires", "only a new cluster can expire"));
     }
     if request.delta && request.to.is_none() {
         return Err(Error::invalid("delta", "a delta restore needs an existing cluster (to)"));
@@ -489,6 +493,15 @@ async fn plan_new(
         source.backup.cluster_name.as_str(),
         origin.as_ref(),
     );
+    let expires_at = request.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds));
+    let is_copy = request.is_copy || expires_at.is_some();
+    plan.notes.push(restore::describe_protection(origin.as_ref(), is_copy));
+    plan.notes
+        .extend(expires_at.map(|at| format!("it is deleted at {at}, without a final backup")));
+    if is_copy || !first_backup::Progress::after_restore(app, source.backup.data_bytes).needs_step()
+    {
+        plan.steps.retain(|title| title != first_backup::TITLE);
+    }
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes
             .push("the database users get new passwords, and deleted ones are disabled".into());
@@ -538,13 +551,13 @@ async fn plan_new(
         plan,
         until,
         copy_kind: copy.kind,
+        copy: expires_at.map(|at| CopyConfig::expiring(source.backup.cluster.clone(), at)),
         backup: source.backup,
         target: None,
         origin,
         accept_differences: false,
         upgrade: None,
         overwrite: None,
-        copy: None,
         shares_with,
         shards,
     })

@@ -244,6 +244,9 @@ async fn submit(
     let mut cluster = clusters::new_cluster_record(app, project, &deployment);
     cluster.phase_reason = Some("being recovered from a backup storage".into());
     cluster.settings.extend(source.metadata.fixed_settings.clone());
+    crate::requests::clusters::protection::inherit(app, &mut cluster, None).await?;
+    // The size is not known before the backup is chosen.
+    let first_backup = crate::ops::backups::first_backup::Progress::after_restore(app, None);
     let nodes = clusters::new_node_records(app, &mut cluster, deployment.shards, 1, &[]).await?;
     let accounts = clusters::accounts_for_backup(app, &cluster, Some(source.metadata)).await?;
     let row = restores::new_running_row(app, source.backup, &cluster);
@@ -256,7 +259,8 @@ async fn submit(
             row.id.clone(),
             row.backup.clone(),
             source.storage.clone(),
-        ),
+        )
+        .with_first_backup(first_backup),
         storage: source.storage.clone(),
         project: source.repository.project.clone(),
         cluster: source.repository.cluster.clone(),

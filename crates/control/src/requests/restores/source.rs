@@ -44,6 +44,8 @@ pub struct RestoreRequest {
     /// Whether the cluster `new` is a copy for tests, which may share blocks with the cluster that
     /// was backed up.
     pub is_copy: bool,
+    /// If set, the cluster `new` is a copy that is deleted after so many seconds.
+    pub lifetime_seconds: Option<i64>,
     /// Whether a new cluster may get another build than the one that made the backup.
     pub use_installed: bool,
     /// Of a new cluster. Default: as many as the backup has. 0 is a cluster without shards.

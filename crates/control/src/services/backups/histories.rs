@@ -189,15 +189,24 @@ fn point_before(lineage: &Lineage, name: &str) -> Option<HistoryPoint> {
     Some(HistoryPoint::new(history.number.saturating_sub(1), history.began_at))
 }
 
-/// A backup that is due because a history has begun, or because this control plane has taken over.
+/// A backup that is due because a history has begun, this control plane has taken over, the cluster
+/// is new, or it has got its first off-site storage.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FirstBackup {
     pub attempts: u32,
     /// The operation of the last attempt, and when it began.
     pub last: Option<(OperationId, Time)>,
+    /// If set, only a backup that began at this time or later counts, and it is due even without an
+    /// off-site storage.
+    #[serde(default)]
+    pub since: Option<Time>,
 }
 
 impl FirstBackup {
+    pub fn after(since: Time) -> Self {
+        FirstBackup { since: Some(since), ..FirstBackup::default() }
+    }
+
     fn key(cluster: &ClusterId) -> String {
         format!("{FIRST_BACKUP_PREFIX}{cluster}")
     }

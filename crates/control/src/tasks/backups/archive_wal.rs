@@ -11,11 +11,12 @@ use crate::{
         backups::{child_backup, restore_test::Drill},
         restores::{extract::Extract, missing_rows::AddMissingRows, open_backup::OpenBackup},
     },
-    plan::backups::pitr::{base_to_copy, lacks_base, suspicious_base},
+    plan::backups::pitr::{awaits_first_base, base_to_copy, lacks_base, suspicious_base},
     requests::backups::pitr,
     services::{
         backups::{
             cluster_storages, copy_queue,
+            histories::FirstBackup,
             last_writes::LastWrites,
             offsite, spool_limit, wal_archiver,
             wal_catalogue::{self, WalCatalogue, close_chain},
@@ -63,7 +64,26 @@ async fn has_temporary_restore(app: &App) -> Result<bool> {
 /// Updates the archive of every cluster that has one, or had one until now. An error in one cluster
 /// does not affect the others.
 pub async fn all(app: &Arc<App>) -> Result<()> {
-    let clusters = clusters_with_archive(app).await?;
+    update_clusters(app, clusters_with_archive(app).await?).await;
+    Ok(())
+}
+
+/// Begins the archives of clusters that are new, or whose data was just replaced, without waiting
+/// for the next round. Writes before the base backup are in no recovery window.
+pub async fn begin_new_chains(app: &Arc<App>) -> Result<()> {
+    let mut clusters = BTreeSet::new();
+    let due = FirstBackup::clusters(&mut *app.store.read().await?).await?;
+    for id in due {
+        let has_pitr = find_cluster(app, &id).await?.is_some_and(|cluster| cluster.pitr.is_some());
+        if has_pitr && app.wal_archive_state(&id).await?.is_none_or(|state| state.chain.is_none()) {
+            clusters.insert(id);
+        }
+    }
+    update_clusters(app, clusters).await;
+    Ok(())
+}
+
+async fn update_clusters(app: &Arc<App>, clusters: BTreeSet<ClusterId>) {
     futures::future::join_all(clusters.iter().map(|cluster| async move {
         if let Err(e) = update_cluster(app, cluster).await {
             tracing::warn!(
@@ -73,7 +93,6 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
         }
     }))
     .await;
-    Ok(())
 }
 
 /// Returns the clusters with WAL archiving, and those that still have an archive.
@@ -537,8 +556,12 @@ async fn ensure_base_backup(app: &App, cluster: &Cluster, config: &PitrConfig) -
             .and_then(|a| a.storages.get(s))
             .is_some_and(|p| p.last_error.is_some())
     };
+    let chain = catalogue.archive.as_ref().and_then(|archive| archive.chain.as_ref());
+    let is_first =
+        chain.is_some_and(|chain| awaits_first_base(&catalogue.bases, &catalogue.parts, chain));
     let lacks = |s: &StorageId| {
-        !is_failing(s) && lacks_base(&catalogue.bases, &catalogue.parts, s) == Some(true)
+        !is_failing(s)
+            && (is_first || lacks_base(&catalogue.bases, &catalogue.parts, s) == Some(true))
     };
     let is_running = catalogue.bases.iter().any(|b| b.status == BackupStatus::Running);
     if is_running || !may_request_base(catalogue.archive.as_ref(), app.now()) {

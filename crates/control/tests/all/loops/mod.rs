@@ -120,6 +120,7 @@ loops! {
     group_backup: groups::BackUp;
     group_restore: groups::Restore;
     log_off: pitr::Off(LEDGER);
+    cluster_create_protected: pitr::CreateProtected(LEDGER);
     log_on: pitr::On(LEDGER);
     log_on_pair: pitr::On(LEDGERS);
     pooling_off: settings::PoolingOff(MEMOS);

@@ -70,6 +70,60 @@ impl Scenario for On {
     }
 }
 
+/// A creation that ends with the first backup and an open recovery window.
+#[derive(Clone)]
+pub struct CreateProtected(pub Shop);
+
+fn protected_request(engine: &str) -> create::NewCluster {
+    create::NewCluster {
+        pitr: Some(switched(true)),
+        first_backup: Some(true),
+        ..cluster_request("shop", engine, 0)
+    }
+}
+
+#[async_trait(?Send)]
+impl Scenario for CreateProtected {
+    fn kind(&self) -> &'static str {
+        mainstay_control::ops::clusters::create_cluster::CreateCluster::KIND
+    }
+    async fn prepare(&self, _: &World, control: &ControlPlane) -> Result<()> {
+        control.deploy("other", self.0.engine, 0).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let request = protected_request(self.0.engine);
+        Ok(create::create(app, &test_actor(), &project(app).await?, request).await?.1)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let has_backup = world.backups().await?.iter().any(|backup| backup.is_good());
+        let has_window = match cluster(app, "shop").await {
+            Ok(shop) => pitr::view(app, &shop).await?.window().is_some(),
+            Err(_) => false,
+        };
+        if (has_backup, has_window) != (succeeded, succeeded) {
+            return check_failed(format!("{succeeded}: backup {has_backup}, window {has_window}"));
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_first_backup_that_fails_keeps_the_cluster_and_is_made_later() {
+    let world = World::new().await.unwrap();
+    world.protects_by_default.store(true, std::sync::atomic::Ordering::Relaxed);
+    let control = world.start_control().await.unwrap();
+    let away = Error::unavailable("away".into(), "it does not answer");
+    world.fakes.faults.fail("storage.put", 99, away);
+    let shop = control.deploy("shop", "memo", 0).await.unwrap();
+    assert_eq!(control.app.last_good_backup(&shop.id).await.unwrap(), None);
+    world.fakes.faults.clear();
+    mainstay_testkit::eventually("the task has made the backup", async || {
+        control.run_task("first_backups").await.unwrap();
+        control.app.last_good_backup(&shop.id).await.unwrap().is_some()
+    })
+    .await;
+}
+
 #[derive(Clone)]
 pub struct Off(pub Shop);
 
@@ -252,7 +306,7 @@ async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();
     let new = |engine: &str| create::NewCluster {
-        pitr: switched(true),
+        pitr: Some(switched(true)),
         ..cluster_request("shop", engine, 0)
     };
     let project = project(&control.app).await.unwrap();

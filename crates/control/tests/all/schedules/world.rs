@@ -150,6 +150,7 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<ManualClock>) -> Arc
         agent: mainstay_rpc::AgentClient::local(dir.join("nobody.sock")).unwrap(),
         clock: clock.clone(),
         options: ControlOptions {
+            protects_by_default: false,
             default_storage: dir.join("storage"),
             schedule_jitter_seconds: 0,
             ..ControlOptions::default()

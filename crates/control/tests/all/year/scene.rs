@@ -177,7 +177,7 @@ async fn set_up(control: &ControlPlane, s3: &s3::Server) -> Cluster {
     };
     let new = NewCluster {
         schedule,
-        pitr: pitr::PitrRequest { on: true, ..Default::default() },
+        pitr: Some(pitr::PitrRequest { on: true, ..Default::default() }),
         ..cluster_request("shop", "ledger", 0)
     };
     let (_, creation) = create::create(&control.app, &test_actor(), &project, new).await.unwrap();

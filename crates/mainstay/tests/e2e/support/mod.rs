@@ -32,14 +32,17 @@ pub fn binary() -> &'static str {
     CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_mainstay"))
 }
 
-/// Returns the flags of `up` and `agent run` that turn scheduled backups off. Except in `make
-/// soak`, they also turn other background tasks off, and keep a busy machine from starving backups
+const UNPROTECTED: &str = "--no-default-protection";
+
+/// Returns the flags of `up` and `agent run` that turn scheduled backups and the default protection
+/// of clusters off. Except in `make soak`, they also turn other background tasks off, and keep a busy machine from starving backups
 /// or expiring leases.
 pub fn test_flags() -> &'static [&'static str] {
     if mainstay_testkit::soaks() {
-        return &["--disable-task=schedule"];
+        return &[UNPROTECTED, "--disable-task=schedule"];
     }
     &[
+        UNPROTECTED,
         "--disable-task=schedule,self_backup,scrub,refresh",
         "--task-period=archive_wal=3s",
         "--backup-priority=normal",
@@ -95,6 +98,14 @@ impl CommandOutput {
 impl Mainstay {
     pub fn start() -> Self {
         Self::start_in_with(&std::env::temp_dir(), &[])
+    }
+
+    /// Restarts Mainstay with the default protection of clusters, as users have it.
+    pub fn with_default_protection(mut self) -> Self {
+        self.kill();
+        self.flags.retain(|flag| flag != UNPROTECTED);
+        self.up();
+        self
     }
 
     /// Starts Mainstay below `parent`, for a test that needs a certain file system.
@@ -276,6 +287,8 @@ impl Mainstay {
             .args(args)
             .env("MAINSTAY_SERVER", &self.url)
             .env("MAINSTAY_TOKEN", token.trim())
+            // `storage add` writes a kit to its working directory.
+            .current_dir(&self.dir)
             .stdin(Stdio::null());
         command
     }

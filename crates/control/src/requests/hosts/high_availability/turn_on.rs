@@ -83,6 +83,7 @@ async fn create(app: &App, by: &Actor) -> Result<()> {
         default_port: port,
         placing: Default::default(),
         with_read_only: false,
+        first_backup: Default::default(),
     };
     let subject = Some(submit::subject(&cluster));
     let submission =

@@ -29,6 +29,7 @@ pub(super) async fn assign_addresses(
             default_port: cluster.read_write.port,
             placing: AddressAssignment::default(),
             with_read_only: store::nodes::of_cluster(&mut tx, &cluster.id).await?.len() > 1,
+            first_backup: Default::default(),
         };
         create_cluster::take(app, &mut tx, &mut state).await?;
         store::commit(tx).await?;

@@ -22,7 +22,8 @@ use std::{
 };
 
 /// Mainstay backs itself up as in production. Without restore tests, a suspicious backup stays so.
-const FLAGS: [&str; 3] = [
+const FLAGS: [&str; 4] = [
+    "--no-default-protection",
     "--disable-task=schedule,drill,scrub,refresh",
     "--task-period=archive_wal=3s",
     "--backup-priority=normal",

@@ -1,0 +1,81 @@
+//! The protection that a cluster gets if its request does not choose: a first backup, point-in-time
+//! recovery, and a weekly window with patches. A restored cluster gets that of its original.
+
+use crate::{
+    App,
+    requests::{
+        backups::pitr::{self, PitrRequest},
+        clusters::maintenance_window::{self, DEFAULT_WINDOW, WindowChange},
+    },
+    services::{backups::cluster_storages, storages},
+};
+use mainstay_model::{Result, cluster::Cluster, maintenance::MaintenanceWindow, wal::PitrConfig};
+use mainstay_store as store;
+
+/// The request for point-in-time recovery of a cluster whose user has not chosen.
+pub(crate) async fn default_pitr(app: &App, cluster: &Cluster) -> Result<PitrRequest> {
+    let is_possible = !cluster.is_multi_primary()
+        && app.engine_supports(&cluster.engine, "point_in_time").await?;
+    Ok(PitrRequest { on: is_possible && app.options.protects_by_default, ..PitrRequest::default() })
+}
+
+/// The window of a new cluster. What `chosen` leaves out gets the default.
+pub async fn window(
+    app: &App,
+    engine: &str,
+    chosen: &WindowChange,
+) -> Result<Option<MaintenanceWindow>> {
+    let mut change = chosen.clone();
+    if app.options.protects_by_default && !chosen.turns_off() {
+        let can_patch = app.engine_supports(engine, "auto_upgrade").await?;
+        change.window.get_or_insert_with(|| DEFAULT_WINDOW.into());
+        change.auto_upgrade.get_or_insert(can_patch);
+    }
+    maintenance_window::for_new_cluster(app, engine, &change).await
+}
+
+/// Protects a cluster that is restored from a backup like `original`, the cluster that was backed
+/// up. If that is unknown or only a copy, the restored one gets the defaults.
+pub(crate) async fn inherit(
+    app: &App,
+    cluster: &mut Cluster,
+    original: Option<&Cluster>,
+) -> Result<()> {
+    if cluster.setup.storages.is_empty() {
+        let conn = &mut *app.store.read().await?;
+        cluster.setup.storages =
+            cluster_storages::defaults_for_new_cluster(conn, &cluster.project, None).await?;
+    }
+    let Some(original) = original.filter(|original| original.setup.copy.is_none()) else {
+        let wanted = default_pitr(app, cluster).await?;
+        if wanted.on {
+            cluster.pitr = pitr::resolve_config(app, cluster, &wanted).await?;
+        }
+        if cluster.setup.maintenance_window.is_none() {
+            let window = window(app, &cluster.engine, &WindowChange::default()).await?;
+            cluster.setup.maintenance_window = window.map(Box::new);
+        }
+        return Ok(());
+    };
+    cluster.protected = original.protected;
+    if let Some(config) = &original.pitr {
+        cluster.pitr = Some(with_usable_storages(app, cluster, config.clone()).await?);
+    }
+    Ok(())
+}
+
+/// The original may be in the recycle bin, and its storages may be gone since.
+async fn with_usable_storages(
+    app: &App,
+    cluster: &Cluster,
+    mut config: PitrConfig,
+) -> Result<PitrConfig> {
+    let conn = &mut *app.store.read().await?;
+    let mut usable = store::storages::list(conn, &cluster.project).await?;
+    usable.retain(|row| storages::require_writable(row).is_ok());
+    config.storages.retain(|id| usable.iter().any(|row| row.id == *id));
+    if config.storages.is_empty() {
+        config.storages = cluster_storages::load_ids(conn, cluster).await?;
+    }
+    Ok(config)
+}
