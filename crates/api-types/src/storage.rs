@@ -57,6 +57,11 @@ pub struct Storage {
     /// `GET /storages/{id}`, for a storage that is off-site or has a read budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<StorageReads>,
+    /// Only in the answer that adds the project's first off-site storage: the names of the existing
+    /// clusters that now use it. Their backups there can be read only with the recovery kit, so
+    /// export that next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub covered_clusters: Option<Vec<String>>,
 }
 
 /// What scrubs and automatic restore tests download from a backup storage. Bytes are estimated from
@@ -128,6 +133,10 @@ pub struct AddStorage {
     /// `s3`, `sftp`, and `borg` over SSH.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsite: Option<bool>,
+    /// Whether the existing clusters use the storage too, if it is the project's first off-site
+    /// storage. Default: `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cover: Option<bool>,
     /// For `local`: absolute path of a directory on this host. For `sftp`: directory on the server.
     /// For `snapshot`: directory in the file system of the databases. Default for `snapshot`: a
     /// directory in Mainstay's data directory.

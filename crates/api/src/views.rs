@@ -319,6 +319,7 @@ pub fn storage(row: &StorageRow) -> dto::Storage {
     // A location written by a newer version may be unreadable.
     let location = location::location_of(row).map_or_else(|_| "unknown".into(), |p| location(&p));
     dto::Storage {
+        covered_clusters: None,
         id: row.id.to_string(),
         name: row.name.to_string(),
         kind: row.kind.clone(),

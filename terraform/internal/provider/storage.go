@@ -32,6 +32,7 @@ var storageAttributes = inProject(attributes{
 	"password":      {types.StringType, sensitive, "Password for the SFTP server."},
 	"region":        {types.StringType, 0, "Label for the location, such as eu-west."},
 	"offsite":       {types.BoolType, defaulted, "Whether the storage survives the loss of Mainstay's machine. By default its kind decides."},
+	"cover":         {types.BoolType, 0, "Whether existing clusters use the project's first off-site storage once it is created. Default: true."},
 	"bandwidth":     {types.Int64Type, 0, "Limit for all transfers, in bytes per second."},
 	"parallel":      {types.Int32Type, 0, "Most backups that are written at the same time."},
 	"read_budget":   {types.StringType, defaulted, "Full reads a month for scrubs and restore tests: 0 to 31, or none. Default: 1 if off-site."},
@@ -56,6 +57,7 @@ type storage struct {
 	PathStyle  types.String `tfsdk:"path_style"`
 	Region     types.String `tfsdk:"region"`
 	Offsite    types.Bool   `tfsdk:"offsite"`
+	Cover      types.Bool   `tfsdk:"cover"`
 	Bandwidth  types.Int64  `tfsdk:"bandwidth"`
 	Parallel   types.Int32  `tfsdk:"parallel"`
 	ReadBudget types.String `tfsdk:"read_budget"`
@@ -72,6 +74,7 @@ func (t *storage) create(ctx context.Context, s session, key *string) error {
 	body, err := withBudget(api.AddStorage{
 		Name:         t.name(),
 		Kind:         api.AddStorageKind(t.Kind.ValueString()),
+		Cover:        toBool(t.Cover),
 		Path:         toString(t.Path),
 		Endpoint:     toString(t.Endpoint),
 		Bucket:       toString(t.Bucket),

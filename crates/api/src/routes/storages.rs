@@ -20,9 +20,13 @@ use mainstay_control::{
         rekey_storage::RekeyStorage, repair_storage::RepairStorage,
         undelete_storage::UndeleteStorage,
     },
-    plan::storages::{location::is_remote, read_budget::Reader},
+    plan::storages::{
+        location::{is_offsite, is_remote},
+        read_budget::Reader,
+    },
     requests::{
         self,
+        clusters::storages::cover_with_first_offsite,
         storages::{Login, NewStorage, deleted, health, reads},
     },
     services,
@@ -55,7 +59,7 @@ pub(crate) async fn list(
 
 /// The fields that every kind of storage has.
 const COMMON_FIELDS: &[&str] =
-    &["name", "kind", "region", "offsite", "bandwidth", "parallel", "read_budget"];
+    &["name", "kind", "region", "offsite", "cover", "bandwidth", "parallel", "read_budget"];
 
 /// Converts the request. Fields of other kinds are refused, as they are mistakes.
 pub fn new_storage(body: dto::AddStorage) -> Result<NewStorage> {
@@ -257,6 +261,7 @@ pub(crate) async fn add(
     Extension(caller): Extension<Caller>,
     Body(body): Body<dto::AddStorage>,
 ) -> Answer {
+    let covers_clusters = body.cover.unwrap_or(true);
     let (row, _) = requests::storages::add(
         &shared.app,
         &caller.project.id,
@@ -264,7 +269,11 @@ pub(crate) async fn add(
     )
     .await?;
     caller.on("storage", row.id.as_str(), row.name.as_str());
-    Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(views::storage(&row)))).into_response())
+    let mut storage = views::storage(&row);
+    if covers_clusters {
+        storage.covered_clusters = cover_with_first_offsite(&shared.app, &row).await?;
+    }
+    Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(storage))).into_response())
 }
 
 async fn find_storage(shared: &ApiState, caller: &Caller, id: &str) -> Result<StorageRow> {
@@ -365,7 +374,11 @@ pub(crate) async fn set(
         row
     };
     if let Some(offsite) = body.offsite {
+        let was_offsite = is_offsite(&row);
         row = requests::storages::set_offsite(&shared.app, &row, offsite).await?;
+        if !was_offsite {
+            cover_with_first_offsite(&shared.app, &row).await?;
+        }
     }
     if let Some(region) = new_region {
         row = requests::storages::set_region(&shared.app, &row, region).await?;

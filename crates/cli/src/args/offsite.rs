@@ -38,8 +38,8 @@ pub struct ClusterStorages {
 /// there
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The storage is added to each cluster's storages, to its WAL archive, and to one of its schedules. New clusters use the
-project's off-site storage by themselves. Exits with 1 if a first backup fails; the same command tries again.
+The storage is added to each cluster's storages, to its WAL archive, and to one of its schedules. All clusters use the
+project's first off-site storage by themselves. Exits with 1 if a first backup fails; the same command tries again.
 
 Examples:
   mainstay storage use cloud

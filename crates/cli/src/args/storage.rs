@@ -80,6 +80,14 @@ pub struct AddStorage {
     /// [default: 1 if off-site, else none]
     #[arg(long, value_name = "N|none")]
     pub read_budget: Option<String>,
+    /// Leave the existing clusters alone, and write no kit, although this is the project's first
+    /// off-site storage
+    #[arg(long)]
+    pub no_cover: bool,
+    /// Write the recovery kit to this new file [default: with the first off-site storage,
+    /// mainstay-TIME.kit in the current directory]
+    #[arg(long, value_name = "FILE")]
+    pub save_kit: Option<std::path::PathBuf>,
 }
 
 fn parse_yes_or_no(text: &str) -> Result<bool, &'static str> {

@@ -33,6 +33,7 @@ mod host;
 mod host_gateways;
 mod host_setup;
 mod host_take_over;
+mod kit;
 mod login;
 mod maintenance;
 pub mod man;

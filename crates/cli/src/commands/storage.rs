@@ -196,8 +196,10 @@ fn describe_health(last: Option<&LastHealthCheck>) -> String {
 }
 
 async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
+    args.save_kit.as_deref().map(super::recovery_key::refuse_existing).transpose()?;
     let body = AddStorage {
         offsite: args.offsite,
+        cover: args.no_cover.then_some(false),
         read_budget: parse_read_budget(args.read_budget.as_deref())?,
         ..build_body(args.name, args.place)?
     };
@@ -211,9 +213,25 @@ async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
                 "the directory did not exist and was created. Is the path right, and is the disk mounted? If not, remove this storage and add it again",
             );
         }
-        note_next_steps(session, &storage).await;
+        match &storage.covered_clusters {
+            None if args.save_kit.is_none() => note_next_steps(session, &storage).await,
+            covered => {
+                covered.iter().for_each(|clusters| note_covered(&storage.name, clusters));
+                super::kit::hand_over(session, args.save_kit).await?;
+            }
+        }
     }
     Ok(())
+}
+
+fn note_covered(storage: &str, clusters: &[String]) {
+    note(match clusters.is_empty() {
+        true => format!("new clusters store their backups in {storage} too"),
+        false => format!(
+            "new clusters and these store their backups in {storage} too, beginning now: {}",
+            clusters.join(", ")
+        ),
+    });
 }
 
 /// Says what the user has to do so that backups go to a new storage.

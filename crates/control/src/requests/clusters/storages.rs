@@ -3,17 +3,21 @@
 use crate::{
     Actor, App,
     ops::backups::child_backup,
+    plan::storages::location,
     requests::backups::{self, copy_to_storage},
     services::{
         self,
-        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, new_backup_record, new_copy_records},
+        backups::{
+            DEFAULT_RETENTION_DAYS, cluster_storages, copy_queue, histories::FirstBackup,
+            new_backup_record, new_copy_records,
+        },
         clusters,
     },
 };
 use mainstay_model::{
     BackupId, OperationId, Result, StorageId,
     backup::{Backup, BackupKind},
-    cluster::Cluster,
+    cluster::{Cluster, DesiredState},
     schedule::Schedule,
 };
 use mainstay_operations::Tx;
@@ -76,6 +80,37 @@ pub async fn add(
     store::commit(tx).await?;
     app.runner.wake();
     Ok(started)
+}
+
+/// Adds the project's first off-site storage to all its clusters except copies, and returns their
+/// names. Each gets a backup there as soon as it is not busy. The result is `None` for any other
+/// storage.
+pub async fn cover_with_first_offsite(app: &App, row: &StorageRow) -> Result<Option<Vec<String>>> {
+    let mut tx = app.store.begin_write().await?;
+    let mut offsite = store::storages::list(&mut tx, &row.project).await?;
+    offsite.retain(|row| location::is_offsite(row) && location::accepts_new_backups(row));
+    if !app.options.protects_by_default || offsite.first().is_none_or(|first| first.id != row.id) {
+        return Ok(None);
+    }
+    let mut names = vec![];
+    for mut cluster in store::clusters::all_alive(&mut tx).await? {
+        if cluster.project != row.project
+            || cluster.setup.copy.is_some()
+            || !cluster_storages::load_offsite_ids(&mut tx, &cluster).await?.is_empty()
+        {
+            continue;
+        }
+        add_everywhere(&mut tx, &mut cluster, &row.id).await?;
+        FirstBackup::after(app.now()).save(&mut tx, &cluster.id).await?;
+        // A stopped cluster gets its new backup only when it is started.
+        if cluster.desired_state == DesiredState::Stopped
+            && let Some(last) = store::backups::last_good(&mut tx, &cluster.id).await?
+        {
+            copy_queue::push(&mut tx, &last.id, std::slice::from_ref(&row.id)).await?;
+        }
+        names.push(cluster.name.to_string());
+    }
+    store::commit(tx).await.map(|()| Some(names))
 }
 
 /// The row of an automatic backup into all storages of the cluster.

@@ -2,6 +2,7 @@
 //! engines.
 
 mod attached;
+mod defaults;
 mod experimental;
 mod extra_endpoints;
 mod imports;

@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Stack } from '@mantine/core';
 import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
-import { useParams } from '@tanstack/react-router';
+import { useNavigate, useParams } from '@tanstack/react-router';
 import type { Storage } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { useOpened } from '~/shared/lib/opened';
@@ -11,6 +11,7 @@ import { EmptyState } from '~/shared/ui/EmptyState';
 import { ListView } from '~/shared/ui/ListView';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
+import { useStanding } from '~/shared/lib/role';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton } from '~/shared/ui/Skeletons';
@@ -48,7 +49,15 @@ export function StoragesPage() {
   /** The off-site storage that was just added. Its card may be below the fold. */
   const [newOffsite, setNewOffsite] = useState<Storage>();
   const close = () => setDialog(undefined);
+  const navigate = useNavigate();
+  const { administrator } = useStanding();
   const added = (storage: Storage) => {
+    // All clusters now use the storage, and only a kit opens their backups there.
+    if (storage.covered_clusters) {
+      const search = administrator && project === 'default' ? { kit: true as const } : { open: true as const };
+      void navigate({ to: '/p/$project/recovery', params: { project }, search });
+      return;
+    }
     setAdding(false);
     setNewOffsite(storage.offsite ? storage : undefined);
     setOffered(storage.offsite ? undefined : storage.name);

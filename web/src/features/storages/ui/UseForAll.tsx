@@ -18,7 +18,7 @@ interface Props {
 }
 
 /**
- * Names the clusters that do not use an off-site storage, with a button to change that. Existing clusters do not start using a new storage
+ * Names the clusters that do not use an off-site storage, with a button to change that. Existing clusters start using only the first one
  * by themselves.
  */
 export function UnusedBy({ project, storage, onUse }: Props & { onUse: () => void }) {

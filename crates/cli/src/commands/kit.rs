@@ -1,0 +1,75 @@
+//! Hands over the kit that opens the backups in a storage that was just added.
+
+use super::recovery_key::{warn_if_in_data_dir, write_key};
+use crate::{
+    exit::{Exit, Failure, Outcome},
+    output::note,
+    session::Session,
+};
+use mainstay_api_types::{ConfirmControlPlaneKit, routes};
+use mainstay_model::Error;
+use std::{
+    io::IsTerminal,
+    path::{Path, PathBuf},
+};
+
+const DEFAULT_PROJECT: &str = "default";
+
+/// Writes the kit to the file that the user has named, or else to a new one in the current
+/// directory. The storage was added, so only a named file can fail the command.
+pub(super) async fn hand_over(session: &Session, named: Option<PathBuf>) -> Outcome<()> {
+    let time = jiff::Zoned::now().strftime("%Y%m%d-%H%M%S");
+    let file = named.clone().unwrap_or_else(|| format!("mainstay-{time}.kit").into());
+    // A file that a script has left on this machine is not a kit that somebody keeps.
+    let is_noticed = named.is_some() || std::io::stderr().is_terminal();
+    let project = session.common.project.as_deref().unwrap_or(DEFAULT_PROJECT);
+    let Err(failure) = write(session, project, &file, is_noticed).await else { return Ok(()) };
+    let command = match project {
+        DEFAULT_PROJECT => "backup control-plane --save-kit FILE".into(),
+        _ => format!("project recovery-key {project} --with-storages --file FILE"),
+    };
+    let message = format!(
+        "the storage was added, but its backups cannot be recovered without a kit, and none was \
+         written ({}); to save one: mainstay {command}",
+        failure.message
+    );
+    if named.is_some() {
+        return Err(Failure::new(failure.exit, message));
+    }
+    note(format!("warning: {message}"));
+    Ok(())
+}
+
+/// Writes the recovery kit, which names only the storages of the project `default`. Other projects,
+/// and owners who are not administrators, get the project kit.
+async fn write(session: &Session, project: &str, file: &Path, is_noticed: bool) -> Outcome<()> {
+    let recovery_kit = match project {
+        DEFAULT_PROJECT => match session.send(&routes::export_control_plane_kit()).await {
+            Err(failure) if failure.exit == Exit::NotAllowed => None,
+            exported => Some(exported?),
+        },
+        _ => None,
+    };
+    let is_recovery_kit = recovery_kit.is_some();
+    let kit = match recovery_kit {
+        Some(kit) => kit,
+        None => session.send(&routes::export_recovery_kit(project)).await?,
+    };
+    write_key(file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?)?;
+    let title = if is_recovery_kit { "recovery kit" } else { "project kit" };
+    note(format!(
+        "the {title} is in {}; move it to another machine, and keep it secret: only this file \
+         opens the backups if the machine is lost",
+        std::path::absolute(file).map_err(Error::from)?.display()
+    ));
+    warn_if_in_data_dir(session, file);
+    if is_recovery_kit && is_noticed {
+        let saved = ConfirmControlPlaneKit { key: kit.key };
+        session.send(&routes::confirm_control_plane_kit(&saved)).await?;
+    } else if is_recovery_kit {
+        note(
+            "it counts as saved only if you name its file: mainstay backup control-plane --save-kit FILE",
+        );
+    }
+    Ok(())
+}
