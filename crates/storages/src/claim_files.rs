@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use mainstay_drivers::storage::{StorageLocation, StorageSpec};
-use mainstay_model::{Error, Result, claim::LeadershipClaim};
+use mainstay_model::{Error, Result, Time};
 use std::{
     fs::{self, OpenOptions},
     io::{ErrorKind, Write},
@@ -65,13 +65,13 @@ impl OpenStorages {
     pub(crate) fn record_own_claim(
         &self,
         spec: &StorageSpec,
-        claim: &LeadershipClaim,
+        took_over_at: Option<Time>,
         is_written: bool,
     ) {
         if let (StorageLocation::Borg(location), Some(borg)) = (&spec.place, &self.borg)
-            && !claim.is_original()
+            && let Some(at) = took_over_at
         {
-            borg.record_takeover(location, claim.at, is_written);
+            borg.record_takeover(location, at, is_written);
         }
     }
 

@@ -5,10 +5,10 @@
 //! after a disaster recovery, writes a higher claim to each storage. The old one stops when it sees
 //! that claim.
 
-use crate::{OpenStorages, repository::storage_identity};
+use crate::{OpenStorages, repository::storage_identity, restic::Rank};
 use async_trait::async_trait;
 use mainstay_drivers::{
-    claims::StorageClaims,
+    claims::{StorageClaims, Term},
     object_versions::{ExpectedRepository, ForeignDeletion, UndeleteReport},
     progress::Progress,
     storage::{
@@ -62,6 +62,7 @@ struct FailedListing {
 #[derive(Clone)]
 struct OwnClaim {
     claim: LeadershipClaim,
+    term: Term,
     key: [u8; 32],
 }
 
@@ -86,6 +87,12 @@ impl OwnClaim {
         let text = claim.encode();
         let signature = Sha256::new().chain_update(self.key).chain_update(&text).finalize();
         format!("{text}_{}", hex::encode(&signature[..16]))
+    }
+
+    /// When this Mainstay last took the place of another one, by a claim or as a standby.
+    fn took_over_at(&self) -> Option<Time> {
+        let claimed_at = (!self.claim.is_original()).then_some(self.claim.at);
+        claimed_at.max(self.term.moved_at)
     }
 
     /// Returns the highest claim among the file names that have a valid signature.
@@ -167,7 +174,7 @@ impl ClaimGuard {
         self.update_check_times(spec, |times| times.started_at = started_at);
         let highest =
             own_claim.highest_claim(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
-        self.inner.record_own_claim(spec, &own_claim.claim, highest == own_claim.claim);
+        self.inner.record_own_claim(spec, own_claim.took_over_at(), highest == own_claim.claim);
         if highest > own_claim.claim {
             self.refuse_all(ReplacementCause::By {
                 claim: highest,
@@ -190,7 +197,7 @@ impl ClaimGuard {
         }
         let Err(e) = self.inner.add_claim_file(spec, own_claim.file_name(&own_claim.claim)).await
         else {
-            self.inner.record_own_claim(spec, &own_claim.claim, true);
+            self.inner.record_own_claim(spec, own_claim.took_over_at(), true);
             return;
         };
         self.update_check_times(spec, |times| times.write_failed_at = Some(SystemTime::now()));
@@ -206,8 +213,13 @@ impl ClaimGuard {
 
 #[async_trait]
 impl StorageClaims for ClaimGuard {
-    fn enforce(&self, claim: LeadershipClaim, key: [u8; 32]) {
-        *self.own_claim.lock() = Some(OwnClaim { claim, key });
+    fn enforce(&self, claim: LeadershipClaim, term: Term, key: [u8; 32]) {
+        // Owners of projects can read lock files, so these have only a hash of the key.
+        let hash = Sha256::new().chain_update("locks").chain_update(key).finalize();
+        let rank =
+            Rank { family: hex::encode(&hash[..16]), claim: claim.number, term: term.number };
+        self.inner.owner.lock().rank = Some(rank);
+        *self.own_claim.lock() = Some(OwnClaim { claim, term, key });
         self.check_times.lock().clear();
     }
 
@@ -318,7 +330,8 @@ mod tests {
 
     #[test]
     fn only_claims_with_the_installations_signature_count() {
-        let own_claim = OwnClaim { claim: LeadershipClaim::default(), key: [1; 32] };
+        let own_claim =
+            OwnClaim { claim: LeadershipClaim::default(), term: Term::default(), key: [1; 32] };
         let stranger = OwnClaim { key: [2; 32], ..own_claim.clone() };
         let [low, high] = [9, 10].map(|number| LeadershipClaim::new(number, Time(5), "db-1"));
         let rows = [

@@ -90,7 +90,7 @@ pub struct OpenStorages {
     limiters: RateLimiters,
     multipart_journals: Option<s3::MultipartJournals>,
     /// Identifies this process in restic's lock files.
-    owner: Owner,
+    owner: Mutex<Owner>,
     borg: Option<borg::Repositories>,
     /// The directory of the databases' files, with which reflink snapshots share blocks.
     nodes_dir: Option<PathBuf>,
@@ -139,7 +139,7 @@ impl OpenStorages {
             multipart_journals: None,
             other_host_dir: None,
             read_only: None,
-            owner: Owner::default(),
+            owner: Mutex::default(),
             borg: None,
             nodes_dir: None,
             scratch: None,
@@ -166,7 +166,7 @@ impl OpenStorages {
     /// are recognised. No other process may use it.
     pub fn with_state_dir(self, dir: PathBuf) -> Self {
         OpenStorages {
-            owner: Owner::load(&dir),
+            owner: Mutex::new(Owner::load(&dir)),
             multipart_journals: Some(s3::MultipartJournals::new(dir.clone())),
             state_dir: Some(dir),
             ..self
@@ -290,7 +290,7 @@ impl OpenStorages {
             chunking: repository.chunking,
             state: shared.state.clone(),
             keep_delete: self.keep_delete,
-            owner: self.owner.clone(),
+            owner: self.owner.lock().clone(),
             timeout: self.limits.timeout,
             scratch: self.scratch.clone(),
             state_dir: self.state_dir.clone(),

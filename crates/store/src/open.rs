@@ -138,6 +138,11 @@ impl Store {
         let _ = self.0.term.set(term);
     }
 
+    /// The term that [`Store::lead_in`] has set, or 0 in a database without a lease.
+    pub fn term(&self) -> i64 {
+        self.0.term.get().copied().unwrap_or(0)
+    }
+
     /// Returns the read-only pool, which the journal of operations uses too.
     pub fn pool(&self) -> &AnyPool {
         &self.0.readers

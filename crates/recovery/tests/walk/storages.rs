@@ -98,7 +98,7 @@ impl Storages for MachineStorages {
 
 #[async_trait]
 impl StorageClaims for MachineStorages {
-    fn enforce(&self, own: LeadershipClaim, _: [u8; 32]) {
+    fn enforce(&self, own: LeadershipClaim, _: mainstay_drivers::claims::Term, _: [u8; 32]) {
         *self.claim.lock() = Some(own);
     }
 

@@ -11,16 +11,28 @@ pub const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
 /// Identifies the Mainstay that holds a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// Stays the same after a restart. Only one process at a time has it.
+    /// Stays the same after a restart. Each host has its own, and only one process at a time has it.
     installation: String,
     process: String,
+    /// `None` in a process that does not lead, and in the locks of releases before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rank: Option<Rank>,
+}
+
+/// The place of a control plane among those that lead one installation, one after the other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rank {
+    /// The same on all standbys, and after a recovery. Only ranks of one family are compared.
+    pub family: String,
+    pub claim: i64,
+    pub term: i64,
 }
 
 impl Default for Owner {
     /// Returns a random owner, whose locks a later process cannot recognise.
     fn default() -> Self {
         let random_id = || format!("{:032x}", rand::random::<u128>());
-        Owner { installation: random_id(), process: random_id() }
+        Owner { installation: random_id(), process: random_id(), rank: None }
     }
 }
 
@@ -64,8 +76,11 @@ pub struct LockFile {
 pub enum LockStatus {
     /// The lock of this process, which orders its own work in memory.
     Mine,
-    /// The lock of an earlier process of this installation, so it can be deleted.
+    /// The lock of an earlier process of this host, or of the leader of an earlier term, which has
+    /// stepped down before this term began. It can be deleted.
     Leftover,
+    /// The lock of a control plane with a lower claim, which may run until it sees the higher one.
+    Replaced,
     /// The lock of a process that has ended.
     Stale,
     Active,
@@ -106,9 +121,16 @@ impl LockFile {
             _ => {}
         }
         let is_local = self.hostname.trim_end_matches(" (Mainstay)") == host;
-        match now.duration_since(self.time) > STALE_AFTER || is_local && !is_alive(self.pid) {
-            true => LockStatus::Stale,
-            false => LockStatus::Active,
+        let is_stale =
+            now.duration_since(self.time) > STALE_AFTER || is_local && !is_alive(self.pid);
+        let held_by = self.mainstay.as_ref().and_then(|holder| holder.rank.as_ref());
+        match held_by.zip(owner.rank.as_ref()).filter(|(other, own)| other.family == own.family) {
+            Some((other, own)) if other.claim == own.claim && other.term < own.term => {
+                LockStatus::Leftover
+            }
+            _ if is_stale => LockStatus::Stale,
+            Some((other, own)) if other.claim < own.claim => LockStatus::Replaced,
+            _ => LockStatus::Active,
         }
     }
 
@@ -166,6 +188,31 @@ mod tests {
         );
         let earlier = Owner { process: "another".into(), ..owner.clone() };
         assert_eq!(status_of(file(Some(earlier), "elsewhere", 1), true), LockStatus::Leftover);
+    }
+
+    #[test]
+    fn only_the_locks_of_earlier_leaders_of_this_installation_are_removed() {
+        let ranked = |family: &str, claim, term| Owner {
+            rank: Some(Rank { family: family.into(), claim, term }),
+            ..Owner::default()
+        };
+        let owner = ranked("ours", 5, 7);
+        for (holder, expected) in [
+            (ranked("ours", 5, 6), LockStatus::Leftover),
+            (ranked("ours", 4, 9), LockStatus::Replaced),
+            (ranked("ours", 5, 7), LockStatus::Active),
+            (ranked("ours", 5, 8), LockStatus::Active),
+            (ranked("ours", 6, 0), LockStatus::Active),
+            (ranked("other", 5, 6), LockStatus::Active),
+            (Owner::default(), LockStatus::Active),
+        ] {
+            let lock = file(Some(holder), "there", 1);
+            assert_eq!(
+                lock.status(&owner, "here", Timestamp::now(), |_| true),
+                expected,
+                "{lock:?}"
+            );
+        }
     }
 
     #[test]

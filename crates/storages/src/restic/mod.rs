@@ -53,7 +53,7 @@ mod wal_cache;
 mod wal_lock;
 mod window;
 
-pub use lock_file::Owner;
+pub use lock_file::{Owner, Rank};
 pub use opening::OpenParameters;
 pub use repo::Clock;
 pub use repo_state::RepoState;

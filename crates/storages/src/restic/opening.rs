@@ -79,7 +79,15 @@ impl OpenParameters {
         let cipher = Cipher::new(master);
         let opening_fingerprint = cipher.fingerprint(self.keys.own.reveal());
         let OpenParameters {
-            objects, scratch, state_dir, clock, state, keep_delete, owner, ..
+            objects,
+            scratch,
+            state_dir,
+            clock,
+            state,
+            keep_delete,
+            owner,
+            timeout,
+            ..
         } = self;
         let repo = Repo {
             objects,
@@ -91,6 +99,7 @@ impl OpenParameters {
             state,
             keep_delete,
             owner,
+            short_lock_timeout: timeout / 2,
             opening_fingerprint,
             opening_key_file: key_file,
             pending_reads: Arc::default(),

@@ -354,7 +354,7 @@ impl Prune<'_> {
     fn remove(&self, kind: FileType, ids: &[Id]) -> Result<Vec<Id>> {
         let mut locked = Vec::new();
         for batch in ids.chunks(1000) {
-            if self.lock.has_lapsed() {
+            if self.lock.is_lost()? {
                 return Err(put::lapsed_error(self.repo));
             }
             locked.extend(remove_unlocked(self.repo, kind, batch)?);

@@ -35,8 +35,10 @@ use crate::{
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        BaseReuse, ScrubDepth, SnapshotLabel, SnapshotSource, SourceEntryKind, StoredSnapshot,
+        BUILD_KIND, BaseReuse, CONTROL_PLANE_KIND, ScrubDepth, SnapshotLabel, SnapshotSource,
+        SourceEntryKind, StoredSnapshot, WAL_KIND,
     },
+    test_results::TEST_RESULTS_KIND,
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Message, Result, Time, amount::approximate_size, backup::Check,
@@ -57,6 +59,9 @@ use std::{
 
 /// How long another process may delay a backup.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The uploads that tasks repeat. A long wait would raise no alert, and would delay other storages,
+/// so they fail soon.
+const REPEATED_KINDS: [&str; 4] = [WAL_KIND, CONTROL_PLANE_KIND, BUILD_KIND, TEST_RESULTS_KIND];
 const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A backup that wrote more index files than this is verified with a newly read index. Entries that
 /// are added to the existing index would all stay in memory.
@@ -92,7 +97,7 @@ pub fn put(
         return Ok(stored);
     }
     let tracker = JobTracker::new(progress, abandoned);
-    let lock = take_shared_lock(repo, progress, &tracker)?;
+    let lock = take_shared_lock(repo, label, progress, &tracker)?;
     let uploader = Uploader::new(repo, &tracker);
     stopwatch.lap("list the snapshots, and lock");
     let attempt = || {
@@ -109,8 +114,10 @@ pub fn put(
         let older_note = verify_snapshot(repo, index, &contents, &written, progress, &tracker)?;
         let mut stopwatch = Stopwatch::start();
         // Another process may have ignored the lock and deleted data of the unfinished backup.
-        let new_lock =
-            lock.has_lapsed().then(|| take_shared_lock(repo, progress, &tracker)).transpose()?;
+        let new_lock = lock
+            .has_lapsed()
+            .then(|| take_shared_lock(repo, label, progress, &tracker))
+            .transpose()?;
         if new_lock.is_some() {
             verify_snapshot(repo, None, &contents, &written, progress, &tracker)?;
         }
@@ -147,12 +154,19 @@ fn open_and_repair_index(
     Ok((Blobs::open(repo)?, format!("; {rebuilt} had to be rebuilt, so check the storage")))
 }
 
-/// Takes a shared lock. Waits up to [`LOCK_TIMEOUT`] while another process holds an exclusive one.
-pub fn take_shared_lock(repo: &Repo, progress: &Progress, tracker: &JobTracker) -> Result<Lock> {
+/// Takes a shared lock to store `label`. Waits while another process holds an exclusive one.
+pub fn take_shared_lock(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    progress: &Progress,
+    tracker: &JobTracker,
+) -> Result<Lock> {
+    let is_repeated = REPEATED_KINDS.contains(&label.kind.as_str());
+    let timeout = if is_repeated { repo.short_lock_timeout } else { LOCK_TIMEOUT };
     let start = Instant::now();
     Lock::take_shared(repo, |holder| {
         tracker.require_running()?;
-        if start.elapsed() >= LOCK_TIMEOUT {
+        if start.elapsed() >= timeout {
             return Err(repository_lock::locked_error(repo, holder));
         }
         // The text changes each minute, as work without new progress counts as stuck.

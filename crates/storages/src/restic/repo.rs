@@ -37,6 +37,8 @@ pub(crate) struct Repo {
     /// How long an unused pack stays before a prune deletes it.
     pub keep_delete: Duration,
     pub owner: Owner,
+    /// How long an upload that is soon repeated waits for the lock of another process.
+    pub short_lock_timeout: Duration,
     /// The fingerprint of the password that opened the repository.
     pub opening_fingerprint: String,
     /// The key file of that password, if it is known.

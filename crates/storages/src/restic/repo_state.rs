@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use rustic_core::Id;
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Weak, atomic::AtomicBool},
+    sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
+    time::Instant,
 };
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
@@ -35,6 +36,8 @@ pub struct RepoState {
     pub(super) damage: Mutex<Damage>,
     /// A cache of the lock files that were written or read. They never change.
     pub(super) lock_files: Mutex<HashMap<Id, LockFile>>,
+    /// When a lock of a replaced control plane was first seen. This one's claim was written before.
+    pub(super) replaced_lock_seen_at: OnceLock<Instant>,
     /// Whether the storage refuses to delete lock files, so that no more are written.
     pub(super) cannot_remove_locks: AtomicBool,
     pub(super) is_merging: AtomicBool,

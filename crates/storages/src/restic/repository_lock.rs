@@ -5,9 +5,9 @@
 //! snapshot references yet. The owner refreshes its lock every few minutes. A lock is stale after
 //! half an hour, or if its process ran on this host and is gone.
 //!
-//! Mainstay's locks name their owner, so that those of a killed process are recognised at once.
-//! Their host name has a suffix, so that restic does not take the pid for a local one and send it a
-//! signal to see whether it is alive.
+//! Mainstay's locks name their owner, so that those of a killed process or of a lost leader are
+//! recognised at once. Their host name has a suffix, so that restic does not take the pid for a
+//! local one and send it a signal to see whether it is alive.
 
 use super::{
     crypto::{Cipher, object_id},
@@ -25,13 +25,16 @@ use std::{
     path::Path,
     sync::{Arc, atomic::Ordering},
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// The error code for a repository that another process has locked.
 pub const LOCKED: ErrorCode = ErrorCode::RepositoryInUse;
 /// How often a lock is refreshed, as in restic.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// How long a replaced control plane may need to see the higher claim and stop. A busy one checks
+/// for claims at least every 75 seconds.
+const REPLACED_GRACE: Duration = Duration::from_secs(3 * 60);
 /// A lock file this old is not even read.
 const IGNORE_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -40,7 +43,7 @@ fn is_alive(pid: i64) -> bool {
 }
 
 /// Returns the holder of a lock that conflicts with a new lock of this kind. Deletes the locks of
-/// this installation's earlier processes.
+/// this installation's earlier processes and leaders.
 fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let host = host_name();
     let now = Timestamp::now();
@@ -56,9 +59,14 @@ fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
             continue;
         }
         let Some(file) = read_lock_file(repo, &object)? else { continue };
+        let has_replaced_stopped = || {
+            repo.state.replaced_lock_seen_at.get_or_init(Instant::now).elapsed() >= REPLACED_GRACE
+        };
+        let remove = || drop(repo.objects.remove_in(LOCKS_DIR, &object.id));
         match file.status(&repo.owner, &host, now, is_alive) {
-            LockStatus::Leftover => drop(repo.objects.remove_in(LOCKS_DIR, &object.id)),
-            LockStatus::Active if exclusive || file.exclusive => {
+            LockStatus::Leftover => remove(),
+            LockStatus::Replaced if has_replaced_stopped() => remove(),
+            LockStatus::Active | LockStatus::Replaced if exclusive || file.exclusive => {
                 return Ok(Some(file.describe_owner()));
             }
             _ => {}
@@ -205,6 +213,12 @@ impl Lock {
         state.has_lapsed || is_nearly_stale(state.written_at)
     }
 
+    /// Like [`Lock::has_lapsed`], and also asks the storage whether the lock's file is gone. A
+    /// later leader removes it while this process is suspended.
+    pub fn is_lost(&self) -> Result<bool> {
+        Ok(self.shared.is_removed()? || self.has_lapsed())
+    }
+
     /// Whether the lock has a file that other processes see.
     pub fn is_written(&self) -> bool {
         self.refresher.is_some()
@@ -216,8 +230,22 @@ fn is_nearly_stale(written_at: Timestamp) -> bool {
 }
 
 impl LockShared {
+    /// Whether another process has deleted the lock's file.
+    fn is_removed(&self) -> Result<bool> {
+        let Some(id) = self.state.lock().id else { return Ok(false) };
+        match self.objects.read_in(LOCKS_DIR, &id) {
+            Ok(_) => Ok(false),
+            Err(e) if e.is_transient() => Err(e),
+            // A refresh may have replaced the file meanwhile.
+            Err(_) => Ok(self.state.lock().id == Some(id)),
+        }
+    }
+
     /// Writes a new lock file, and then deletes the old one.
     fn renew(&self) -> Result<()> {
+        if self.exclusive && self.is_removed()? {
+            self.state.lock().has_lapsed = true;
+        }
         let file = LockFile::new(&self.owner, self.exclusive);
         let sealed =
             self.cipher.seal_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;

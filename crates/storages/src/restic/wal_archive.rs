@@ -50,7 +50,8 @@ pub fn put(
         return Ok(stored);
     }
     let tracker = JobTracker::new(progress, abandoned);
-    let lock = wal_lock.for_upload(repo, || put::take_shared_lock(repo, progress, &tracker))?;
+    let lock =
+        wal_lock.for_upload(repo, || put::take_shared_lock(repo, label, progress, &tracker))?;
     let uploader = Uploader::new(repo, &tracker);
     let attempt = || {
         let mut packs = reusable_packs(repo)?;

@@ -10,7 +10,7 @@ async fn concurrent_callers_share_one_listing() {
     let server = S3Server::start().await;
     let reference = server.reference("", Chunking::ContentDefined);
     let guard = ClaimGuard::new(OpenStorages::new());
-    guard.enforce(LeadershipClaim::default(), [1; 32]);
+    guard.enforce(LeadershipClaim::default(), Default::default(), [1; 32]);
     let openings = (0..12).map(|_| guard.open(&reference, false));
     for opened in futures::future::join_all(openings).await {
         assert_eq!(opened.err().map(|e| e.kind), Some(ErrorKind::NotFound));

@@ -4,7 +4,10 @@
 //! The first host is the one that runs the control plane. It has no `member` identity, and where a
 //! host is an `Option`, `None` means the first host.
 
-use crate::services::{hosts::system_cluster, journal};
+use crate::services::{
+    hosts::{claims, system_cluster},
+    journal,
+};
 use mainstay_model::{
     Error, HostId, Result, Time,
     audit::AuditEntry,
@@ -84,6 +87,7 @@ pub async fn become_first(
             )
             .await?;
         }
+        store::kv::put(&mut tx, claims::MOVED_AT_KEY, &now.to_string()).await?;
         store::audit::append(&mut tx, &audit_entry(&old, &new, now)).await?;
         store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
     }

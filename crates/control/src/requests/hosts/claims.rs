@@ -46,7 +46,7 @@ pub async fn enforce_stored_claim(
         let _ = app.leadership.storage_claims.set(storages);
     }
     let (start, record) = load(app).await?;
-    claims::enforce(app, &record.claim);
+    claims::enforce(app, &record.claim).await?;
     if let Some(replaced) = record.replaced.filter(|_| start != Start::Recovered) {
         app.leadership.step_down(replaced);
     }
@@ -120,7 +120,7 @@ pub async fn claim_or_step_down(app: &App) -> Result<()> {
             )
             .await?;
             store::commit(tx).await?;
-            claims::enforce(app, &claim);
+            claims::enforce(app, &claim).await?;
             // The hosts get it with the first call.
             claims::refresh_storages(app, Duration::ZERO, NEW_CLAIM_TIMEOUT).await?;
         }

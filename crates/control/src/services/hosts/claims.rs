@@ -6,9 +6,9 @@
 
 use crate::{App, app::agents::HostEntry, services::storages};
 use futures::{FutureExt, future::join_all};
-use mainstay_drivers::storage::StorageSpec;
+use mainstay_drivers::{claims::Term, storage::StorageSpec};
 use mainstay_model::{
-    Error, Result,
+    Error, Result, Time,
     claim::{LeadershipClaim, ReplacementCause},
 };
 use mainstay_rpc::verbs::ShowClaim;
@@ -20,6 +20,8 @@ use std::{net::IpAddr, time::Duration};
 use tokio::time::timeout;
 
 const CLAIM_KEY: &str = "claim";
+/// The key of the time at which a standby last became the first host.
+pub(crate) const MOVED_AT_KEY: &str = "first_host_moved_at";
 
 /// What the store holds about this control plane's claim.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -47,7 +49,9 @@ pub(crate) async fn write(conn: &mut AnyConnection, record: &Record) -> Result<(
 }
 
 /// Makes all later calls of hosts and uses of storages carry this claim.
-pub(crate) fn enforce(app: &App, claim: &LeadershipClaim) {
+pub(crate) async fn enforce(app: &App, claim: &LeadershipClaim) -> Result<()> {
+    let moved_at = app.stored_value(MOVED_AT_KEY).await?.as_deref().and_then(Time::parse);
+    let term = Term { number: app.store.term(), moved_at };
     app.leadership.claim.set(claim.clone());
     // The key is derived from the key of the secrets, which every recovery has and no project's
     // owner has.
@@ -58,7 +62,8 @@ pub(crate) fn enforce(app: &App, claim: &LeadershipClaim) {
     app.leadership
         .storage_claims
         .get()
-        .inspect(|storages| storages.enforce(claim.clone(), key.into()));
+        .inspect(|storages| storages.enforce(claim.clone(), term, key.into()));
+    Ok(())
 }
 
 /// Returns all storages with their credentials. One whose row cannot be read cannot be used either,

@@ -46,7 +46,11 @@ async fn a_recovered_mainstay_reads_past_a_lock_and_breaks_it_to_write() {
     let machine = tempfile::tempdir().unwrap();
     let borg = borg_runner(machine.path()).with_lock_grace(Duration::ZERO);
     let guard = ClaimGuard::new(OpenStorages::new().with_borg(borg));
-    guard.enforce(LeadershipClaim::new(1, Time::from(jiff::Timestamp::now()), "new"), [1; 32]);
+    guard.enforce(
+        LeadershipClaim::new(1, Time::from(jiff::Timestamp::now()), "new"),
+        Default::default(),
+        [1; 32],
+    );
     let storage = tokio::time::timeout(TIMEOUT, guard.open(&reference, false)).await;
     let storage = storage.unwrap().unwrap();
     for snapshot in [&backup, &wal] {

@@ -1,7 +1,11 @@
 //! Mainstay and restic itself at work on one repository at the same time.
 
 use super::*;
-use mainstay_drivers::wait::Wait;
+use mainstay_drivers::{
+    claims::{StorageClaims, Term},
+    wait::Wait,
+};
+use mainstay_storages::claim_guard::ClaimGuard;
 use std::process::{Child, Command, Stdio};
 
 /// Returns the complete lock files. restic writes each under another name first.
@@ -107,6 +111,15 @@ async fn a_backup_waits_for_restic_to_be_done() {
     let message = seen.sample().sentence;
     assert!(message.contains("waiting for restic"), "{message}");
     assert!(message.contains(" on "), "{message}");
+    // The tasks' uploads fail instead, which raises their alerts.
+    let impatient = OpenStorages::new().with_timeout(Duration::from_secs(1));
+    let impatient = impatient.open(&repo.reference, false).await.unwrap();
+    for kind in [WAL_KIND, CONTROL_PLANE_KIND] {
+        let label = SnapshotLabel { kind: kind.into(), ..label() };
+        let source = source_from([file("a", noise(8, 1000))]);
+        let error = impatient.put(&label, source, &no_progress()).await.unwrap_err();
+        assert!(error.code == "repository_in_use", "{kind}: {error:?}");
+    }
     restic.signal(rustix::process::Signal::CONT);
     let stored = backup.await.unwrap().unwrap();
     repo.storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
@@ -146,4 +159,32 @@ async fn a_lock_is_judged_by_its_owner() {
     assert!(left.exists());
     open(OpenStorages::new().with_state_dir(uploads)).await.prune().await.unwrap();
     assert!(!left.exists(), "it was its own");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_removes_the_lock_of_an_earlier_term() {
+    let dir = tempfile::tempdir().unwrap();
+    let reference = reference(&dir.path().join("place"), PAGES);
+    let lead = async |number: i64, key: u8| {
+        let guard = ClaimGuard::new(OpenStorages::new().with_timeout(Duration::from_secs(1)));
+        guard.enforce(Default::default(), Term { number, moved_at: None }, [key; 32]);
+        guard.open(&reference, true).await.unwrap()
+    };
+    let lost = lead(2, 1).await;
+    let locks_dir = repository_path(&reference).join("locks");
+    let (sender, receiver) = mpsc::channel();
+    let source = source_with_hook(move || {
+        let lock = fs::read_dir(locks_dir).unwrap().next().unwrap().unwrap().path();
+        sender.send((fs::read(&lock).unwrap(), lock)).unwrap();
+    });
+    lost.put(&label(), source, &no_progress()).await.unwrap();
+    // As if its host had lost power in the middle.
+    let (content, left) = receiver.recv().unwrap();
+    fs::write(&left, content).unwrap();
+    for (term, key) in [(1, 1), (2, 1), (3, 9)] {
+        let error = lead(term, key).await.prune().await.unwrap_err();
+        assert!(error.code == "repository_in_use" && left.exists(), "{term}: {error:?}");
+    }
+    lead(3, 1).await.prune().await.unwrap();
+    assert!(!left.exists());
 }
