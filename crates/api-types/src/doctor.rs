@@ -14,6 +14,21 @@ pub struct DoctorReport {
     pub includes_installation: bool,
     /// Open findings first, then checks that could not be made, then accepted findings.
     pub findings: Vec<Finding>,
+    /// For each project with clusters, whether its backups could be destroyed. This does not affect
+    /// `ready`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backup_locks: Vec<BackupLocks>,
+}
+
+/// Whether a thief with the keys on Mainstay's machine could destroy the backups of a project.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BackupLocks {
+    /// Name of the project.
+    pub project: String,
+    /// Whether object lock protects a backup of each cluster, and Mainstay's own backup.
+    pub locked: bool,
+    /// What the thief could do, and how to prevent it.
+    pub detail: String,
 }
 
 /// State of a finding: `open`; `unknown` (the check could not be made); `accepted` (a user decided

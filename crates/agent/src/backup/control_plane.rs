@@ -124,6 +124,7 @@ async fn delete_old_copies(
     // The new copy is one of the `keep` copies that stay.
     let older_to_keep = verb.keep.saturating_sub(1) as usize;
     older.truncate(older.len().saturating_sub(older_to_keep));
+    older.retain(|snapshot| verb.spared.as_ref() != Some(&snapshot.id));
     // For a while after a recovery, the newest of these copies in each other history is spared.
     let own_lineage = &verb.provenance.lineage;
     let keeps_other_histories = own_lineage

@@ -546,6 +546,7 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
             label,
             provenance: Default::default(),
             keep,
+            spared: None,
         })
         .await
     };

@@ -22,10 +22,12 @@ pub(crate) async fn show(
     // The guard has resolved `?project` to the caller's project. Without it, all are checked.
     let project = query.get("project").map(|_| &caller.project.id);
     let findings = doctor::examine(&shared.app, &caller.actor, project).await?;
+    let locks = doctor::backup_locks::examine(&shared.app, &caller.actor, project).await?;
     let report = dto::DoctorReport {
         ready: findings.iter().all(|finding| finding.state == planner::State::Accepted),
         includes_installation: caller.actor.administrator,
         findings: findings.into_iter().map(finding_view).collect(),
+        backup_locks: locks.into_iter().map(locks_view).collect(),
     };
     Ok(Json(report).into_response())
 }
@@ -60,6 +62,10 @@ async fn resolve_target(
     let target = doctor::resolve(&shared.app, &caller.actor, &caller.project, code, name).await?;
     caller.on(target.check.test.object_kind(), &target.id, &target.name);
     Ok(target)
+}
+
+fn locks_view(source: doctor::backup_locks::BackupLocks) -> dto::BackupLocks {
+    dto::BackupLocks { project: source.project, locked: source.is_locked, detail: source.sentence }
 }
 
 fn finding_view(source: DoctorFinding) -> dto::Finding {

@@ -70,6 +70,9 @@ impl Show for WithLinks<'_, DoctorReport> {
             parts.push(grid(&["code", "state", "about", "finding"], findings.iter().map(row)));
         }
         parts.extend(findings.iter().map(|finding| details(finding, self.server)));
+        for locks in &self.value.backup_locks {
+            parts.push(cell(&format!("project {}: {}", locks.project, locks.detail)));
+        }
         parts.push(summary(&self.value));
         parts.join("\n\n")
     }

@@ -15,6 +15,7 @@ pub mod groups;
 pub mod histories;
 pub(crate) mod last_writes;
 pub mod new_backup;
+pub(crate) mod object_locks;
 pub mod offsite;
 pub mod own_history;
 pub mod restore_tests;

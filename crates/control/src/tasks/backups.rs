@@ -7,6 +7,7 @@ pub mod expire;
 pub mod object_lock;
 pub mod offsite;
 pub mod overdue;
+pub(crate) mod recovery_locks;
 pub mod restore_tests;
 pub mod retry_copies;
 pub mod schedule;

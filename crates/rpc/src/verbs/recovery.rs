@@ -38,8 +38,8 @@ verbs! {
     ExportKey { repository: RepositoryRef, #[serde(default)] of_log: bool } -> Option<Secret>;
     /// Stores the control plane's backup from `control-plane/<backup id>` in this agent's data
     /// directory, and deletes all but the newest `keep` backups in the repository, if the storage
-    /// allows it.
-    StoreControlPlane { repository: RepositoryRef, label: SnapshotLabel, provenance: Provenance, keep: u64 } -> StoredControlPlane;
+    /// allows it. The snapshot `spared` stays too.
+    StoreControlPlane { repository: RepositoryRef, label: SnapshotLabel, provenance: Provenance, keep: u64, #[serde(default)] spared: Option<String> } -> StoredControlPlane;
     /// Stores the results of restore tests in the repository of the tested backups, replacing the
     /// earlier record. Idempotent for the same `label.backup`.
     StoreTestResults as "StoreTests" { repository: RepositoryRef, label: SnapshotLabel, engine: String, engine_version: String, tests: TestVerdicts } -> Done;

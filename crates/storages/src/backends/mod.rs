@@ -106,6 +106,11 @@ pub trait Objects: SideFiles {
         let _ = (kind, id, until);
         Ok(())
     }
+    /// Returns when the object's lock ends or has ended, and `None` if it never had one.
+    fn lock_end(&self, kind: FileType, id: &Id) -> Result<Option<Timestamp>> {
+        let _ = (kind, id);
+        Ok(None)
+    }
     /// Returns the free space; `None` if the backend does not report it.
     fn free_bytes(&self) -> Result<Option<u64>> {
         Ok(None)

@@ -51,11 +51,13 @@ pub struct IndexWriter<'a> {
     repo: &'a Repo,
     file: IndexFile,
     blobs: usize,
+    /// The files that were written so far.
+    pub written: Vec<Id>,
 }
 
 impl<'a> IndexWriter<'a> {
     pub fn new(repo: &'a Repo) -> Self {
-        IndexWriter { repo, file: IndexFile::default(), blobs: 0 }
+        IndexWriter { repo, file: IndexFile::default(), blobs: 0, written: vec![] }
     }
 
     pub fn add_in_use(&mut self, pack: IndexPack) -> Result<()> {
@@ -78,7 +80,8 @@ impl<'a> IndexWriter<'a> {
     pub fn flush(&mut self) -> Result<()> {
         let file = std::mem::take(&mut self.file);
         if std::mem::take(&mut self.blobs) > 0 {
-            self.repo.retry_without_reserve(|| file.write(self.repo))?;
+            let (id, _) = self.repo.retry_without_reserve(|| file.write(self.repo))?;
+            self.written.push(id);
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::{
     backend::{Backend, from_rustic, repository_options},
     checked_read::read_object,
     crypto::{Cipher, object_id},
+    object_lock,
     repo::Repo,
 };
 use crate::backends::Objects;
@@ -75,6 +76,12 @@ pub fn add_missing(repo: &Repo, keys: &RepositoryKeys, other_keys: OtherKeys) ->
             Some(id) => *id,
             None => repo.retry_without_reserve(|| add_and_verify(repo, secret))?,
         });
+    }
+    // The key is needed more than its lock, which the next prune sets too.
+    if wanted.iter().any(|id| !existing.values().any(|known| known == id))
+        && let Err(e) = object_lock::lock_keys(repo)
+    {
+        tracing::warn!("a new key file will be locked later: {e}");
     }
     if other_keys == OtherKeys::Keep {
         // `rustic_core` opens no repository with a damaged key file. All keys have a good one by

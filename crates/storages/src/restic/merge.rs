@@ -6,6 +6,7 @@ use super::{
     index_files::{IndexWriter, SMALL_INDEX_BYTES},
     index_format::IndexFile,
     maintenance::remove_unlocked,
+    object_lock,
     repo::Repo,
     repository_lock::Lock,
 };
@@ -72,6 +73,7 @@ pub fn merge(repo: &Repo) -> Result<MergeOutcome> {
             .try_for_each(|(pack, is_marked)| writer.add(pack, is_marked))
     })?;
     writer.flush()?;
+    object_lock::lock_merged(repo, &merged, &writer.written)?;
     // The old files may only be deleted under the lock. Duplicate entries do no harm.
     if lock.has_lapsed() {
         return Ok(MergeOutcome::Done);

@@ -205,6 +205,14 @@ impl Restic {
         });
     }
 
+    /// Locks what a prune has rewritten. After a failure, the next prune does that.
+    async fn lock_rewritten(&self) {
+        let locked = self.run(PoolLane::Write, |repo, _| object_lock::lock_rewritten(repo)).await;
+        if let Err(e) = locked {
+            tracing::warn!("rewritten data of locked backups will be locked later: {e}");
+        }
+    }
+
     async fn read_record(&self, snapshot: &str) -> Result<Record> {
         let snapshot = snapshot.to_owned();
         // Recovery describes hundreds of snapshots in a row.
@@ -364,7 +372,9 @@ impl Storage for Restic {
         self.write(PoolLane::Write, guard, move |repo, abandoned| {
             scrub::repair(repo, &progress, abandoned)
         })
-        .await
+        .await?;
+        self.lock_rewritten().await;
+        Ok(())
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
@@ -390,6 +400,7 @@ impl Storage for Restic {
                     }
                 }
                 Ok(pruned) => {
+                    self.lock_rewritten().await;
                     return pruned.unreadable_snapshot_error.map_or(Ok(pruned.freed), |e| {
                         Err(e.context("no space is freed while a backup cannot be read"))
                     });

@@ -160,3 +160,47 @@ async fn a_longer_lock_keeps_the_mode_of_its_object() {
         assert!(head.contains(&format!("x-amz-object-lock-mode: {mode}")), "{part}: {head}");
     }
 }
+
+/// A merge, a prune and a change of keys each replace objects that a locked snapshot needs.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_replaces_a_locked_object_is_locked_too() {
+    let Some(server) = Moto::start() else { return };
+    server.bucket("vault", true);
+    let mut reference = server.reference("vault");
+    let storage =
+        OpenStorages::with_keep_delete(Duration::ZERO).open(&reference, true).await.unwrap();
+    let shared = || file("a", noise(1, 300_000));
+    let both = source_from([shared(), file("b", noise(2, 900_000))]);
+    let expired = storage.put(&label(), both, &no_progress()).await.unwrap();
+    let kept = storage.put(&label(), source_from([shared()]), &no_progress()).await.unwrap();
+    storage.locks().unwrap().lock(&kept.snapshot, 3 * DAY).await.unwrap();
+    let locked_at_first = server.versions("vault");
+    storage.delete(&[expired.snapshot]).await.unwrap();
+    storage.prune().await.unwrap();
+    storage.prune().await.unwrap();
+    let is_rewritten = |object: &(String, String)| {
+        object.0.contains("/data/") && !locked_at_first.contains(object)
+    };
+    assert!(server.versions("vault").iter().any(is_rewritten));
+
+    let count_index_files = || {
+        let listing = server.request("GET", "vault?list-type=2");
+        listing.matches("/index/").count()
+    };
+    for seed in 0..30 {
+        let part = SnapshotLabel { kind: WAL_KIND.into(), ..label() };
+        let source = source_from([file("wal", noise(10 + seed, 1000))]);
+        storage.put(&part, source, &no_progress()).await.unwrap();
+    }
+    mainstay_testkit::until("the index files are merged", || count_index_files() == 1);
+
+    let new_key = mainstay_model::Secret::new("the new recovery key");
+    reference.keys.recovery = vec![new_key.clone()];
+    storage.keys().unwrap().ensure_keys(&reference.keys).await.unwrap();
+    for (key, version) in server.versions("vault") {
+        server.request("DELETE", &format!("vault/{key}?versionId={version}"));
+    }
+    reference.keys = RepositoryKeys { own: new_key, recovery: vec![] };
+    let left = OpenStorages::new().open(&reference, false).await.unwrap();
+    left.verify(&kept.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+}

@@ -3,6 +3,7 @@
 //! Facts are the input of the doctor's checks: plain data that is read once, so that the checks
 //! themselves do no I/O.
 
+pub mod backup_locks;
 mod clusters;
 mod installation;
 mod projects;

@@ -38,6 +38,9 @@ pub(crate) struct SelfBackupStatus {
     /// Why the storage refused to delete older copies.
     #[serde(default, rename = "stays")]
     pub(crate) deletion_refusal: Option<String>,
+    /// The end of the object lock that the last copy got when it was made.
+    #[serde(default)]
+    pub(crate) locked_until: Option<Time>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

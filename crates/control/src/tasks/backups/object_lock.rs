@@ -14,10 +14,19 @@ use crate::{
     App,
     requests::backups::retention::{self, catalogue},
     services::{
-        backups::{self, wal_archiver::is_final, wal_catalogue},
+        backups::{
+            self,
+            object_locks::{
+                self, RENEW_SECONDS, RecoveryLocks, SPAN_SECONDS, can_lock, is_due, request_lock,
+                with_later_end,
+            },
+            wal_archiver::is_final,
+            wal_catalogue,
+        },
         monitoring::alerts,
         storages::repositories,
     },
+    tasks::backups::recovery_locks,
 };
 use mainstay_drivers::storage::RepositoryRef;
 use mainstay_model::{
@@ -28,17 +37,12 @@ use mainstay_model::{
     text::pluralize,
     wal::WalPart,
 };
-use mainstay_rpc::verbs::LockSnapshot;
 use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
 use sqlx::AnyConnection;
 use std::collections::{HashMap, HashSet};
 
-/// The pause after a failed attempt.
-const RETRY_SECONDS: f64 = 600.0;
-/// The length of a renewable lock: not longer than the announcement of a deletion.
-pub const SPAN_SECONDS: i64 = catalogue::GRACE_SECONDS;
-/// A renewable lock is renewed when less than this time is left.
-const RENEW_SECONDS: i64 = SPAN_SECONDS / 2;
+// A lock that outlasted the announcement of a deletion would delay that deletion.
+const _: () = assert!(SPAN_SECONDS <= catalogue::GRACE_SECONDS);
 
 /// Checks all backups, a page at a time, as old ones may be kept longer than planned.
 pub async fn lock_all(app: &App) -> Result<()> {
@@ -51,6 +55,13 @@ pub async fn lock_all(app: &App) -> Result<()> {
         }
     }
     lock_wal_archives(app, &lockable).await?;
+    // Earlier releases did not note the ends of their locks.
+    for storage in &lockable {
+        let locks = locks_in(&mut *app.store.read().await?, storage).await?;
+        let set = locks.iter().filter(|lock| lock.error.is_none());
+        object_locks::note_end(app, set.map(|lock| lock.requested_until).max()).await?;
+    }
+    recovery_locks::renew_all(app).await?;
     settle_alerts(app).await
 }
 
@@ -68,6 +79,8 @@ async fn settle_alerts(app: &App) -> Result<()> {
             continue;
         }
         let mut failed = locks_in(&mut conn, &row.id).await?;
+        let recovery = RecoveryLocks::load(&mut conn, &row.id).await?;
+        failed.extend(recovery.own_lock.into_iter().chain(recovery.builds_lock));
         failed.retain(|lock| lock.error.is_some() && lock.requested_until > app.now());
         let Some(why) =
             failed.iter().max_by_key(|lock| lock.tried_at).and_then(|lock| lock.error.as_deref())
@@ -126,7 +139,8 @@ pub async fn lock_newest(app: &App) -> Result<()> {
     for storage in &lockable {
         lock_page(app, storage, &mut retained, &Paging::default()).await?;
     }
-    lock_wal_archives(app, &lockable).await
+    lock_wal_archives(app, &lockable).await?;
+    recovery_locks::renew_all(app).await
 }
 
 async fn lockable_storages(app: &App) -> Result<HashSet<StorageId>> {
@@ -188,11 +202,6 @@ impl RetainedBackups {
     }
 }
 
-/// Whether the storage's latest check has found object lock.
-fn can_lock(row: &StorageRow) -> bool {
-    row.last_check.iter().flat_map(|l| &l.rows).any(|r| r.name == "object_lock" && r.ok)
-}
-
 /// A lock that is needed.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct RequiredLock {
@@ -224,14 +233,6 @@ fn required_lock(backup: &Backup, copy: &StoredCopy, now: Time) -> Option<Requir
     }
 }
 
-/// Whether a longer lock is needed, and it is time to try.
-fn is_due(lock: Option<&ObjectLock>, until: Time, now: Time) -> bool {
-    !lock.is_some_and(|l| match l.error {
-        None => l.requested_until >= until,
-        Some(_) => l.tried_at <= now && now.seconds_since(l.tried_at) < RETRY_SECONDS,
-    })
-}
-
 async fn lock_copy(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -> Result<()> {
     let (repository, snapshot): (RepositoryRef, String) =
         backups::good_copy(app, backup, Some(&copy.storage)).await?;
@@ -243,6 +244,7 @@ async fn lock_copy(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -
             copy.storage_name
         );
     }
+    object_locks::note_end(app, new_lock.until.and(Some(until))).await?;
     let mut tx = app.store.begin_write().await?;
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
     if let Some(stored_copy) =
@@ -252,31 +254,6 @@ async fn lock_copy(app: &App, backup: &Backup, copy: &StoredCopy, until: Time) -
         store::backups::update(&mut tx, &fresh).await?;
     }
     store::commit(tx).await
-}
-
-/// Asks the storage to lock the snapshot, and returns the record of the attempt, with its error if
-/// it failed.
-async fn request_lock(
-    app: &App,
-    repository: RepositoryRef,
-    snapshot: String,
-    until: Time,
-) -> ObjectLock {
-    let tried_at = app.now();
-    let keep_seconds = until.seconds_since(tried_at).ceil().max(0.0) as u64;
-    let new_lock = app.agent.call(&LockSnapshot { repository, snapshot, keep_seconds }).await;
-    let error = new_lock.as_ref().err().map(|e| e.message.clone());
-    ObjectLock {
-        until: new_lock.ok().and_then(|m| m.until),
-        requested_until: until,
-        tried_at,
-        error,
-    }
-}
-
-/// Returns the new record with the later of the two ends, as a storage cannot shorten a lock.
-fn with_later_end(new_lock: ObjectLock, before: Option<&ObjectLock>) -> ObjectLock {
-    ObjectLock { until: new_lock.until.max(before.and_then(|l| l.until)), ..new_lock }
 }
 
 // ---- parts of WAL archives ----
@@ -323,6 +300,7 @@ async fn lock_part(app: &App, cluster: &Cluster, part: &WalPart, until: Time) ->
     if let Some(e) = &new_lock.error {
         tracing::warn!("a part of the WAL archive of {} could not be locked: {e}", cluster.name);
     }
+    object_locks::note_end(app, new_lock.until.and(Some(until))).await?;
     wal_catalogue::record_lock(app, part, with_later_end(new_lock, part.lock.as_ref())).await
 }
 

@@ -12,6 +12,7 @@ use crate::{
     services::{
         backups::{
             control_plane_key,
+            object_locks::{self, RecoveryLocks},
             own_history::{self, OwnHistory},
             self_backup::{self, COPIES_KEPT, LastSelfBackup, SelfBackupStatus},
         },
@@ -209,7 +210,7 @@ async fn state_fingerprint(app: &App) -> Result<String> {
 
 /// Returns when an [`URGENT_OPERATIONS`] operation last succeeded, a history began, a kit was
 /// saved, or a storage's address or login changed.
-async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
+pub(super) async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     let recent = app.runner.list(OperationFilter::default(), None, RECENT_OPERATIONS).await?.items;
     let urgent = recent.iter().filter(|operation| {
         operation.status == ExecutionStatus::Succeeded
@@ -260,6 +261,7 @@ async fn copy_to_storages(
         match stored {
             Ok(StoredControlPlane { stored, refusal }) => {
                 status.deletion_refusal = refusal;
+                status.locked_until = lock_new_copy(app, &row, &stored.snapshot).await;
                 let covers = mark.to_string();
                 let repository = Some(repository.clone());
                 status.last = Some(LastSelfBackup {
@@ -288,6 +290,17 @@ async fn copy_to_storages(
     }
     // Deletes the local copy, as it contains the key.
     delete_local_copies(dir).await
+}
+
+/// Locks the copy for a short time, if the storage has object lock. The task `lock` sets the long
+/// lock, and raises the alert if locks fail.
+async fn lock_new_copy(app: &App, row: &StorageRow, snapshot: &str) -> Option<Time> {
+    if !object_locks::can_lock(row) {
+        return None;
+    }
+    let repository = self_backup::repository(app, row).await.ok()?;
+    let until = app.now().plus_seconds(object_locks::SPAN_SECONDS);
+    object_locks::request_lock(app, repository, snapshot.into(), until).await.until
 }
 
 async fn save_status(app: &App, row: &StorageRow, status: &SelfBackupStatus) -> Result<()> {
@@ -366,7 +379,9 @@ async fn upload(
         description: "Mainstay's own database and its key".into(),
         created_at: made_at,
     };
-    let verb = StoreControlPlane { repository, label, provenance, keep: COPIES_KEPT };
+    let locks = RecoveryLocks::load(&mut *app.store.read().await?, &row.id).await?;
+    let spared = locks.own_backup.map(|locked| locked.snapshot);
+    let verb = StoreControlPlane { repository, label, provenance, keep: COPIES_KEPT, spared };
     // The copy's own ID takes the place of an operation's, so that a repeated request stores it
     // only once.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await

@@ -3,7 +3,7 @@
 use mainstay_control::{
     App, requests,
     services::{self, backups::new_backup::NewBackup},
-    tasks::backups::{archive_wal, object_lock},
+    tasks::backups::{archive_wal, object_lock, self_backup},
 };
 use mainstay_model::{
     BackupId, Time,
@@ -42,6 +42,7 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Fixture {
         let world = World::new().await.unwrap();
+        world.backs_itself_up.store(true, Ordering::Relaxed);
         let clock = Arc::new(ShiftedClock::default());
         world.set_clock(clock.clone());
         world.clients.set_idle(true);
@@ -240,4 +241,40 @@ async fn parts_of_the_log_are_locked_too() {
     let deletes = fixture.world.fakes.faults.visits("storage.delete");
     archive_wal::expire_parts(fixture.app()).await.unwrap();
     assert_eq!(fixture.world.fakes.faults.visits("storage.delete"), deletes);
+}
+
+/// The recovery kit opens only Mainstay's own backup, which has the keys of all others.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_own_backup_stays_locked_as_long_as_any_backup() {
+    let fixture = Fixture::new().await;
+    let app = fixture.app();
+    let dir = app.options.self_backup_dir.clone().unwrap();
+    let copy = async || self_backup::check(app, &dir, &mut None, true).await.unwrap();
+    let storage = app.all_storages().await.unwrap().remove(0).id;
+    // Returns the locked snapshot, and the remaining days of its lock.
+    let renew = async || {
+        object_lock::lock_all(app).await.unwrap();
+        let text = app.stored_value(&format!("recovery_locks/{storage}")).await.unwrap().unwrap();
+        let locks: serde_json::Value = serde_json::from_str(&text).unwrap();
+        let lock: ObjectLock = serde_json::from_value(locks["own_lock"].clone()).unwrap();
+        assert_eq!(lock.error, None);
+        let days = lock.requested_until.seconds_since(fixture.clock.now()) / (24 * HOUR) as f64;
+        (locks["own_backup"]["snapshot"].clone(), days.round() as i64)
+    };
+    copy().await;
+    let (first, days) = renew().await;
+    assert_eq!(days, 3);
+    fixture.back_up(NewBackup { retention_days: Some(30), ..NewBackup::default() }).await;
+    assert_eq!(renew().await, (first.clone(), 31));
+    for _ in 0..15 {
+        copy().await;
+    }
+    fixture.back_up(NewBackup { retention_days: Some(60), ..NewBackup::default() }).await;
+    assert_eq!(renew().await, (first.clone(), 61), "newer copies do not displace it");
+    fixture.advance_hours(48);
+    copy().await;
+    let (later, days) = renew().await;
+    assert!(later != first && days == 59, "{later} {days}");
+    fixture.advance_hours(58 * 24);
+    assert!(renew().await.1 >= 3, "the backups that stay are locked again");
 }

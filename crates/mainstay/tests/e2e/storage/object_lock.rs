@@ -1,16 +1,14 @@
 //! A bucket with object lock: a backup is locked until it expires, says so, and is not deleted
 //! before.
 
-use crate::support::Mainstay;
+use crate::support::{Mainstay, binary, decode_output, lose_data_dir};
 use mainstay_testkit::servers::Moto;
 use mainstay_testkit::until;
 use serde_json::Value;
+use std::process::Command;
 
-#[test]
-fn a_backup_is_locked_until_it_expires() {
-    let Some(server) = Moto::start() else { return };
+fn add_vault(m: &Mainstay, server: &Moto) {
     server.bucket("vault", true);
-    let m = Mainstay::start();
     let secret = m.dir.join("secret");
     std::fs::write(&secret, "secret").unwrap();
     let endpoint = format!("http://{}", server.address);
@@ -25,6 +23,13 @@ fn a_backup_is_locked_until_it_expires() {
         secret.to_str().unwrap(),
     ];
     m.cli(&[&["storage", "add", "vault", "--kind", "s3"][..], &place].concat());
+}
+
+#[test]
+fn a_backup_is_locked_until_it_expires() {
+    let Some(server) = Moto::start() else { return };
+    let m = Mainstay::start();
+    add_vault(&m, &server);
     m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
     m.redis("memo", &["set", "a", "1"]);
     let made = m.cli(&["backup", "create", "memo", "--storage", "vault", "--retention-days", "3"]);
@@ -45,4 +50,36 @@ fn a_backup_is_locked_until_it_expires() {
     assert!(refused.err.contains("locked until"), "{} {}", refused.code, refused.err);
     m.cli(&["backup", "verify", id]);
     m.cli(&["backup", "delete", kept["id"].as_str().unwrap(), "--yes"]);
+}
+
+#[test]
+fn the_recovery_kit_opens_what_is_locked() {
+    let Some(server) = Moto::start() else { return };
+    let mut m = Mainstay::start();
+    m.cli(&["cluster", "create", "memo", "--engine", m.redis_engine()]);
+    let locks = |m: &Mainstay| m.try_cli(&["doctor"]).json()["backup_locks"][0].clone();
+    assert_eq!(locks(&m)["locked"], false);
+    add_vault(&m, &server);
+    m.redis("memo", &["set", "a", "1"]);
+    let made = m.cli(&["backup", "create", "memo", "--storage", "vault"]);
+    let kit = m.dir.join("recovery.kit");
+    m.cli(&["backup", "control-plane", "--save-kit", kit.to_str().unwrap()]);
+    m.cli(&["backup", "control-plane", "--now"]);
+    let show = || m.cli(&["backup", "show", made["id"].as_str().unwrap()]);
+    until("the backup is locked", || show()["copies"][0]["locked_until"].is_string());
+    assert_eq!(locks(&m)["locked"], true, "{}", locks(&m));
+
+    lose_data_dir(&mut m);
+    // The server refuses to delete the versions that are locked.
+    for version in server.request("GET", "vault?versions").split("<Version>").skip(1) {
+        let [key, id] = ["<Key>", "<VersionId>"]
+            .map(|tag| version.split_once(tag).unwrap().1.split('<').next().unwrap());
+        server.request("DELETE", &format!("vault/{key}?versionId={id}"));
+    }
+    let mut recover = Command::new(binary());
+    recover.args(["recover", "--all", "--yes", "--key"]).arg(&kit).arg("--data-dir").arg(m.data());
+    let back = decode_output(recover.output().unwrap());
+    assert_eq!(back.code, 0, "{back:?}");
+    m.up();
+    assert_eq!(m.redis("memo", &["get", "a"]), "1");
 }

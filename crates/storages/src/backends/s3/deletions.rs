@@ -7,7 +7,8 @@
 //! - An object was changed, or the config was deleted without leaving a [`TOMBSTONE`].
 //! - The last key file was deleted, or the last pack or index file while there are snapshots.
 //! - A snapshot was deleted that the catalogue has, that was locked, or that was the last one and
-//!   was not followed by a prune.
+//!   was not followed by a prune. Mainstay deletes its own backups although they are locked, but
+//!   never the newest.
 //!
 //! Only the first pages of a long listing are read. They are a fair sample, as names are hashes.
 //!
@@ -26,7 +27,9 @@ use mainstay_drivers::{
     object_versions::{ExpectedRepository, ForeignDeletion},
     storage::{RepositoryId, directory_name, parse_directory},
 };
-use mainstay_model::{ActionKind, Error, ErrorCode, ProjectId, Result, Time, text::pluralize};
+use mainstay_model::{
+    ActionKind, Error, ErrorCode, ProjectId, Result, Time, control_plane_key, text::pluralize,
+};
 use reqwest::Method;
 use sha2::{Digest, Sha256};
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
@@ -162,7 +165,7 @@ impl S3 {
         let searches = stream::iter(repositories).map(|(repository, expected)| async move {
             let (_, cluster, _) = &repository;
             let findings = S3::for_repository(client.clone(), &repository)
-                .find_in_repository(expected)
+                .find_in_repository(expected, control_plane_key::is_repository(cluster))
                 .await?;
             Ok::<Vec<_>, Error>(
                 findings
@@ -241,10 +244,12 @@ impl S3 {
     }
 
     /// Finds the foreign changes in this repository. `expected` is what the catalogue lists in it,
-    /// and is `None` after a disaster, when there is no catalogue.
+    /// and is `None` after a disaster, when there is no catalogue. `is_own` says that the
+    /// repository has Mainstay's own backups.
     async fn find_in_repository(
         &self,
         expected: Option<&ExpectedRepository>,
+        is_own: bool,
     ) -> Result<Vec<Finding>> {
         let Some(config) = self.config_history().await? else { return Ok(vec![]) };
         if config.is_removed && expected.is_none() {
@@ -281,7 +286,7 @@ impl S3 {
                 let is_pruned = |at| findings.is_empty() && index.changed_after(at);
                 let emptied = snapshot_files.find_mass_deletion().filter(|(_, at)| !is_pruned(*at));
                 findings.extend(emptied);
-                findings.extend(self.find_deleted_locked_snapshots(&snapshot_files).await?);
+                findings.extend(self.find_deleted_locked_snapshots(&snapshot_files, is_own).await?);
             }
         }
         // A repository without snapshots may rightly have no index files and no packs.
@@ -418,11 +423,12 @@ impl S3 {
             .map(|at| (description, at)))
     }
 
-    /// Reports snapshot files that were deleted while locked, which Mainstay never does. The
-    /// bucket's default retention applies to every object, so it does not count.
+    /// Reports snapshot files that were deleted while locked, which Mainstay does only to its own
+    /// older backups. The bucket's default retention applies to every object, so it does not count.
     async fn find_deleted_locked_snapshots(
         &self,
         snapshot_files: &Directory,
+        is_own: bool,
     ) -> Result<Option<Finding>> {
         let mut deleted: Vec<_> = snapshot_files
             .deleted()
@@ -430,6 +436,9 @@ impl S3 {
                 Some((history.key.as_str(), history.original_version(at)?, at))
             })
             .collect();
+        let current = snapshot_files.objects.iter().filter_map(ObjectHistory::current);
+        let newest_at = current.map(|version| version.at).max();
+        deleted.retain(|(_, version, _)| !is_own || Some(version.at) > newest_at);
         if deleted.is_empty() {
             return Ok(None);
         }

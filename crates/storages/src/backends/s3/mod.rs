@@ -221,6 +221,10 @@ impl Objects for S3 {
         }
     }
 
+    fn lock_end(&self, kind: FileType, id: &Id) -> Result<Option<Timestamp>> {
+        self.client.block_on(self.locked_until(&self.key(kind, id)))
+    }
+
     fn transferred_bytes(&self) -> u64 {
         self.client.limiter.transferred_bytes()
     }

@@ -132,3 +132,25 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
             .unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_mainstays_own_locked_backups_only_the_newest_is_missed() {
+    let Some(server) = Moto::start() else { return };
+    server.bucket("vault", true);
+    let cluster = mainstay_model::control_plane_key::new_repository_id().unwrap();
+    let reference = RepositoryRef { cluster, ..server.reference("vault") };
+    let storages = OpenStorages::new();
+    let storage = storages.open(&reference, true).await.unwrap();
+    let mut snapshots = vec![];
+    for seed in 1..=3 {
+        let stored = storage.put(&label(), source(seed), &no_progress()).await.unwrap();
+        storage.locks().unwrap().lock(&stored.snapshot, DAY).await.unwrap();
+        snapshots.push(stored.snapshot);
+        now_and_wait().await;
+    }
+    for (deleted, findings) in [(0, 0), (2, 1)] {
+        storage.delete(&snapshots[deleted..=deleted]).await.unwrap();
+        let found = storages.find_deletions(&reference.storage, None).await.unwrap().unwrap();
+        assert_eq!(found.len(), findings, "{found:?}");
+    }
+}

@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { Button, Card, Group } from '@mantine/core';
+import { Button, Card, Group, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { prefer, usePreference } from '~/shared/lib/preferences';
 import { useMay } from '~/shared/lib/role';
@@ -43,6 +43,13 @@ export function DoctorCard({ project }: { project: string }) {
           ))}
         </ul>
       ) : null}
+      {expanded || findings.length === 0
+        ? data?.backup_locks?.map((locks) => (
+            <Text key={locks.project} size="sm" mt="xs">
+              Backups: {locks.detail}.
+            </Text>
+          ))
+        : null}
     </Card>
   );
 }
