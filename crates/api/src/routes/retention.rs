@@ -166,9 +166,10 @@ pub(crate) async fn undelete(
     let cluster = find_deleted(&shared, &caller, &id).await?;
     if query.is_true("dry_run") {
         let name = recycle_bin::choose_name(&shared.app, &cluster, body.r#as.as_deref()).await?;
-        let backup = recycle_bin::choose_backup(&shared.app, &cluster).await?;
+        let (backup, until) = recycle_bin::choose_source(&shared.app, &cluster).await?;
+        let replayed = until.map(|at| format!(", with its WAL until {at}")).unwrap_or_default();
         let summary = format!(
-            "cluster {name} will be restored from backup {} of {}",
+            "cluster {name} will be restored from backup {} of {}{replayed}",
             backup.id, backup.created_at
         );
         let address = &cluster.read_write;

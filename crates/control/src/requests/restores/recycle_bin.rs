@@ -16,8 +16,10 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
+    Time,
     backup::{Backup, BackupKind},
     cluster::{Cluster, ClusterStatus, DesiredState},
+    restore::Restore,
 };
 use mainstay_operations::LockMode;
 use mainstay_store as store;
@@ -84,6 +86,19 @@ pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
         .map(|()| chosen.clone())
 }
 
+/// Chooses the backup to restore, and the end of its WAL archive if that has later writes than any
+/// backup. A deletion with a final backup leaves no archive.
+pub async fn choose_source(app: &App, cluster: &Cluster) -> Result<(Backup, Option<Time>)> {
+    let backup = choose_backup(app, cluster).await?;
+    let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
+    let later =
+        inventory.newest().filter(|point| point.replays_wal && point.at > backup.data_as_of());
+    match later {
+        Some(point) => Ok((backups::get(app, &point.backup).await?, Some(point.at))),
+        None => Ok((backup, None)),
+    }
+}
+
 /// Whether the cluster gets its previous address again. Otherwise clients need a new connection
 /// URL.
 pub async fn keeps_address(app: &App, cluster: &Cluster) -> Result<bool> {
@@ -121,7 +136,7 @@ pub async fn undelete(
     wanted: Option<&str>,
 ) -> Result<(Cluster, OperationId)> {
     let name = choose_name(app, deleted, wanted).await?;
-    let backup = choose_backup(app, deleted).await?;
+    let (backup, until) = choose_source(app, deleted).await?;
     let copy = backup
         .copies
         .iter()
@@ -148,7 +163,7 @@ pub async fn undelete(
     // The cluster is no copy any more: its backups are of data that was changed already.
     cluster.setup = deleted.setup.clone().for_new_nodes();
     let nodes = clusters::new_node_records(app, &mut cluster, shards, nodes_per_shard, &[]).await?;
-    let restore = restores::new_running_row(app, &backup.id, &cluster);
+    let restore = Restore { until, ..restores::new_running_row(app, &backup.id, &cluster) };
     let create = create_cluster::State {
         cluster: cluster.id.clone(),
         default_port: entry.default_port,
@@ -162,7 +177,7 @@ pub async fn undelete(
         cloned_node: None,
         notes: vec![],
         shards: vec![],
-        until: None,
+        until,
         create,
         restore: restore.id.clone(),
         backup: backup.id.clone(),

@@ -58,3 +58,20 @@ fn a_server_that_does_not_reload_is_not_deleted_and_serves_on() {
     std::fs::write(&file, sound).unwrap();
     m.cli(&["cluster", "delete", "pg-one", "--yes"]);
 }
+
+#[test]
+fn without_a_final_backup_the_archived_writes_come_back() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--pitr"]);
+    let window_end = || {
+        let window = mainstay_testkit::saw(m.cli(&["cluster", "pitr", "shop"]));
+        window["to"].as_str().and_then(mainstay_model::Time::parse)
+    };
+    mainstay_testkit::until("the window begins", || window_end().is_some());
+    m.psql("shop", "create table t as select generate_series(1, 500) n");
+    let written_at = Some(jiff::Timestamp::now().into());
+    mainstay_testkit::until("the rows are archived", || window_end() >= written_at);
+    m.cli(&["cluster", "delete", "shop", "--skip-final-backup", "--keep-backups", "--yes"]);
+    m.cli(&["cluster", "undelete", "shop"]);
+    assert_eq!(m.psql("shop", "select count(*) from t"), "500");
+}
