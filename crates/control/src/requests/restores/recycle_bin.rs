@@ -169,6 +169,7 @@ pub async fn undelete(
         default_port: entry.default_port,
         placing: Default::default(),
         with_read_only: nodes_per_shard > 1,
+        first_backup: ops::backups::first_backup::Progress::after_restore(app, backup.data_bytes),
     };
     let data = restore_new::State {
         accepted: None,
