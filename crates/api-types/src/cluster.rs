@@ -241,6 +241,10 @@ pub struct Recoverability {
     /// Latest point in time that the cluster can be restored to. `null` if there is no good backup.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub to: Option<Time>,
+    /// ID of the latest good backup. One whose data was replaced counts only if there is no other.
+    /// Absent if there is no good backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
     /// Number of verified copies of the latest good backup.
     pub copies_verified: u32,
     /// Number of copies of the latest good backup.

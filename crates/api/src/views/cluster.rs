@@ -225,6 +225,7 @@ fn recoverability(
 ) -> dto::Recoverability {
     dto::Recoverability {
         to: summary.to,
+        backup: summary.backup.map(|id| id.to_string()),
         copies_verified: summary.copies_verified,
         copies: summary.copies,
         last_drill_at: summary.last_drill_at,

@@ -67,4 +67,5 @@ async fn it_follows_the_live_data() {
     let accepted = s.send("POST", "/restores", Some(&s.admin), Some(request), &headers).await;
     s.ends(accepted.json().await.unwrap()).await;
     assert_eq!(latest().await, first);
+    assert_eq!(s.get("/clusters/shop").await["recoverability"]["backup"], first);
 }

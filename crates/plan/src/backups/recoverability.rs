@@ -2,7 +2,7 @@
 
 use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
-    StorageId, Time,
+    BackupId, StorageId, Time,
     backup::Backup,
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
 };
@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 pub struct Recoverability {
     /// The latest time that the cluster can be restored to.
     pub to: Option<Time>,
+    /// The latest good backup.
+    pub backup: Option<BackupId>,
     /// The number of good copies of the latest good backup.
     pub copies_verified: u32,
     /// The number of that backup's copies, except those that have expired or are being deleted.
@@ -72,6 +74,7 @@ pub fn recoverability(
     let contents = newest_good.and_then(|b| b.metadata.as_ref()?.contents.clone());
     Recoverability {
         to,
+        backup: newest_good.map(|backup| backup.id.clone()),
         copies_verified: verified,
         copies,
         last_drill_at: passed_test.map(|d| d.at),

@@ -38,8 +38,8 @@ it('prefers the newest that nothing speaks against', () => {
   expect(newestGood([young, bad])?.id).toBe('young');
   expect(newestGood([bad])).toBeUndefined();
   const safety: Backup = { ...backup('safety', '2026-11-20T13:00:00Z'), kind: 'pre_restore' };
-  expect(newestGood([safety, ...all])?.id).toBe('old');
-  expect(newestGood([safety, young])?.id).toBe('safety');
+  expect(newestGood([safety, ...all], 'old')?.id).toBe('old');
+  expect(newestGood([safety, ...all], 'safety')?.id).toBe('safety');
 });
 
 it('finds a free name and knows a wrong one', () => {

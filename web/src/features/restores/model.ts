@@ -68,13 +68,13 @@ export function neighbour(backups: readonly Backup[], id: string | undefined, by
 }
 
 /**
- * Returns the backup to preselect: the newest completed one that is not suspicious, or else any restorable one. A safety backup
- * (`pre_restore`) holds data that a restore replaced, so other good backups are preferred.
+ * Returns the backup to preselect: `latest`, which the server names as only it knows whose data was replaced. Without that, it is the
+ * newest completed one that is not suspicious, or else any restorable one.
  */
-export const newestGood = (backups: readonly Backup[]): Backup | undefined => {
+export const newestGood = (backups: readonly Backup[], latest?: string | null): Backup | undefined => {
   const restorables = backups.filter(restorable).toSorted((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at));
   const good = restorables.filter((b) => b.status === 'completed' && b.proof !== 'suspicious');
-  return good.find((b) => b.kind !== 'pre_restore') ?? good[0] ?? restorables[0];
+  return restorables.find((b) => b.id === latest) ?? good[0] ?? restorables[0];
 };
 
 /** Whether the cluster is down. Its user then wants it back with the newest data, not a look at older data. */
@@ -84,8 +84,8 @@ export const isDown = (c: Pick<Cluster, 'status'>): boolean => c.status === 'fai
  * Returns the preselection for a cluster that is down: a restore into the cluster itself, to the end of its PITR window. `asked` stays
  * unchanged if the user has chosen something, or if the window does not end after the newest backup.
  */
-export function withNewestMoment(asked: RestoreSearch, window: Window | undefined, backups: readonly Backup[]): RestoreSearch {
-  const newest = newestGood(backups);
+export function withNewestMoment(asked: RestoreSearch, window: Window | undefined, backups: readonly Backup[], latest?: string | null): RestoreSearch {
+  const newest = newestGood(backups, latest);
   if (asked.restore !== 'newest' || asked.at || asked.to || !window || !newest) return asked;
   return window.to > (parse(asOf(newest)) ?? 0) ? { ...asked, at: written(window.to), to: 'this' } : asked;
 }

@@ -49,7 +49,7 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
   // For a cluster that is down, the newest time and the cluster itself are preselected. That ends with the user's first choice, because the
   // URL looks the same for "newest backup into a new cluster" as for no choice.
   const [isPreselected, setPreselected] = useState(() => isDown(cluster));
-  const asked = isPreselected ? withNewestMoment(rest.asked, windowOf(moments), backups) : rest.asked;
+  const asked = isPreselected ? withNewestMoment(rest.asked, windowOf(moments), backups, cluster.recoverability.backup) : rest.asked;
   const change = (next: RestoreSearch) => {
     setPreselected(false);
     rest.onChange(next);
@@ -82,7 +82,7 @@ function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasM
   const hasRestorable = backups.some(restorable);
   const window = windowOf(moments);
   const at = window ? parse(asked.at) : undefined;
-  const chosen = asked.restore === 'newest' ? newestGood(backups) : backups.find((b) => b.id === asked.restore);
+  const chosen = asked.restore === 'newest' ? newestGood(backups, cluster.recoverability.backup) : backups.find((b) => b.id === asked.restore);
   const fault = where === 'new' ? nameFault(name, taken, project) : undefined;
   // A chosen time replaces the backup. An invalid time gives neither, and so no request.
   const source = window && at !== undefined ? (momentFault(window, at, serverNow()) ? {} : { until: written(at) }) : { backup: chosen, storage };
