@@ -87,12 +87,14 @@ pub async fn choose_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
 }
 
 /// Chooses the backup to restore, and the end of its WAL archive if that has later writes than any
-/// backup. A deletion with a final backup leaves no archive.
+/// backup. A final backup has all writes, so nothing is replayed after it.
 pub async fn choose_source(app: &App, cluster: &Cluster) -> Result<(Backup, Option<Time>)> {
     let backup = choose_backup(app, cluster).await?;
     let inventory = offsite::load_inventory(&mut *app.store.read().await?, &cluster.id).await?;
-    let later =
-        inventory.newest().filter(|point| point.replays_wal && point.at > backup.data_as_of());
+    let is_complete = backup.kind == BackupKind::Final;
+    let later = inventory
+        .newest()
+        .filter(|point| !is_complete && point.replays_wal && point.at > backup.data_as_of());
     match later {
         Some(point) => Ok((backups::get(app, &point.backup).await?, Some(point.at))),
         None => Ok((backup, None)),
