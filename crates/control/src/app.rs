@@ -371,6 +371,9 @@ pub struct Actor {
     /// The limits of a token that may only manage masked copies of one cluster: copies whose
     /// sensitive data a script has replaced. `None` for any other caller.
     pub copy_scope: Option<Box<mainstay_model::cluster_copy::CopyScope>>,
+    /// Whether the request accepts the loss of rows or messages that only a running server has. Work
+    /// that Mainstay starts by itself never does.
+    pub allows_data_loss: bool,
 }
 
 impl Actor {
@@ -385,6 +388,7 @@ impl Actor {
             client_ip: None,
             signed_in: None,
             copy_scope: None,
+            allows_data_loss: false,
         }
     }
 

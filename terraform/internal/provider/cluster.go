@@ -37,6 +37,7 @@ var clusterAttributes = inProject(attributes{
 	"time_zone":          {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
 	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
 	"weekly_restart":     {types.BoolType, defaulted, "Whether the nodes restart in the window every week."},
+	"allow_data_loss":    {types.BoolType, 0, "Whether a resize, a removal of nodes or a destroy may lose rows or messages that only a running server has."},
 	"running_version":    {types.StringType, output, "Version that runs now."},
 	"read_only_url":      {types.StringType, output | sensitive, "Connection URL of the replicas."},
 }).withLogin()
@@ -65,6 +66,7 @@ type cluster struct {
 	TimeZone       types.String `tfsdk:"time_zone"`
 	AutoUpgrade    types.Bool   `tfsdk:"auto_upgrade"`
 	WeeklyRestart  types.Bool   `tfsdk:"weekly_restart"`
+	AllowDataLoss  types.Bool   `tfsdk:"allow_data_loss"`
 	RunningVersion types.String `tfsdk:"running_version"`
 	ReadOnlyURL    types.String `tfsdk:"read_only_url"`
 }
@@ -240,7 +242,8 @@ func (c *cluster) checkDestroy(ctx context.Context, s session) error {
 		return err
 	}
 	// The dry run fails if the token may not delete the cluster, or if no final backup can be made.
-	_, err := s.DeleteCluster(ctx, c.id(), &api.DeleteClusterParams{DryRun: new("true")}, api.DeleteCluster{})
+	params := &api.DeleteClusterParams{DryRun: new("true"), AllowDataLoss: toSwitch(c.AllowDataLoss)}
+	_, err := s.DeleteCluster(ctx, c.id(), params, api.DeleteCluster{})
 	if api.HasCode(err, "operation_in_progress") {
 		return nil
 	}
@@ -249,6 +252,7 @@ func (c *cluster) checkDestroy(ctx context.Context, s session) error {
 
 func (c *cluster) destroy(ctx context.Context, s session) error {
 	return s.Run(ctx, func() (*http.Response, error) {
-		return s.DeleteCluster(ctx, c.id(), nil, api.DeleteCluster{Confirm: toString(c.Name)})
+		params := &api.DeleteClusterParams{AllowDataLoss: toSwitch(c.AllowDataLoss)}
+		return s.DeleteCluster(ctx, c.id(), params, api.DeleteCluster{Confirm: toString(c.Name)})
 	})
 }

@@ -53,7 +53,10 @@ use crate::{
         nodes::leader::FailoverForecast,
         storages::location,
     },
-    requests::{backups::pitr, submit::submit},
+    requests::{
+        backups::pitr,
+        submit::{guard_stop, submit},
+    },
     services::{
         backups::{cluster_storages, offsite::RecoveryScope},
         clusters::{self, topology},
@@ -478,6 +481,7 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::require_not_deleted(cluster)?;
     clusters::require_unprotected(cluster, "stopped")?;
+    guard_stop(app, by, cluster).await?;
     submit::<stop::StopCluster>(
         app,
         by,
@@ -496,6 +500,7 @@ pub async fn start(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operation
 
 pub async fn restart(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::require_running(cluster)?;
+    guard_stop(app, by, cluster).await?;
     submit::<restart::RestartCluster>(app, by, cluster, &restart::State::new(&cluster.id)).await
 }
 

@@ -31,7 +31,13 @@ use crate::{
     },
     plan::{backups::damage, nodes::slot_map},
     requests::{self, backups::schedules, clusters::protection},
-    services::{self, hosts::engines, people::projects, restores::replaced_data},
+    services::{
+        self,
+        clusters::data_loss::{self, Disruption, Scope},
+        hosts::engines,
+        people::projects,
+        restores::replaced_data,
+    },
 };
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, ErrorKind, OperationId, OptionalExtension, ProjectId,
@@ -153,7 +159,18 @@ pub(crate) async fn prepare(
     group: Option<&str>,
 ) -> Result<PreparedRestore> {
     match planned.target.clone() {
-        Some(target) => prepare_in_place(app, by, planned, target, group, ReplacedData::Kept),
+        Some(target) => {
+            // An undo returns to the files of the stopped servers, or else to the safety backup.
+            let disruption = match &planned.overwrite {
+                None => Some(Disruption::Stop),
+                Some(overwrite) => (!overwrite.skip_safety_backup).then_some(Disruption::Deletion),
+            };
+            if let Some(disruption) = disruption {
+                data_loss::guard(app, &target, disruption, Scope::Cluster, by.allows_data_loss)
+                    .await?;
+            }
+            prepare_in_place(app, by, planned, target, group, ReplacedData::Kept)
+        }
         None => prepare_new(app, by, project, planned, group).await,
     }
 }
@@ -374,6 +391,7 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
         return Ok(start(app, by, &restore.project, planned).await?.1);
     }
     let (cluster, state) = plan_undo(app, restore).await?;
+    requests::submit::guard_stop(app, by, &cluster).await?;
     let to = Some(&state.node).filter(|_| cluster.is_multi_primary());
     requests::submit::submit_and_redirect::<undo_restore::UndoRestore>(
         app, by, &cluster, &state, to,

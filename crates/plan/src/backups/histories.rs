@@ -12,7 +12,7 @@ mod tests;
 use mainstay_drivers::storage::DiscoveredBackup;
 use mainstay_model::{
     Error, ErrorCode, Time,
-    backup::{Backup, BackupKind, BackupMetadata},
+    backup::{Backup, BackupKind, BackupMetadata, WITH_MESSAGES},
     error::sanitize,
     history::{History, HistoryCause, HistoryPoint, Lineage, Provenance},
 };
@@ -126,6 +126,19 @@ pub fn latest<'a>(
         let history = history_number_of(lineage, backup);
         (is_current(lineage, backup), history, backup.created_at, &backup.id)
     })
+}
+
+/// Like [`latest`], but a backup with messages outranks newer ones of the same history, which
+/// may have only the definitions of queues.
+pub fn latest_with_messages<'a>(lineage: &Lineage, backups: &'a [Backup]) -> Option<&'a Backup> {
+    let newest = latest(lineage, backups)?;
+    let origin =
+        |backup: &Backup| (is_current(lineage, backup), history_number_of(lineage, backup));
+    let with_messages = backups.iter().filter(|backup| {
+        let contents = backup.metadata.as_ref().and_then(|metadata| metadata.contents.as_deref());
+        contents == Some(WITH_MESSAGES) && origin(backup) == origin(newest)
+    });
+    latest(lineage, with_messages).or(Some(newest))
 }
 
 /// Names the event that began the history, such as `the restore at TIME`.

@@ -16,4 +16,5 @@ mod rabbitmq_messages;
 mod shard_faults;
 mod shards;
 pub mod terminal;
+mod unusual_objects;
 mod voting;

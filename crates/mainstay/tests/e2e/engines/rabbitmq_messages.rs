@@ -127,7 +127,8 @@ fn the_messages_of_three_nodes_come_back() {
     assert_has_messages(&m, "shop");
 
     run_when_unlocked(&m, &["backup", "create", "shop"]);
-    let plan = m.cli(&["restore", "plan", "latest", "--to", "shop"]);
+    let newest = m.cli(&["backup", "list", "shop"])[0].clone();
+    let plan = m.cli(&["restore", "plan", newest["id"].as_str().unwrap(), "--to", "shop"]);
     assert!(plan["warnings"].to_string().contains(backup["id"].as_str().unwrap()), "{plan}");
 
     let client = Client::for_cluster(&m, "shop");

@@ -23,6 +23,14 @@ fn rabbitmq_loses_no_message_without_consent() {
     // Persistent messages survive a restart.
     m.cli(&["cluster", "restart", "jobs", "--dry-run"]);
 
+    run_when_unlocked(&m, &["backup", "create", "jobs", "--stop-nodes", "--yes"]);
+    let with_messages = m.cli(&["backup", "list", "jobs"])[0].clone();
+    run_when_unlocked(&m, &["backup", "create", "jobs"]);
+    assert_eq!(
+        m.cli(&["restore", "plan", "latest", "--to", "jobs"])["backup"],
+        with_messages["id"]
+    );
+
     ask(&["transient mails 5"]);
     assert_loss_refused(&m, &["cluster restart jobs", "cluster delete jobs"], "mails in billing");
     assert_eq!(ask(&["read mails"]), "4 5");

@@ -73,6 +73,18 @@ fn safety_backup(made: u64, precedes_restore: bool) -> Backup {
 }
 
 #[test]
+fn a_backup_with_messages_outranks_newer_definitions() {
+    let mut backups = [backup(10, &[]), backup(20, &[]), backup(25, &[])];
+    let chosen =
+        |backups: &[Backup]| latest_with_messages(&lineage(&[]), backups).unwrap().data_as_of();
+    assert_eq!(chosen(&backups), at(25));
+    for backup in &mut backups[..2] {
+        backup.metadata.as_mut().unwrap().contents = Some(WITH_MESSAGES.into());
+    }
+    assert_eq!(chosen(&backups), at(20));
+}
+
+#[test]
 fn latest_goes_by_whether_the_data_was_replaced() {
     let undone = [RESTORED, (Undo, 50, Some((0, 30)))];
     let rows: [(&str, bool, &[Event], u64); 5] = [

@@ -2,9 +2,10 @@
 
 use super::{Shop, create_user};
 use crate::support::{
-    Mainstay,
+    CommandOutput, Credentials, Mainstay,
     clients::{assert_loss_refused, run_when_unlocked},
 };
+use mainstay_testkit::{saw, until};
 
 fn run(m: &Mainstay, command: &str) {
     run_when_unlocked(m, &Vec::from_iter(command.split(' ').chain(["--yes"])));
@@ -48,6 +49,31 @@ fn a_slot_that_would_be_lost_stops_a_promotion() {
     assert!(refused.code == 4 && refused.err.contains("slot feed"), "{refused:?}");
     assert_eq!(shop.sql("select count(*) from pg_replication_slots where slot_name = 'feed'"), "1");
     run(m, &format!("{promote} --allow-data-loss"));
+}
+
+#[test]
+fn a_deleted_database_comes_back_by_the_advised_command() {
+    let Some(shop) = Shop::create("postgres", &["--pitr"]) else { return };
+    let m = &shop.m;
+    run(m, "database create shop other");
+    let other = Credentials { database: "other".into(), ..m.credentials("shop") };
+    shop.sql_as(&other, "create table t as select 7 n");
+    let deleted = until_done(m, &["database", "delete", "shop", "other", "--yes"]);
+    let advice = deleted.err.split_once("to bring it back: mainstay ").expect(&deleted.err).1;
+    let advice = advice.lines().next().unwrap().replace('\'', "");
+    // The WAL archive reaches that moment only after some seconds.
+    until_done(m, &Vec::from_iter(advice.split(' ').chain(["--yes"])));
+    assert_eq!(shop.sql_as(&other, "select n from t"), "7");
+}
+
+/// Repeats the command until it succeeds, and returns its output.
+fn until_done(m: &Mainstay, args: &[&str]) -> CommandOutput {
+    let mut done = None;
+    until("the command succeeds", || {
+        let output = saw(m.try_cli(args));
+        done.insert(output).code == 0
+    });
+    done.unwrap()
 }
 
 fn memory_rows(engine: &'static str) {
