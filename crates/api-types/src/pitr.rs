@@ -20,6 +20,11 @@ pub struct PointInTime {
     pub to: Option<Time>,
     /// Periods within the recovery window that cannot be restored.
     pub gaps: Vec<Gap>,
+    /// Latest point in time to which the WAL archive was replayed in a test. `null` if there was no
+    /// such test yet.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub replayed_to: Option<Time>,
     /// Backup storages that hold the WAL archive.
     pub storages: Vec<LogStorage>,
     /// Why the most recent points in time cannot be restored yet, and when they will become
@@ -28,7 +33,7 @@ pub struct PointInTime {
     pub waiting: Option<String>,
     /// Why WAL archiving is not working now. `null` if it works.
     pub trouble: Option<String>,
-    /// Interruptions of the WAL archive, oldest first.
+    /// Interruptions of the WAL archive, and places where it cannot be replayed, oldest first.
     pub breaks: Vec<LogBreak>,
 }
 

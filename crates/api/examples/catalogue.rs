@@ -163,6 +163,7 @@ fn backup(
         }),
         checks: vec![Check::new("read_back", !failed, "1073741824 bytes read back and good")],
         restore_test: None,
+        replay: Default::default(),
         error: failed.then(|| "local: it does not answer".into()),
         copies: vec![copy],
         error_actions: vec![],

@@ -15,7 +15,9 @@ use crate::{
     storage::{ScrubDepth, Snapshot, SnapshotDescription, Storage, WAL_KIND},
 };
 use async_trait::async_trait;
-use mainstay_model::{BackupId, ClusterId, Time, backup::Check, node::WalPosition};
+use mainstay_model::{
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, Time, backup::Check, node::WalPosition,
+};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -137,6 +139,18 @@ impl std::fmt::Display for ReplayTarget {
     }
 }
 
+/// The error for WAL that was read completely, but that the engine cannot apply. It leaves a gap in
+/// the recovery window, so it must not be used if the host may be the cause.
+pub fn replay_error(reason: String, last_good: Option<Time>) -> Error {
+    let restore = last_good.map(|at| ActionKind::Restore.action().until(at));
+    Error::integrity(reason).with_code(ErrorCode::ReplayFailed).with_actions(restore)
+}
+
+/// The last moment before the WAL that has failed, if a [`replay_error`] has it.
+pub fn last_good_moment(error: &Error) -> Option<Time> {
+    error.actions.iter().find_map(|action| action.until)
+}
+
 /// An engine's part of point-in-time recovery: receives WAL into a local directory (the spool), and
 /// replays archived WAL in a restore.
 #[async_trait]
@@ -189,6 +203,12 @@ pub trait WalArchiver: Send + Sync {
     /// Runs the replay on the running isolated instance, or waits for it to finish, and reports
     /// where it stopped.
     async fn finish_replay(&self, node: &Node, target: ReplayTarget) -> Result<Check>;
+
+    /// Returns a [`replay_error`] if the isolated instance has ended because of the WAL, according
+    /// to its `log`. Only for engines that replay while they start.
+    async fn find_replay_error(&self, _node: &Node, _log: &[String]) -> Option<Error> {
+        None
+    }
 }
 
 /// The end of a WAL archive.

@@ -46,6 +46,8 @@ pub enum AlertKind {
     CopyUnreadable,
     /// The WAL archive of a cluster is behind, or no backup starts a recovery window.
     LogBehind,
+    /// A part of a cluster's WAL archive cannot be replayed, so its recovery window has a gap.
+    ReplayFailed,
     /// A cluster's data is damaged on the disk of its node.
     DataDamaged,
     /// Notifications of a notification channel are not delivered.
@@ -196,6 +198,7 @@ impl AlertKind {
             AlertKind::StorageUnwell => "storage_unwell",
             AlertKind::CopyUnreadable => "copy_unreadable",
             AlertKind::LogBehind => "log_behind",
+            AlertKind::ReplayFailed => "replay_failed",
             AlertKind::DataDamaged => "data_damaged",
             AlertKind::NotifierUnwell => "notifier_unwell",
             AlertKind::ControlPlaneLate => "control_plane_late",

@@ -6,6 +6,7 @@ use crate::{
     node::WalPosition,
     retention::{KEEP_FAILED_DAYS, Retention},
     shard::{HashSlots, ShardMetadata},
+    wal::ReplayResults,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -481,6 +482,9 @@ pub struct Backup {
     /// The result of the last restore test. `None` if the backup was never tested.
     #[serde(rename = "drill")]
     pub restore_test: Option<RestoreTest>,
+    /// How far the WAL archive could be replayed onto the backup.
+    #[serde(default)]
+    pub replay: ReplayResults,
     /// Why the backup failed or is incomplete.
     pub error: Option<String>,
     /// What `error` advises. It may also have the actions of an earlier error.

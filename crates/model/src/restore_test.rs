@@ -4,6 +4,9 @@
 use crate::{BackupId, ClusterId, ProjectId, RestoreTestId, StorageId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
 
+/// The name of the check that says how far the WAL archive was replayed.
+pub const REPLAY_CHECK: &str = "replay";
+
 /// Result of a restore test: `passed`; `failed` (the backup cannot be restored, or its data is
 /// wrong); `not_done` (the test could not run; the backup may still be good).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
@@ -43,4 +46,7 @@ pub struct RestoreTestRecord {
     /// The results of the individual checks on the restored data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Check>,
+    /// Whether the result is only about the replay of WAL, and does not judge the backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_about_wal: bool,
 }

@@ -77,6 +77,27 @@ pub struct WalProgress {
     pub at: Time,
 }
 
+/// What is known from replaying the WAL archive onto one backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayResults {
+    /// How far a replay has come. The position is 0 if it is not known.
+    pub reached: Option<WalProgress>,
+    /// Where the backup's recovery window ends although the WAL goes on.
+    pub failure: Option<ReplayFailure>,
+}
+
+/// WAL that is stored, but cannot be replayed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayFailure {
+    /// The last moment that is known to be before the failure.
+    pub last_good: Time,
+    /// The first moment that is known to fail. Nothing is known about the time in between.
+    pub fails_at: Time,
+    pub found_at: Time,
+    /// The engine's error.
+    pub reason: String,
+}
+
 /// An ongoing archiving failure: when it began, and its latest error message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveFailure {

@@ -9,6 +9,7 @@ pub mod overdue;
 pub mod pitr;
 pub mod preflight;
 pub mod recoverability;
+pub mod replay;
 pub mod restore_points;
 pub mod retention;
 pub mod schedule;

@@ -13,14 +13,16 @@ const LIST: &str = "drills";
 /// How many results are kept for each cluster.
 const MAX_PER_CLUSTER: i64 = 200;
 
-/// Inserts the result, and deletes the cluster's oldest ones beyond the limit.
+/// Inserts the result, and deletes the cluster's oldest ones beyond the limit. A result that is
+/// only about WAL is listed, but no search by result finds it.
 pub async fn insert(conn: &mut AnyConnection, test: &RestoreTestRecord) -> Result<()> {
     let sql = "INSERT INTO drills (id, cluster, at, result, doc) VALUES ($1, $2, $3, $4, $5)";
+    let prefix = if test.is_about_wal { "wal_" } else { "" };
     Query::new(sql)
         .bind(test.id.as_str())
         .bind(test.cluster.as_str())
         .bind(test.at.micros())
-        .bind(doc::variant_name(&test.result)?)
+        .bind(format!("{prefix}{}", doc::variant_name(&test.result)?))
         .bind(doc::write(test)?)
         .execute(conn)
         .await?;

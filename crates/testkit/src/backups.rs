@@ -30,6 +30,7 @@ pub fn backup(bytes: u64, facts: BackupMetadata) -> Backup {
         metadata: Some(facts),
         checks: vec![],
         restore_test: None,
+        replay: Default::default(),
         error: None,
         copies: vec![],
         error_actions: vec![],

@@ -199,6 +199,17 @@ impl Agent {
 }
 
 impl Agent {
+    /// Returns the error for an instance that has ended because it could not replay its WAL.
+    pub(super) async fn find_replay_error(
+        &self,
+        node: &Node,
+        instance: &InstanceId,
+    ) -> Option<Error> {
+        let lines = self.config.runtime.logs(instance, MAX_SEARCHED_LOG_LINES).await.ok()?;
+        let lines: Vec<String> = lines.iter().map(|line| text::clean(line)).collect();
+        self.wal_archiver(&node.plan.engine).ok()?.find_replay_error(node, &lines).await
+    }
+
     /// Returns the error for an instance that stopped answering: damaged data if its log reports
     /// that, and otherwise `e`.
     pub(crate) async fn explain_failure(

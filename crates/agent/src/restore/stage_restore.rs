@@ -237,7 +237,14 @@ impl Agent {
         // Run the engine on the data. If that fails, its log may show that the data is damaged.
         let result = match self.check_with_timeout(&staged, &parts, bytes).await {
             Err(e) if e.kind != ErrorKind::Integrity => {
-                Err(self.explain_failure(&verb.plan.engine, &staged.instance, e).await)
+                let replay_error = match &verb.replay {
+                    Some(_) => self.find_replay_error(&staged.node, &staged.instance).await,
+                    None => None,
+                };
+                Err(match replay_error {
+                    Some(replay_error) => replay_error,
+                    None => self.explain_failure(&verb.plan.engine, &staged.instance, e).await,
+                })
             }
             outcome => outcome,
         };
@@ -372,7 +379,9 @@ impl Agent {
         if staged.verb.restore_test.is_none() {
             return running.await;
         }
-        let limit = restore_test_timeout(bytes);
+        // A replay is several times slower than reading.
+        let wal_bytes = staged.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
+        let limit = restore_test_timeout(bytes + 4 * wal_bytes);
         let timed_out = |_| {
             Error::timed_out(format!(
                 "the restore test was stopped: its instance was not checked within {} minutes",

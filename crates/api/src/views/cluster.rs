@@ -302,6 +302,7 @@ pub fn point_in_time(view: pitr::View) -> dto::PointInTime {
         from: window.map(|w| w.from),
         to: window.map(|w| w.to),
         gaps: gaps.into_iter().map(gap).collect(),
+        replayed_to: view.replayed_to,
         storages: view.storages.into_iter().map(place).collect(),
         waiting: view.pending_reason,
         trouble: view.error,

@@ -65,6 +65,7 @@ impl Show for PointInTime {
         let fields = [
             ("enabled", yes_no(self.on)),
             ("recovery window", describe_window(self)),
+            ("replay tested to", or_dash(self.replayed_to, local_time)),
             (
                 "retention",
                 or_dash(self.keep_days, |days| format!("at least {}", pluralize(days, "day"))),

@@ -29,8 +29,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ActionKind, BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension,
-    ProjectId, Result, StorageId, Time,
+    ActionKind, BackupId, ClusterId, Error, ErrorCode, OperationId, OptionalExtension, ProjectId,
+    Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, RestoreStep, StoredCopy},
     cluster::{Cluster, DesiredState},
     schedule::Schedule,
@@ -244,15 +244,15 @@ async fn submit_verify(
 
 /// Starts a restore test of the backup.
 pub async fn start_restore_test(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
-    start_restore_test_with(app, by, backup, None, None).await
+    start_restore_test_with(app, by, backup, restore_test::Scope::Separate, None).await
 }
 
-/// Starts a restore test with WAL replayed to a point in time, or from the copy in a given storage.
+/// Starts a restore test of this scope, from the copy in a given storage if one is named.
 pub(crate) async fn start_restore_test_with(
     app: &App,
     by: &Actor,
     backup: &Backup,
-    until: Option<Time>,
+    scope: restore_test::Scope,
     storage: Option<(StorageId, String)>,
 ) -> Result<OperationId> {
     engines::require_managed_engine(app, backup).await?;
@@ -263,14 +263,7 @@ pub(crate) async fn start_restore_test_with(
     if !backup.is_restorable() && !has_failed_test {
         return Err(backups::not_restorable_error(backup));
     }
-    let state = restore_test::State {
-        backup: backup.id.clone(),
-        node: NodeId::new(),
-        seconds: None,
-        checks: vec![],
-        until,
-        storage,
-    };
+    let state = restore_test::State::new(backup, scope, storage);
     let subject =
         submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     let submit = submit::submission::<restore_test::Drill>(

@@ -18,6 +18,7 @@ pub mod new_backup;
 pub(crate) mod object_locks;
 pub mod offsite;
 pub mod own_history;
+pub(crate) mod replays;
 pub mod restore_tests;
 pub mod schedules;
 pub mod self_backup;
@@ -140,6 +141,7 @@ fn new_backup_record_at(
         metadata: None,
         checks: vec![],
         restore_test: None,
+        replay: Default::default(),
         error: None,
         copies,
         error_actions: vec![],

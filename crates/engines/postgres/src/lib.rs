@@ -52,6 +52,7 @@ mod probe;
 mod reader;
 mod recovery_target;
 mod renaming;
+mod replay_failure;
 mod replica_from_backup;
 mod replicate;
 mod restore;

@@ -16,6 +16,7 @@ use mainstay_drivers::{
     engine::Node,
     files::{self, unblocked},
     runtime::{ToolOutput, ToolStreams},
+    wal_archive::replay_error,
 };
 use mainstay_engine_support::{arg, remove_dir, stderr_summary};
 use mainstay_model::{Error, ErrorCode, Time};
@@ -177,14 +178,32 @@ async fn require_complete_scan(
 
 fn unreadable_error(last: Option<TransactionEnd>, output: &ToolOutput) -> Error {
     let reason = stderr_summary(output);
-    let error = Error::integrity(format!("a part of the WAL archive cannot be read: {reason}"));
-    let error = error.with_code(ErrorCode::LogMissing);
-    match last {
-        Some(last) => {
-            error.with_hint(format!("the last readable transaction is from {}", last.time))
-        }
-        None => error.with_hint("restore the backup itself, without a time"),
+    let reason = format!("a part of the WAL archive cannot be read: {reason}");
+    replay_error(reason, last.map(|last| last.time)).with_code(ErrorCode::LogMissing)
+}
+
+/// Returns when the last transaction before this LSN ended, if `pg_wal` still has it.
+pub(super) async fn last_transaction_before(node: &Node, lsn: u64) -> Result<Option<Time>> {
+    let mut segments = vec![];
+    for entry in files::read_dir(node.paths.data.join("pg_wal"))? {
+        let file = entry?.path();
+        let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let begin = segment_start_lsn(name, files::metadata(&file)?.len());
+        segments.extend(begin.filter(|begin| *begin < lsn).map(|begin| (begin, file.clone())));
     }
+    segments.sort();
+    for (_, file) in segments.into_iter().rev() {
+        let args = vec![TRANSACTIONS_ONLY.into(), arg(&file)];
+        let tool =
+            Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT };
+        let listing = tool.run(node).await?.stdout;
+        let listing = String::from_utf8_lossy(&listing);
+        let mut ends = listing.lines().filter_map(parse_transaction_end);
+        if let Some(last) = ends.rfind(|end| end.lsn < lsn) {
+            return Ok(Some(last.time));
+        }
+    }
+    Ok(None)
 }
 
 /// Parses `… lsn: 0/3000148, prev 0/3000108, desc: COMMIT 2026-11-30 09:00:00.123456 UTC`. The

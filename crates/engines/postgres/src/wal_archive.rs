@@ -16,7 +16,7 @@ use crate::{
     connect::{connect_admin, sql},
     next_timeline,
     probe::ServerStatus,
-    recovery_target,
+    recovery_target, replay_failure,
     replicate::{drop_slot, ensure_slot},
     restore::wait_for_recovery,
     short_segment,
@@ -248,6 +248,10 @@ impl WalArchiver for Postgres {
             detail += &format!("; {note}");
         }
         Ok(Check::new("replay", last.is_none_or(|last| last <= goal.until), detail))
+    }
+
+    async fn find_replay_error(&self, node: &Node, log: &[String]) -> Option<Error> {
+        replay_failure::find(node, log).await
     }
 }
 

@@ -200,4 +200,8 @@ impl WalArchiver for Keycloak {
     async fn finish_replay(&self, node: &Node, target: ReplayTarget) -> Result<Check> {
         POSTGRES.finish_replay(&postgres_node(node), target).await
     }
+
+    async fn find_replay_error(&self, node: &Node, log: &[String]) -> Option<Error> {
+        POSTGRES.find_replay_error(&postgres_node(node), log).await
+    }
 }

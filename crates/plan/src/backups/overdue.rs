@@ -24,7 +24,7 @@ use mainstay_model::{
 use std::collections::{BTreeMap, HashMap};
 
 /// The alerts that [`conditions`] decides about.
-pub const KINDS: [AlertKind; 12] = [
+pub const KINDS: [AlertKind; 13] = [
     AlertKind::BackupOverdue,
     AlertKind::BackupFailed,
     AlertKind::BackupPartial,
@@ -35,6 +35,7 @@ pub const KINDS: [AlertKind; 12] = [
     AlertKind::ControlPlaneLate,
     AlertKind::ControlPlaneKeyUnsaved,
     AlertKind::LogBehind,
+    AlertKind::ReplayFailed,
     AlertKind::DataDamaged,
     AlertKind::ClockBehind,
 ];

@@ -2,8 +2,8 @@
 //! its WAL archive.
 //!
 //! A recovery window starts when a good backup became consistent, and lasts as long as the WAL
-//! after it has no gap in one storage. A restore to a point in time needs the latest backup before
-//! it, and the WAL in between.
+//! after it has no gap in one storage, and is not known to fail in a replay. A restore to a point in
+//! time needs the latest backup before it, and the WAL in between.
 //!
 //! A *part* is one stored piece of the archive. A *chain* is one uninterrupted run of archiving. A
 //! *stretch* is a series of parts without a gap, and a *base* is a backup that WAL is replayed
@@ -145,6 +145,16 @@ impl Stretch<'_> {
         contains_stop && is_made_during(base, first) && base.created_at <= self.until
     }
 
+    /// The last moment that this WAL can restore from the backup, if it leads anywhere.
+    pub fn end_for(&self, base: &Backup) -> Option<Time> {
+        match &base.replay.failure {
+            _ if !self.continues(base) => None,
+            None => Some(self.until),
+            Some(failure) if Some(failure.last_good) <= consistent_at(base) => None,
+            Some(failure) => Some(self.until.min(failure.last_good)),
+        }
+    }
+
     /// Whether the WAL of the current chain will continue from this backup, which may end after the
     /// last stored WAL.
     fn will_continue(&self, base: &Backup) -> bool {
@@ -152,6 +162,7 @@ impl Stretch<'_> {
         let Some(first) = self.parts.first() else { return false };
         system_id(&stop.history) == system_id(&first.history)
             && self.from <= stop.bytes
+            && base.replay.failure.is_none()
             && is_made_during(base, first)
     }
 
@@ -177,12 +188,8 @@ pub fn recovery_windows(bases: &[Backup], parts: &[WalPart]) -> Vec<Span> {
     let mut unmerged: Vec<Span> = Vec::new();
     for base in bases.iter().filter(|b| b.is_good()) {
         let Some(from) = consistent_at(base) else { continue };
-        unmerged.extend(
-            stretches
-                .iter()
-                .filter(|s| s.continues(base) && s.until > from)
-                .map(|s| Span { from, to: s.until }),
-        );
+        let ends = stretches.iter().filter_map(|s| s.end_for(base));
+        unmerged.extend(ends.filter(|to| *to > from).map(|to| Span { from, to }));
     }
     unmerged.sort_by_key(|s| (s.from, s.to));
     let mut merged: Vec<Span> = Vec::new();
@@ -251,7 +258,8 @@ pub fn base_to_copy<'a>(
 pub fn suspicious_base<'a>(bases: &'a [Backup], parts: &[WalPart]) -> Option<&'a Backup> {
     let stretches = stretches(parts);
     let newest = stretches.iter().max_by_key(|s| s.until)?;
-    let fitting = |b: &&Backup| newest.continues(b) && b.is_restorable();
+    let fitting =
+        |b: &&Backup| newest.continues(b) && b.replay.failure.is_none() && b.is_restorable();
     let newest_base = bases.iter().filter(fitting).max_by_key(|b| b.created_at)?;
     let is_decided =
         newest_base.restore_test.is_some() || bases.iter().filter(fitting).any(Backup::is_good);
@@ -342,6 +350,13 @@ pub fn choose_source(
     }
     let stretches = stretches(parts);
     let candidates = bases.iter().filter(|b| b.is_good() && requested.is_none_or(|n| n.id == b.id));
+    // Whoever names a backup may also try the moments that are not known to fail.
+    let is_before_failure = |base: &&Backup| match &base.replay.failure {
+        None => true,
+        Some(failure) if requested.is_some() => until < failure.fails_at,
+        Some(failure) => until <= failure.last_good,
+    };
+    let candidates = candidates.filter(is_before_failure);
     let mut matches: Vec<(&Backup, &Stretch<'_>)> = Vec::new();
     for base in candidates.filter(|b| consistent_at(b).is_some_and(|at| at <= until)) {
         matches.extend(
@@ -360,7 +375,25 @@ pub fn choose_source(
         }
         return Ok(RecoverySource { base: base.clone(), storage: stretch.storage.clone(), parts });
     }
-    Err(no_source_error(bases, parts, chain, until))
+    Err(replay_gap_error(bases, parts, until)
+        .unwrap_or_else(|| no_source_error(bases, parts, chain, until)))
+}
+
+/// The error for a moment whose WAL is stored, but cannot be replayed.
+fn replay_gap_error(bases: &[Backup], parts: &[WalPart], until: Time) -> Option<Error> {
+    if recovery_windows(bases, parts).iter().any(|span| (span.from..=span.to).contains(&until)) {
+        return None;
+    }
+    let earlier = bases.iter().filter(|b| b.is_good() && consistent_at(b) <= Some(until));
+    let base = earlier.max_by_key(|b| b.created_at)?;
+    let failure = base.replay.failure.as_ref().filter(|failure| failure.last_good < until)?;
+    let test = ActionKind::TestRestore.target(&base.id);
+    let why = format!(
+        "{until} is in a gap: the WAL archive cannot be replayed past {}, which is the last good \
+         moment ({}); {test} tries the replay again",
+        failure.last_good, failure.reason
+    );
+    Some(Error::invalid("until", why).with_code(ErrorCode::UntilInGap).with_action(test))
 }
 
 /// Explains why no backup and WAL lead to `until`, from where it lies among the recovery windows.
@@ -487,9 +520,8 @@ pub fn describe_archive_problem(
     }
 }
 
-/// The recovery window that starts with this backup.
-pub fn recovery_window_of(base: &Backup, parts: &[WalPart]) -> Option<Span> {
+/// The stretch that leads furthest from this backup, whether or not it can be replayed.
+pub fn longest_stretch<'a>(stretches: &'a [Stretch<'a>], base: &Backup) -> Option<&'a Stretch<'a>> {
     let from = consistent_at(base)?;
-    let to = stretches(parts).iter().filter(|s| s.continues(base)).map(|s| s.until).max()?;
-    (to > from).then_some(Span { from, to })
+    stretches.iter().filter(|s| s.continues(base) && s.until > from).max_by_key(|s| s.until)
 }

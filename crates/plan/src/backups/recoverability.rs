@@ -199,6 +199,7 @@ mod tests {
             result,
             seconds,
             reason: reason.map(Into::into),
+            is_about_wal: false,
             checks: vec![],
         };
         let said = |newest: Option<RestoreTestRecord>, passed: Option<RestoreTestRecord>| {

@@ -84,8 +84,8 @@ impl Inventory {
             let is_origin = descent.is_ancestor(history) && limit == as_of;
             let wal_end = stretches
                 .iter()
-                .filter(|stretch| !is_origin && stretch.continues(backup))
-                .map(|stretch| stretch.until.min(limit))
+                .filter_map(|stretch| stretch.end_for(backup).filter(|_| !is_origin))
+                .map(|end| end.min(limit))
                 .max();
             // The time until which WAL is replayed. `None` if the backup is restored as it is.
             let replayed = wal_end
@@ -165,7 +165,7 @@ impl Inventory {
     }
 
     /// The end of the stored WAL that is newer than the point, but cannot be replayed because of a
-    /// gap or a damaged part. `None` unless the point replays WAL of the live history.
+    /// gap, a damaged part or a failed replay. `None` unless the point needs WAL of the live history.
     pub fn wal_after_gap(&self, point: &RestorePoint) -> Option<Time> {
         let backup = self.backups.iter().find(|backup| backup.id == point.backup)?;
         let stretches = pitr::stretches(&self.parts);
@@ -173,10 +173,8 @@ impl Inventory {
         let parts =
             self.parts.iter().filter(|part| part.chain_id == chain && part.damage.is_none());
         let is_live = point.history == self.lineage.live_number();
-        parts
-            .map(|part| part.until)
-            .max()
-            .filter(|end| is_live && point.replays_wal && *end > point.at)
+        let needs_wal = point.replays_wal || backup.replay.failure.is_some();
+        parts.map(|part| part.until).max().filter(|end| is_live && needs_wal && *end > point.at)
     }
 
     /// The best restore point with data of the live history.

@@ -52,17 +52,17 @@ pub fn due_reason(
     if rules.interval_days <= 0 {
         return None;
     }
+    // Tests with a date in the future were recorded with a wrong clock.
+    let mut tests = newest_first.iter().filter(|test| !test.is_about_wal && test.at <= now);
     if needs_clearing_test(backup) {
-        let last_attempt =
-            newest_first.iter().find(|test| test.backup == backup.id && test.at <= now);
+        let last_attempt = tests.find(|test| test.backup == backup.id);
         let must_wait = last_attempt
             .is_some_and(|test| now.seconds_since(test.at) < rules.retry_seconds as f64);
         return (!must_wait).then_some(
             "it is very different from the previous backup and must pass a restore test first",
         );
     }
-    // Tests with a date in the future were recorded with a wrong clock.
-    let Some(last) = newest_first.iter().find(|test| test.at <= now) else {
+    let Some(last) = tests.next() else {
         return Some("the first restore test of this cluster");
     };
     let seconds_since_last = now.seconds_since(last.at);
@@ -104,6 +104,7 @@ pub fn choose_copy_among<'a>(
     let last_test_index = |copy: &StoredCopy| {
         newest_first
             .iter()
+            .filter(|test| !test.is_about_wal)
             .position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage))
     };
     // The position in `newest_first` is smaller for a newer test.

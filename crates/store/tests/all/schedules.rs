@@ -279,6 +279,7 @@ async fn drills_of_a_cluster(store: &Store) {
         seconds: None,
         reason: Some(HOSTILE[0].into()),
         checks: vec![],
+        is_about_wal: false,
     };
     let mut tx = store.begin_write().await.unwrap();
     let all: Vec<RestoreTestRecord> = (0..205).map(|i| drill(&shop, i)).collect();

@@ -10,7 +10,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    wal_archive::{ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiver, WalReceiver, WalSegment},
+    wal_archive::{
+        ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiver, WalReceiver, WalSegment, replay_error,
+    },
 };
 use mainstay_model::{Error, Time, backup::Check};
 use std::{
@@ -106,7 +108,7 @@ impl WalArchiver for FakeEngine {
     }
 
     /// Does the whole replay: appends the archived rows that follow the restored ones, up to the
-    /// first gap or the first row that is later than `until`.
+    /// first gap or the first row that is later than `until`. The row `unreplayable` fails.
     async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         self.faults.before("engine.replay").await?;
         let parts: Vec<PathBuf> =
@@ -121,7 +123,11 @@ impl WalArchiver for FakeEngine {
             );
         }
         let mut rows = read_log(&node.paths.data);
-        while let Some((_, row)) = log.remove(&rows.len()).filter(|(at, _)| *at <= until.micros()) {
+        while let Some((at, row)) = log.remove(&rows.len()).filter(|(at, _)| *at <= until.micros())
+        {
+            if row == "unreplayable" {
+                return Err(replay_error("the row does not fit".into(), Some(Time(at - 1))));
+            }
             rows.push(row);
         }
         write_log(&node.paths.data, &rows)?;

@@ -42,6 +42,7 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   copy_unreadable: [BACKUPS],
   clock_behind: [BACKUPS],
   log_behind: [BACKUPS],
+  replay_failed: [BACKUPS],
   drill_failed: [TEST],
   drill_overdue: [TEST],
   storage_unwell: [STORAGES],

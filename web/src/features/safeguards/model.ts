@@ -7,10 +7,10 @@ import { storagesUnlessDefault } from '~/shared/lib/storageList';
 
 // ---- point-in-time recovery (PITR); "keeping" in these names means WAL archiving ----
 
-/** Returns the tone of the WAL archiving: a warning if it or one of its storages has trouble, and busy until a restore is possible. */
+/** Returns the tone of the WAL archiving: a warning if it or one of its storages has trouble or the window has ended, and busy until a restore is possible. */
 export function keepingTone(p: PointInTime): Tone {
   if (!p.on) return 'idle';
-  if (p.trouble || p.storages.some((s) => s.trouble)) return 'warn';
+  if (p.trouble || (p.to && p.waiting) || p.storages.some((s) => s.trouble)) return 'warn';
   return p.from ? 'good' : 'busy';
 }
 

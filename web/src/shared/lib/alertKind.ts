@@ -7,6 +7,7 @@ const TITLES: Record<string, string> = {
   disk_critical: 'Disk almost full',
   limit_near: 'Limit almost reached',
   log_behind: 'WAL archive behind',
+  replay_failed: 'WAL replay failed',
   clock_behind: 'Backup dated in the future',
   backup_overdue: 'Backup overdue',
   backup_failed: 'Backup failed',

@@ -4,15 +4,18 @@
 //!
 //! The result is one of three: *passed*; *damaged*, if the engine or the storage found damage,
 //! which fails the backup; or *not checked*, which changes nothing and is retried.
+//!
+//! A test also replays the WAL archive. That may leave a gap in the recovery window, but only a
+//! restore without WAL can fail the backup.
 
 use crate::{
     App,
     app::call_agent,
     ops::backups::back_up,
-    plan::backups::{base_backup, test_schedule},
+    plan::backups::{base_backup, replay, test_schedule},
     services::nodes::destroy,
     services::{
-        backups::{self, damage, restore_tests},
+        backups::{self, damage, replays, restore_tests},
         clusters::topology::{self, Topology},
     },
 };
@@ -22,8 +25,9 @@ use mainstay_model::{
     assertion::{self, Assertion},
     backup::{Backup, BackupStatus, Check, RestoreTest as Outcome, SIZE_CHECK, Verification},
     output,
-    restore_test::{RestoreTestOutcome, RestoreTestRecord},
+    restore_test::{REPLAY_CHECK, RestoreTestOutcome, RestoreTestRecord},
     shard::ShardMetadata,
+    wal::WalProgress,
 };
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions, StageRestore};
@@ -48,6 +52,53 @@ pub struct State {
     /// that successive tests read different copies.
     #[serde(default)]
     pub storage: Option<(StorageId, String)>,
+    #[serde(default)]
+    pub scope: Scope,
+    /// The WAL position at `until`, or 0 if it is not known.
+    #[serde(default)]
+    pub position: u64,
+    /// Whether the backup has passed all checks without WAL.
+    #[serde(default)]
+    pub has_passed_alone: bool,
+    /// The checks of a replay that has failed.
+    #[serde(default)]
+    pub replay_checks: Vec<Check>,
+}
+
+impl State {
+    pub(crate) fn new(
+        backup: &Backup,
+        scope: Scope,
+        storage: Option<(StorageId, String)>,
+    ) -> State {
+        State {
+            backup: backup.id.clone(),
+            node: NodeId::new(),
+            seconds: None,
+            checks: vec![],
+            until: None,
+            storage,
+            scope,
+            position: 0,
+            has_passed_alone: false,
+            replay_checks: vec![],
+        }
+    }
+}
+
+/// What a test restores. A backup that starts no recovery window is always restored alone.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// The backup with the WAL up to [`State::until`].
+    #[default]
+    Given,
+    /// The backup alone, as only then its counts can be compared, and again with all of its WAL.
+    Separate,
+    /// The backup with all of its WAL, which reads the storage only once.
+    Combined,
+    /// The same, but only to prove the WAL.
+    Wal,
 }
 
 steps! {
@@ -108,8 +159,10 @@ impl Operation for Drill {
         cx.app.signals.restore_test_ended.notify_one();
         add_to_history(cx, tx, state, &end).await?;
         let (OperationOutcome::Failed(e) | OperationOutcome::Stuck(e)) = end else { return Ok(()) };
-        // With a point in time, the WAL archive may be damaged instead of the backup.
-        if e.kind != ErrorKind::Integrity || state.until.is_some() {
+        if state.has_passed_alone {
+            return record_passed(cx, tx, state).await;
+        }
+        if e.kind != ErrorKind::Integrity {
             return Ok(());
         }
         let mut backup = store::backups::get(tx, &state.backup).await?;
@@ -283,8 +336,8 @@ async fn mark_dependents_suspicious(tx: &mut Tx, failed: &Backup) -> Result<()> 
     Ok(())
 }
 
-/// Restores the backup into the temporary node, and puts the checks and the duration into `state`.
-/// Fails if a check has failed.
+/// Restores what the test's scope says, and puts the checks and the duration into `state`. Fails if
+/// a check has failed.
 async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     let backup = backups::get(&cx.app, &state.backup).await?;
     let history = store::restore_test_results::list(
@@ -298,21 +351,84 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         state.storage = test_schedule::choose_copy(&backup, &history)
             .map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
     }
-    let storage = state.storage.as_ref().map(|(id, _)| id);
-    let (repository, snapshot) = backups::good_copy(&cx.app, &backup, storage).await?;
+    if state.scope == Scope::Separate {
+        restore_alone(cx, state, &backup).await?;
+    }
+    if state.scope != Scope::Given {
+        let storage = state.storage.as_ref().map(|(id, _)| id);
+        let end = restore_tests::end_of_wal(&cx.app, &backup, storage).await?;
+        state.until = end.as_ref().map(|end| end.at);
+        state.position = end.map_or(0, |end| end.bytes);
+    }
+    if state.until.is_none() {
+        return restore_alone(cx, state, &backup).await;
+    }
+    match restore_with_wal(cx, state, &backup).await {
+        Err(e) if e.kind == ErrorKind::Integrity => {
+            // The damage may be in the backup as well as in the WAL.
+            restore_alone(cx, state, &backup).await?;
+            replays::record_gap(&cx.app, &backup, state.until, Err(e)).await
+        }
+        Err(e) if state.has_passed_alone => {
+            Err(e.context("the backup has passed, but the WAL archive after it was not replayed"))
+        }
+        replayed => replayed,
+    }
+}
+
+async fn restore_alone(cx: &StepContext<App>, state: &mut State, backup: &Backup) -> Result<()> {
+    if state.has_passed_alone {
+        return Ok(());
+    }
     let started_at = cx.app.now();
+    state.checks = restore_and_check(cx, state, backup, None).await?;
+    state.seconds = Some(cx.app.now().seconds_since(started_at));
+    first_failure(&state.checks)?;
+    state.has_passed_alone = true;
+    Ok(())
+}
+
+async fn restore_with_wal(cx: &StepContext<App>, state: &mut State, backup: &Backup) -> Result<()> {
+    let started_at = cx.app.now();
+    state.replay_checks = restore_and_check(cx, state, backup, state.until).await?;
+    first_failure(&state.replay_checks)?;
+    let mut checks = std::mem::take(&mut state.replay_checks);
+    if state.has_passed_alone {
+        checks.retain(|check| check.name == REPLAY_CHECK);
+        state.checks.extend(checks);
+    } else {
+        state.checks = checks;
+        state.seconds = Some(cx.app.now().seconds_since(started_at));
+    }
+    Ok(())
+}
+
+/// Restores the backup into the temporary node, in place of what that had, and returns the checks.
+async fn restore_and_check(
+    cx: &StepContext<App>,
+    state: &State,
+    backup: &Backup,
+    until: Option<Time>,
+) -> Result<Vec<Check>> {
+    let storage = state.storage.as_ref().map(|(id, _)| id);
+    let (repository, snapshot) = backups::good_copy(&cx.app, backup, storage).await?;
     let plan = temporary_node(
         &topology::load(&cx.app, &backup.cluster).await?,
         &state.node,
         &backup.engine_version,
         "drill",
     );
-    let assertions =
-        store::assertions::of_cluster(&mut *cx.app.store.read().await?, &backup.cluster).await?;
+    // An assertion that fails only on later data says nothing about the backup or the WAL.
+    let is_about_wal = until.is_some() && matches!(state.scope, Scope::Separate | Scope::Wal);
+    let assertions = if is_about_wal {
+        vec![]
+    } else {
+        store::assertions::of_cluster(&mut *cx.app.store.read().await?, &backup.cluster).await?
+    };
     call_agent(cx, PrepareNode { plan: plan.clone() }).await?;
     let restore_test = Some(RestoreTestOptions { assertions: assertions.clone() });
     let label = "drill".to_string();
-    let replay = restore_tests::plan_wal_replay(&cx.app, &backup, storage, state.until).await?;
+    let replay = restore_tests::plan_wal_replay(&cx.app, backup, storage, until).await?;
     let verb = StageRestore {
         plan,
         repository,
@@ -323,14 +439,10 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    state.checks = match backup.metadata.as_ref().map_or(&[][..], |facts| &facts.shards) {
-        [] => {
-            call_agent(cx, verb).await.map(|staged| [staged.checks, staged.test_checks].concat())?
-        }
-        shards => restore_shards(cx, verb, shards, &assertions).await?,
-    };
-    state.seconds = Some(cx.app.now().seconds_since(started_at));
-    first_failure(&state.checks)
+    match backup.metadata.as_ref().map_or(&[][..], |facts| &facts.shards) {
+        [] => call_agent(cx, verb).await.map(|staged| [staged.checks, staged.test_checks].concat()),
+        shards => restore_shards(cx, verb, shards, &assertions).await,
+    }
 }
 
 /// Restores the shards one after the other, as together they may not fit into the memory of one
@@ -406,8 +518,21 @@ pub(crate) fn temporary_node(
     }
 }
 
-/// Records in the backup that it has passed the test.
+/// Records what a test has proven that has passed.
 async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
+    if let Some(at) = state.until {
+        let mut backup = store::backups::get(tx, &state.backup).await?;
+        replay::record_success(&mut backup, WalProgress { bytes: state.position, at });
+        store::backups::update(tx, &backup).await?;
+    }
+    if state.scope == Scope::Wal {
+        return Ok(());
+    }
+    record_passed(cx, tx, state).await
+}
+
+/// Records in the backup that it has passed the test.
+async fn record_passed(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &state.backup).await?;
     // If the backup had failed before, the damage is in the copies that were read then.
     if let Some((storage, _)) = &state.storage
@@ -436,6 +561,7 @@ fn put_checks(backup: &mut Backup, state: &State) {
 }
 
 /// Adds the result to the cluster's history of restore tests. A stuck operation has no result yet.
+/// A backup that has passed gets a result of its own if its WAL has not.
 async fn add_to_history(
     cx: &StepContext<App>,
     tx: &mut Tx,
@@ -453,15 +579,33 @@ async fn add_to_history(
     let Some(backup) = store::backups::get(tx, &state.backup).await.optional()? else {
         return Ok(());
     };
-    let seconds = state.seconds.filter(|_| result == RestoreTestOutcome::Passed);
-    let record = restore_tests::new_test_record(&cx.app, &backup, result, seconds, end.failure());
-    store::restore_test_results::insert(
-        tx,
-        &RestoreTestRecord {
+    let new_record = |result, reason| {
+        let seconds = state.seconds.filter(|_| result == RestoreTestOutcome::Passed);
+        RestoreTestRecord {
             checks: state.checks.clone(),
             storage: state.storage.clone(),
-            ..record
-        },
-    )
-    .await
+            ..restore_tests::new_test_record(&cx.app, &backup, result, seconds, reason)
+        }
+    };
+    let mut record = new_record(result, end.failure());
+    let has_left_gap =
+        matches!(end, OperationOutcome::Failed(e) if e.code == ErrorCode::ReplayFailed);
+    let is_replay_to_blame =
+        state.has_passed_alone && state.until.is_some() && result != RestoreTestOutcome::Passed;
+    record.is_about_wal = match result {
+        RestoreTestOutcome::Failed => has_left_gap,
+        _ => state.scope == Scope::Wal || is_replay_to_blame,
+    };
+    if is_replay_to_blame || !state.replay_checks.is_empty() && state.checks.is_empty() {
+        record.checks.clone_from(&state.replay_checks);
+    }
+    if has_left_gap {
+        record.checks = vec![Check::new(REPLAY_CHECK, false, end.failure().unwrap_or_default())];
+    }
+    if is_replay_to_blame && record.is_about_wal {
+        let at = Time(record.at.micros() - 1);
+        let passed = RestoreTestRecord { at, ..new_record(RestoreTestOutcome::Passed, None) };
+        store::restore_test_results::insert(tx, &passed).await?;
+    }
+    store::restore_test_results::insert(tx, &record).await
 }

@@ -8,7 +8,7 @@ use crate::{
     ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
     services::nodes::destroy,
     services::{
-        backups::{self, wal_catalogue},
+        backups::{self, replays, wal_catalogue},
         clusters::topology,
     },
 };
@@ -115,7 +115,8 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         slots: None,
     };
     let subset = RestoreSubset::new(state.part.database.clone(), state.part.name.clone());
-    state.restored = Some(partial::restore(cx, state.host.as_ref(), restore, subset).await?);
+    let restored = partial::restore(cx, state.host.as_ref(), restore, subset).await;
+    state.restored = Some(replays::record_gap(&cx.app, &backup, state.until, restored).await?);
     Ok(())
 }
 

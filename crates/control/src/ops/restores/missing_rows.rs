@@ -12,7 +12,7 @@ use crate::{
         submit::label,
     },
     services::{
-        backups::{self, wal_catalogue},
+        backups::{self, replays, wal_catalogue},
         clusters::topology,
         nodes::destroy,
     },
@@ -139,7 +139,8 @@ async fn restore(cx: &StepContext<App>, state: &State) -> Result<()> {
         slots: None,
     };
     let subset = RestoreSubset::new(state.rows.database.clone(), state.rows.tables.clone());
-    partial::restore(cx, state.host.as_ref(), restore, subset).await.map(drop)
+    let restored = partial::restore(cx, state.host.as_ref(), restore, subset).await;
+    replays::record_gap(&cx.app, &backup, state.until, restored).await.map(drop)
 }
 
 /// Counts or inserts the rows. An opened backup that was closed meanwhile is restored again.

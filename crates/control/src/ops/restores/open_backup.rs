@@ -7,7 +7,7 @@ use crate::{
     ops::{backups::restore_test::temporary_node, restores::partial, submit::label},
     services::nodes::destroy,
     services::{
-        backups::{self, wal_catalogue},
+        backups::{self, replays, wal_catalogue},
         clusters::topology::{self, Topology},
     },
 };
@@ -120,10 +120,11 @@ async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<()> {
         accept_differences: false,
         slots: None,
     };
-    match state.subset.clone() {
-        Some(subset) => drop(partial::restore(cx, host, restore, subset).await?),
-        None => drop(call_agent_on(cx, host, restore).await?),
-    }
+    let restored = match state.subset.clone() {
+        Some(subset) => partial::restore(cx, host, restore, subset).await.map(drop),
+        None => call_agent_on(cx, host, restore).await.map(drop),
+    };
+    replays::record_gap(&cx.app, &backup, state.until, restored).await?;
     state.closes_at = Some(cx.app.now().plus_seconds(state.seconds as i64));
     Ok(())
 }

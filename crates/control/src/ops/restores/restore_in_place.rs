@@ -26,7 +26,7 @@ use crate::{
     },
     plan,
     services::{
-        backups::{self, cold, histories::Replacement, wal_catalogue},
+        backups::{self, cold, histories::Replacement, replays, wal_catalogue},
         clusters::{
             masking, preconditions,
             routes::{self, RoutingMode},
@@ -515,7 +515,7 @@ pub(super) async fn restore(
             None => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
         };
         state.refused = Refused::by(&staged, &state.storage, state.until);
-        let staged = staged?;
+        let staged = replays::record_gap(&cx.app, &backup, state.until, staged).await?;
         state.delta = staged.delta;
         checks.extend(staged.checks);
     }

@@ -22,7 +22,7 @@ use crate::{
     plan::{backups::damage, nodes::slot_map},
     services::nodes::destroy,
     services::{
-        backups::{self, cold, wal_catalogue},
+        backups::{self, cold, replays, wal_catalogue},
         clusters::{
             masking, routes,
             topology::{self, Topology},
@@ -380,7 +380,7 @@ pub(crate) async fn restore(cx: &StepContext<App>, state: &mut State) -> Result<
             None => call_agent(cx, restore).await,
         };
         state.refused = Refused::by(&restored, &state.storage, state.until);
-        let restored = restored?;
+        let restored = replays::record_gap(&cx.app, &backup, state.until, restored).await?;
         state.delta = restored.delta;
         checks.extend(restored.checks);
     }

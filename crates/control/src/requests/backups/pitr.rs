@@ -5,7 +5,10 @@
 use crate::{
     Actor, App,
     ops::backups::set_pitr,
-    plan::backups::pitr::{self, Span},
+    plan::backups::{
+        pitr::{self, Span},
+        replay,
+    },
     requests::{backups::retention, submit},
     services::{
         backups::{
@@ -35,6 +38,8 @@ pub struct View {
     pub config: Option<PitrConfig>,
     /// The periods that can be restored, oldest first.
     pub spans: Vec<Span>,
+    /// The latest moment that a replay has reached.
+    pub replayed_to: Option<Time>,
     pub storages: Vec<StorageArchiveView>,
     /// Why the latest moments cannot be restored yet, and when that changes.
     pub pending_reason: Option<String>,
@@ -94,13 +99,20 @@ pub(crate) async fn view_by_id(
         pitr::describe_pending_window(&catalogue.bases, &catalogue.parts, archive.chain.as_ref())
     });
     let error = archive.last_error.filter(|_| config.is_some()).map(|t| t.sentence);
+    let mut breaks = archive.breaks;
+    breaks.extend(replay::gaps(&catalogue.bases, &catalogue.parts).iter().map(|failure| {
+        let sentence = format!("the WAL after this time cannot be replayed: {}", failure.reason);
+        WalChainBreak { at: failure.last_good, sentence }
+    }));
+    breaks.sort_by_key(|interruption| interruption.at);
     Ok(View {
         spans: pitr::recovery_windows(&catalogue.bases, &catalogue.parts),
+        replayed_to: replay::replayed_to(&catalogue.bases),
         config,
         storages,
         pending_reason,
         error,
-        breaks: archive.breaks,
+        breaks,
     })
 }
 

@@ -26,6 +26,7 @@ pub(crate) fn title(kind: AlertKind) -> String {
         AlertKind::StorageUnwell => "storage unhealthy".into(),
         AlertKind::CopyUnreadable => "stored data unreadable".into(),
         AlertKind::LogBehind => "WAL archiving behind".into(),
+        AlertKind::ReplayFailed => "WAL replay failed".into(),
         AlertKind::NotifierUnwell => "notification channel unhealthy".into(),
         AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
         AlertKind::ControlPlaneKeyUnsaved => "recovery kit not saved".into(),

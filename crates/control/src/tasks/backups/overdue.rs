@@ -8,7 +8,7 @@ use crate::{
     plan::{
         backups::{
             overdue::{self, BackupSummary, WatchedCluster, WatchedGroup, WatchedStorage},
-            pitr,
+            pitr, replay,
         },
         monitoring::damaged_nodes,
     },
@@ -39,13 +39,14 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 
 pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
-    add_wal_problems(app, &mut watched).await?;
+    let gaps = add_wal_problems(app, &mut watched).await?;
     let storages = app.all_storages().await?.into_iter().map(watched_storage).collect::<Vec<_>>();
     let mut conditions = read_budget::without_postponed_tests(
         app,
         overdue::conditions(&watched, &storages, app.now()),
     )
     .await?;
+    conditions.extend(gaps);
     conditions.extend(overdue::conditions_of_groups(
         &watched_groups(&mut *app.store.read().await?).await?,
         app.now(),
@@ -156,8 +157,13 @@ async fn watched_groups(conn: &mut AnyConnection) -> Result<Vec<WatchedGroup>> {
     Ok(watched)
 }
 
-/// Adds the problems of each cluster's WAL archive.
-async fn add_wal_problems(app: &App, watched: &mut [WatchedCluster]) -> Result<()> {
+/// Adds the problems of each cluster's WAL archive, and returns the alerts about WAL that cannot be
+/// replayed.
+async fn add_wal_problems(
+    app: &App,
+    watched: &mut [WatchedCluster],
+) -> Result<Vec<AlertCondition>> {
+    let mut gaps = vec![];
     let mut conn = app.store.read().await?;
     for watched in watched.iter_mut().filter(|w| w.cluster.pitr.is_some()) {
         let catalogue = wal_catalogue::WalCatalogue::load(&mut conn, &watched.cluster.id).await?;
@@ -168,8 +174,14 @@ async fn add_wal_problems(app: &App, watched: &mut [WatchedCluster]) -> Result<(
             catalogue.archive.as_ref(),
             app.now(),
         );
+        let cluster = &watched.cluster;
+        let gap =
+            replay::describe_gap(&cluster.name, &catalogue.bases, &catalogue.parts, app.now());
+        gaps.extend(
+            gap.map(|gap| AlertCondition::for_cluster(cluster, AlertKind::ReplayFailed, gap)),
+        );
     }
-    Ok(())
+    Ok(gaps)
 }
 
 /// The latest backups and restore tests of all clusters, read with one query each.

@@ -1,5 +1,6 @@
 //! Runs restore tests, one at a time: regularly for the latest good backup of each cluster, and
-//! soon for a suspicious one.
+//! soon for a suspicious one. When none of these is due, new WAL is replayed from a storage without
+//! a read budget.
 //!
 //! A test without enough disk space is skipped with a sentence, and tried again the next day. After
 //! a failed test, a new backup is started at once, as the cluster may have none that works.
@@ -9,17 +10,21 @@
 //! Stored names call a restore test a *drill*.
 
 use crate::{
-    Actor, App, ops,
+    Actor, App,
+    ops::backups::restore_test::{Drill, Scope},
     plan::{
-        backups::{histories, pitr, test_schedule},
-        storages::read_budget::Reader,
+        backups::{histories, replay, test_schedule},
+        storages::{location, read_budget::Reader},
     },
     requests::{self, restores::recovery_keys},
-    services::{backups::restore_tests, storages::read_budget},
+    services::{
+        backups::{restore_tests, wal_catalogue::WalCatalogue},
+        storages::read_budget,
+    },
     tasks::{backups::store_test_results, supervisor::repeat},
 };
 use mainstay_model::{
-    ClusterId, ErrorKind, OperationId, OptionalExtension, Result, StorageId, Time,
+    ClusterId, ErrorKind, OperationId, OptionalExtension, Result, Time,
     backup::{Backup, StoredCopy, Verification},
     cluster::{Cluster, DesiredState},
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
@@ -128,8 +133,9 @@ pub async fn start_next_test(app: &App) -> Result<()> {
         return Ok(());
     }
     let mut free_bytes = None;
-    for cluster in clusters_by_priority(app).await? {
-        let Some(test) = due_test(app, &cluster).await? else { continue };
+    let clusters = clusters_by_priority(app).await?;
+    for cluster in &clusters {
+        let Some(test) = due_test(app, cluster).await? else { continue };
         let free_bytes = match free_bytes {
             Some(free_bytes) => free_bytes,
             None => {
@@ -142,9 +148,14 @@ pub async fn start_next_test(app: &App) -> Result<()> {
             free_bytes,
             &test.history,
         ) {
-            Some(why) => record_skipped(app, &test.backup, why).await?,
-            None if start_test(app, &cluster, &test).await? => return Ok(()),
+            Some(why) => record_skipped(app, &test.backup, Scope::Separate, why).await?,
+            None if start_test(app, cluster, &test).await? => return Ok(()),
             None => {}
+        }
+    }
+    for cluster in clusters.iter().filter(|cluster| cluster.pitr.is_some()) {
+        if start_replay(app, cluster).await? {
+            break;
         }
     }
     Ok(())
@@ -152,7 +163,7 @@ pub async fn start_next_test(app: &App) -> Result<()> {
 
 async fn is_test_running(app: &App) -> Result<bool> {
     let filter = OperationFilter {
-        kind: Some(ops::backups::restore_test::Drill::KIND.into()),
+        kind: Some(Drill::KIND.into()),
         active_only: true,
         ..OperationFilter::default()
     };
@@ -255,31 +266,50 @@ async fn choose_copy(
         .cloned())
 }
 
-async fn record_skipped(app: &App, backup: &Backup, why: String) -> Result<()> {
+async fn record_skipped(app: &App, backup: &Backup, scope: Scope, why: String) -> Result<()> {
     tracing::warn!("no restore test of cluster {}: {why}", backup.cluster_name);
+    let record =
+        restore_tests::new_test_record(app, backup, RestoreTestOutcome::NotDone, None, Some(why));
+    let record = RestoreTestRecord { is_about_wal: scope == Scope::Wal, ..record };
     let mut tx = app.store.begin_write().await?;
-    store::restore_test_results::insert(
-        &mut tx,
-        &restore_tests::new_test_record(app, backup, RestoreTestOutcome::NotDone, None, Some(why)),
-    )
-    .await?;
+    store::restore_test_results::insert(&mut tx, &record).await?;
     store::commit(tx).await
 }
 
-/// Half of the tests, chosen at random, also replay WAL to a random point in time, if there is an
-/// archive.
-async fn random_restore_time(
-    app: &App,
-    backup: &Backup,
-    storage: &StorageId,
-) -> Result<Option<Time>> {
-    let parts = restore_tests::allowed_wal(app, backup, Some(storage)).await?;
-    let Some(span) = pitr::recovery_window_of(backup, &parts)
-        .filter(|_| backup.is_good() && rand::random::<bool>())
-    else {
-        return Ok(None);
-    };
-    Ok(Some(Time(rand::random_range(span.from.micros()..=span.to.micros()))))
+/// Starts a replay of the WAL that no test has replayed yet, if one is due. Returns whether it did.
+async fn start_replay(app: &App, cluster: &Cluster) -> Result<bool> {
+    let now = app.now();
+    let mut conn = app.store.read().await?;
+    let history =
+        store::restore_test_results::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
+    if !replay::is_due(now, &history) {
+        return Ok(false);
+    }
+    let WalCatalogue { bases, mut parts, .. } = WalCatalogue::load(&mut conn, &cluster.id).await?;
+    let mut storages = store::storages::list(&mut conn, &cluster.project).await?;
+    drop(conn);
+    storages.retain(|row| row.limits.read_budget.is_none());
+    storages.sort_by_key(location::is_offsite);
+    parts.retain(|part| storages.iter().any(|row| row.id == part.storage));
+    let latest_end = now.plus_seconds(-rules(app).min_backup_age_seconds);
+    let mut skipped = None;
+    for (base, wal_bytes) in replay::untested_bases(now, &bases, &parts) {
+        let copy = storages.iter().find_map(|row| {
+            base.copies.iter().find(|copy| copy.storage == row.id && copy.is_good())
+        });
+        let Some(copy) = copy.filter(|_| base.finished_at <= Some(latest_end)) else { continue };
+        let free_bytes = app.agent.call(&DescribeAgent {}).await?.host.disk_free_bytes;
+        // The replayed data grows by up to the size of the WAL.
+        let free_bytes = free_bytes.saturating_sub(wal_bytes.saturating_mul(2));
+        match test_schedule::describe_space_shortage(now, base, free_bytes, &history) {
+            Some(why) => skipped = Some((base, why)),
+            None => return Ok(submit(app, base, copy, Scope::Wal).await?.is_some()),
+        }
+    }
+    if let Some((base, why)) = skipped {
+        record_skipped(app, base, Scope::Wal, format!("new WAL was not replayed: {why}")).await?;
+    }
+    Ok(false)
 }
 
 /// Returns `false` if the test did not start. A storage that is down keeps its budget for the next
@@ -289,10 +319,10 @@ async fn start_test(app: &App, cluster: &Cluster, test: &DueTest) -> Result<bool
         && let Err(e) = read_budget::measure(app, &test.copy.storage, cluster).await
     {
         let why = format!("storage {} could not be read: {}", test.copy.storage_name, e.message);
-        return record_skipped(app, &test.backup, why).await.map(|()| false);
+        return record_skipped(app, &test.backup, Scope::Combined, why).await.map(|()| false);
     }
-    let until = random_restore_time(app, &test.backup, &test.copy.storage).await?;
-    let Some(id) = submit(app, &test.backup, &test.copy, until).await? else { return Ok(false) };
+    let scope = if test.has_budget { Scope::Combined } else { Scope::Separate };
+    let Some(id) = submit(app, &test.backup, &test.copy, scope).await? else { return Ok(false) };
     tracing::info!(
         "testing the restore of backup {} of {}: {} ({id})",
         test.backup.id,
@@ -312,7 +342,7 @@ pub(crate) async fn test_now(app: &App, backup: &Backup) -> Result<()> {
     .await?
     .items;
     let Some(copy) = choose_copy(app, backup, &history).await? else { return Ok(()) };
-    submit(app, backup, &copy, None).await.map(drop)
+    submit(app, backup, &copy, Scope::Given).await.map(drop)
 }
 
 /// Returns `None` if another operation is using the backup, or a scrub has just used the budget.
@@ -320,14 +350,14 @@ async fn submit(
     app: &App,
     backup: &Backup,
     copy: &StoredCopy,
-    until: Option<Time>,
+    scope: Scope,
 ) -> Result<Option<OperationId>> {
     if !read_budget::reserve(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await? {
         return Ok(None);
     }
     let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
     let submitted =
-        requests::backups::start_restore_test_with(app, &Actor::mainstay(), backup, until, storage)
+        requests::backups::start_restore_test_with(app, &Actor::mainstay(), backup, scope, storage)
             .await;
     if submitted.is_err() {
         read_budget::release(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await?;

@@ -39,6 +39,7 @@ mod rekey;
 mod released;
 mod remedies;
 mod repair;
+mod replays;
 mod resize;
 mod restart_settings;
 mod restores;

@@ -171,7 +171,7 @@ impl Moment {
 }
 
 /// Looks until the log is stored up to now.
-async fn stored(app: &Arc<App>) -> Result<()> {
+pub async fn stored(app: &Arc<App>) -> Result<()> {
     let now = app.now();
     for _ in 0..500 {
         archive_wal::all(app).await?;
@@ -250,7 +250,7 @@ fn request(until: Option<Time>, to: &str) -> RestoreRequest {
 }
 
 /// A shop whose log is kept, with a row before and one after the moment.
-async fn shop_with_a_moment(world: &World) -> (ControlPlane, Time) {
+pub async fn shop_with_a_moment(world: &World) -> (ControlPlane, Time) {
     let control = world.start_control().await.unwrap();
     let moment = Moment::in_place(Shop { engine: "ledger", replicas: 0 });
     moment.prepare(world, &control).await.unwrap();

@@ -146,6 +146,7 @@ fn record(when: Time, result: RestoreTestOutcome, version: &str) -> RestoreTestR
         seconds: None,
         reason: None,
         checks: vec![],
+        is_about_wal: false,
     }
 }
 

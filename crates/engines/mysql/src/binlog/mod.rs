@@ -15,6 +15,7 @@ mod commit_times;
 pub(super) mod end;
 pub(super) mod events;
 pub(super) mod exec_mode;
+pub(super) mod failure;
 pub(super) mod purge;
 pub(super) mod replay;
 pub(super) mod spool;
@@ -116,7 +117,7 @@ impl WalArchiver for MariaDb {
     }
 
     async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
-        replay::run(node, goal).await
+        failure::explain(replay::run(node, goal).await, failure::last_good_moment(node)).await
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::create_select;
 use crate::{
-    binlog::exec_mode::ModeSwitch,
+    binlog::{exec_mode::ModeSwitch, failure},
     connect::{LONG_TIMEOUT, Session, admin_session},
     login_file::LoginFile,
     tools::{require_success, tool},
@@ -103,7 +103,11 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     let switching = switch.run(switch_input, switch_output);
     let (read, switched, written) = tokio::join!(reading, switching, writing);
     // The client's error comes first, because `mysqlbinlog` then only reports a broken pipe.
-    require_success("mysql", node, written?)?;
+    let written = written?;
+    if let Some(refusal) = written.stderr.lines().find_map(failure::refusal) {
+        return Err(refusal);
+    }
+    require_success("mysql", node, written)?;
     require_success("mysqlbinlog", node, read?)?;
     switched?;
     Ok(filtering.await.map_err(Error::internal)??)

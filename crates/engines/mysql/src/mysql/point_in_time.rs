@@ -20,7 +20,7 @@ use super::{
 use crate::{
     MariaDb,
     binlog::{
-        self, ServerLogs,
+        self, ServerLogs, failure,
         replay::{
             ACTION, diverged_backup_error, list_logs, missing_log_error, staging_dir, success_check,
         },
@@ -124,7 +124,7 @@ impl WalArchiver for MySql {
     }
 
     async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
-        replay(node, goal).await
+        failure::explain(replay(node, goal).await, last_good_moment(node)).await
     }
 }
 
@@ -276,6 +276,30 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
             format!("transactions of the log were not applied: {lacking}"),
         )),
     }
+}
+
+/// Returns the moment before the commit of the first staged transaction that the server lacks.
+async fn last_good_moment(node: &Node) -> Result<Option<Time>> {
+    let mut session = admin_session(node).await?;
+    let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
+    failure::find_in_logs(node, move |log, size| {
+        let transactions = events::read(log, FIRST_EVENT_OFFSET, size)?.transactions;
+        let failed = transactions.iter().find(|transaction| !contains(&executed, transaction));
+        Ok(failed.map(|transaction| Time(transaction.committed.micros() - 1)))
+    })
+    .await
+}
+
+/// Whether a GTID set, such as `uuid:1-5:7,other:1`, has the transaction.
+fn contains(set: &str, transaction: &Transaction) -> bool {
+    let gtid = transaction.gtid();
+    let server = gtid.split_inclusive(':').next().unwrap_or_default();
+    let intervals = set.split(',').filter_map(|part| part.strip_prefix(server));
+    intervals.flat_map(|intervals| intervals.split(':')).any(|interval| {
+        let (first, last) = interval.split_once('-').unwrap_or((interval, interval));
+        first.parse().is_ok_and(|first: u64| first <= transaction.number)
+            && last.parse().is_ok_and(|last: u64| last >= transaction.number)
+    })
 }
 
 /// Returns the union of the sets as an SQL literal.

@@ -19,6 +19,7 @@ pub mod pitr;
 mod proxies;
 pub mod recover;
 mod repair;
+mod replays;
 mod restore_tests;
 mod schedules;
 mod snapshots;

@@ -52,6 +52,7 @@ pub(crate) fn base(stop: u64) -> Backup {
         metadata: Some(facts),
         checks: vec![],
         restore_test: None,
+        replay: Default::default(),
         error: None,
         copies: vec![copy],
         error_actions: vec![],

@@ -262,6 +262,7 @@ pub fn backup(cluster: &Cluster, created_at: Time, storages: &[&StorageRow]) -> 
         metadata: None,
         checks: vec![],
         restore_test: None,
+        replay: Default::default(),
         error: None,
         copies: storages.iter().map(copy).collect(),
         error_actions: vec![],

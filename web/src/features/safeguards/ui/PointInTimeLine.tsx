@@ -54,12 +54,13 @@ function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
   const now = serverNow();
   const window = windowOf(pitr);
   const from = window ? inWords(window.from, now, clock) : '';
+  const period = window && pitr.waiting ? `from ${from} to ${inWords(window.to, now, clock)}` : `since ${from}`;
   const gaps = window && window.gaps.length > 0 ? `, except ${count(window.gaps.length, 'gap')}` : '';
   return (
     <>
       <Sentence tone={keepingTone(pitr)}>
         {pitr.on
-          ? `${window ? `PITR on: any second since ${from}${gaps}` : 'PITR starting, available after the next backup'}, kept ${count(pitr.keep_days ?? 7, 'day')}`
+          ? `${window ? `PITR on: any second ${period}${gaps}` : 'PITR starting, available after the next backup'}, kept ${count(pitr.keep_days ?? 7, 'day')}`
           : window
             ? `PITR off. You can restore to any second from ${from} to ${inWords(window.to, now, clock)}${gaps}.`
             : 'PITR off. You can restore only to the time of a backup.'}
@@ -84,6 +85,7 @@ function Archive({ kept: pitr }: { kept: PointInTime }) {
             </Sentence>
           </li>
         ))}
+        {pitr.on ? <li>{pitr.replayed_to ? <>Replay tested up to <Time at={pitr.replayed_to} as="seconds" /></> : 'Replay not tested yet'}</li> : null}
         {pitr.breaks.toReversed().map((b) => (
           <li key={b.at + b.sentence}>
             <Time at={b.at} />: <Message text={b.sentence} />

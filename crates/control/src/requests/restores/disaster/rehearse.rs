@@ -13,7 +13,7 @@ use crate::{
     services::backups::wal_archiver,
 };
 use mainstay_model::{
-    Error, NodeId, Result, Time,
+    Error, Result, Time,
     backup::Backup,
     cluster::Cluster,
     rehearsal::{RehearsalResult, RehearsedCluster},
@@ -184,13 +184,10 @@ async fn run_restore_test(
         .iter()
         .find(|copy| copy.storage == point.storage)
         .ok_or_else(|| Error::internal("the copy is not listed"))?;
+    let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
     let state = restore_test::State {
-        backup: backup.id.clone(),
-        node: NodeId::new(),
-        seconds: None,
-        checks: vec![],
         until: point.replays_wal.then_some(point.at),
-        storage: Some((copy.storage.clone(), copy.storage_name.clone())),
+        ..restore_test::State::new(backup, restore_test::Scope::Given, storage)
     };
     let subject =
         submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());

@@ -248,12 +248,15 @@ impl<'a> Recovery<'a> {
             {
                 return Err(e.with_hint("when that is mended, repeat this command"));
             }
-            self.watcher.note(&format!(
-                "warning: {e}; searching for damage in the backups of {}",
-                plan.cluster.name
-            ));
-            if let Err(unchecked) = self.scrub(&plan.cluster.id, &point).await {
-                return Err(e.with_hint(format!("the storage could not be checked ({unchecked}); when it works, repeat this command")));
+            // WAL that cannot be replayed was read without damage, and the restore has recorded it.
+            if e.code != ErrorCode::ReplayFailed {
+                self.watcher.note(&format!(
+                    "warning: {e}; searching for damage in the backups of {}",
+                    plan.cluster.name
+                ));
+                if let Err(unchecked) = self.scrub(&plan.cluster.id, &point).await {
+                    return Err(e.with_hint(format!("the storage could not be checked ({unchecked}); when it works, repeat this command")));
+                }
             }
             // A later run must not take less data without the user's consent either.
             let sentence = format!("its data until {} could not be restored: {e}", point.at);
