@@ -42,6 +42,7 @@ mod galera_config;
 mod grants;
 mod gtid;
 mod health;
+mod joined_deletes;
 mod log_format;
 mod login_file;
 mod mask;

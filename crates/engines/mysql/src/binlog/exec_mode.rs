@@ -1,48 +1,70 @@
 //! Lets a replay skip missing rows in those statements that are known to change such rows.
 //! Anywhere else, a missing row means that the replay has gone wrong, and stays an error.
 //!
-//! - A `DELETE` of several tables may log a parent's row before that of its child. In the replay,
-//!   the parent's cascade has deleted the child by then (MySQL's bug 102586).
+//! - In MySQL, a `DELETE` of several tables may log rows that a cascade deletes: see
+//!   [`joined_deletes`].
 //! - A backup has no rows of `MEMORY` tables.
 //!
 //! The log's tool prints a comment for each event of a statement, and then one `BINLOG` statement
 //! with all of them. The mode is set before that one.
 
-use crate::{connect::Session, counts};
-use mainstay_drivers::Result;
+use crate::{
+    connect::Session,
+    counts,
+    dialect::{Vendor, dialect},
+    joined_deletes,
+};
+use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::Error;
-use std::io::{self, BufRead, BufReader, BufWriter, PipeReader, Read, Write};
+use std::{
+    collections::BTreeSet,
+    io::{self, BufRead, BufReader, BufWriter, PipeReader, Read, Write},
+};
 
 const STATEMENT_END: &[u8] = b"/*!*/;\n";
+const STRICT: &str = "'STRICT'";
+const IDEMPOTENT: &str = "'IDEMPOTENT'";
 const BUFFER_BYTES: usize = 1 << 16;
 
 /// Adds the statements that switch between `STRICT` and `IDEMPOTENT` to the SQL of a binary log.
-#[derive(Clone, Default)]
 pub(crate) struct ModeSwitch {
-    /// The variable with the mode, as `SET` takes it.
-    variable: &'static str,
+    vendor: Vendor,
     /// The `MEMORY` tables of the backup, as `database.table` without backticks.
     memory_tables: Vec<String>,
     /// Whether one of those may have another name now, so that any table could be it.
     is_renamed: bool,
-    is_idempotent: bool,
+    is_strict: bool,
 }
 
 /// What is known about the statement that is being read.
 #[derive(Default)]
 struct Statement {
-    /// The ID of the first table from which it deletes.
-    deletes_from: Option<String>,
-    may_miss_rows: bool,
+    /// The tables of its rows, named like [`ModeSwitch::memory_tables`].
+    tables: Vec<String>,
+    /// The IDs of the tables from which it deletes.
+    deletes_from: BTreeSet<String>,
     has_rename: bool,
     names_memory_table: bool,
 }
 
+impl Statement {
+    fn read_comment(&mut self, line: &str) {
+        if let Some((_, rest)) = line.split_once("\tDelete_rows: table id ") {
+            self.deletes_from.extend(rest.split_whitespace().next().map(String::from));
+        } else if let Some((_, rest)) = line.split_once("\tTable_map: ")
+            && let Some((name, _)) = rest.rsplit_once(" mapped to number ")
+        {
+            self.tables.push(name.replace('`', ""));
+        }
+    }
+}
+
 impl ModeSwitch {
-    pub async fn new(session: &mut Session, variable: &'static str) -> Result<ModeSwitch> {
+    pub async fn new(node: &Node, session: &mut Session) -> Result<ModeSwitch> {
         let names = counts::memory_tables(session).await?;
         let memory_tables = names.iter().map(|name| name.replace('`', "")).collect();
-        Ok(ModeSwitch { variable, memory_tables, ..ModeSwitch::default() })
+        let vendor = dialect(node).vendor;
+        Ok(ModeSwitch { vendor, memory_tables, is_renamed: false, is_strict: true })
     }
 
     /// Copies `input` to `output` with the added statements. The result can go on with more SQL.
@@ -64,10 +86,10 @@ impl ModeSwitch {
         while input.read_until(b'\n', &mut line)? > 0 {
             // MariaDB passes large events in variables.
             if line.starts_with(b"BINLOG '") || line.starts_with(b"SET @binlog_fragment_0") {
-                self.switch_to(statement.may_miss_rows || self.is_renamed, &mut output)?;
+                self.set_mode(&statement, &mut output)?;
                 is_in_rows = true;
             } else if line.starts_with(b"#") {
-                self.read_comment(&String::from_utf8_lossy(&line), &mut statement);
+                statement.read_comment(&String::from_utf8_lossy(&line));
             } else if !is_in_rows && !self.memory_tables.is_empty() {
                 self.read_sql(&String::from_utf8_lossy(&line), &mut statement);
             }
@@ -81,24 +103,23 @@ impl ModeSwitch {
         output.flush()
     }
 
-    fn switch_to(&mut self, is_idempotent: bool, output: &mut impl Write) -> io::Result<()> {
-        if std::mem::replace(&mut self.is_idempotent, is_idempotent) == is_idempotent {
+    fn set_mode(&mut self, statement: &Statement, output: &mut impl Write) -> io::Result<()> {
+        let is_memory_table = |name: &String| self.memory_tables.contains(name);
+        let mode = if self.is_renamed || statement.tables.iter().any(is_memory_table) {
+            IDEMPOTENT.to_string()
+        } else if self.vendor == Vendor::MySql && statement.deletes_from.len() > 1 {
+            joined_deletes::replay_mode(&statement.tables)
+        } else if self.is_strict {
             return Ok(());
-        }
-        let mode = if is_idempotent { "IDEMPOTENT" } else { "STRICT" };
-        writeln!(output, "SET {} = '{mode}'/*!*/;", self.variable)
-    }
-
-    fn read_comment(&self, line: &str, statement: &mut Statement) {
-        if let Some((_, rest)) = line.split_once("\tDelete_rows: table id ") {
-            let table = rest.split_whitespace().next().unwrap_or_default();
-            let first = statement.deletes_from.get_or_insert_with(|| table.into());
-            statement.may_miss_rows |= first != table;
-        } else if let Some((_, rest)) = line.split_once("\tTable_map: ")
-            && let Some((name, _)) = rest.rsplit_once(" mapped to number ")
-        {
-            statement.may_miss_rows |= self.memory_tables.contains(&name.replace('`', ""));
-        }
+        } else {
+            STRICT.to_string()
+        };
+        self.is_strict = mode == STRICT;
+        let variable = match self.vendor {
+            Vendor::MariaDb => "GLOBAL slave_exec_mode",
+            Vendor::MySql => "SESSION rbr_exec_mode",
+        };
+        writeln!(output, "SET {variable} = {mode}/*!*/;")
     }
 
     fn read_sql(&mut self, line: &str, statement: &mut Statement) {
@@ -125,24 +146,26 @@ mod tests {
         let orders = "Table_map: `app`.`orders` mapped to number 8";
         let carts = "Table_map: `app`.`carts` mapped to number 9";
         let delete = "Delete_rows: table id 8";
+        let joined = joined_deletes::replay_mode(&["app.orders".into()]);
         let mut switch = ModeSwitch {
-            variable: "mode",
+            vendor: Vendor::MySql,
             memory_tables: vec!["app.carts".into()],
-            ..ModeSwitch::default()
+            is_renamed: false,
+            is_strict: true,
         };
-        for (sql, is_idempotent) in [
-            (rows(&[orders, delete, "Delete_rows: table id 8 flags: STMT_END_F"]), false),
-            (rows(&[orders, delete, "Delete_rows: table id 80 flags: STMT_END_F"]), true),
-            (rows(&[orders, delete]), false),
-            (rows(&[carts, "Update_rows: table id 9"]), true),
-            (format!("RENAME TABLE a TO b\n/*!*/;\n{}", rows(&[orders])), false),
-            (format!("ALTER TABLE `carts`\nrename b\n/*!*/;\n{}", rows(&[orders])), true),
+        for (sql, mode) in [
+            (rows(&[orders, delete, "Delete_rows: table id 8 flags: STMT_END_F"]), None),
+            (rows(&[orders, delete, "Delete_rows: table id 80"]), Some(joined.as_str())),
+            (rows(&[orders, delete]), Some(STRICT)),
+            (format!("RENAME TABLE a TO b\n/*!*/;\n{}", rows(&[orders])), None),
+            (rows(&[carts, "Update_rows: table id 9"]), Some(IDEMPOTENT)),
+            (
+                format!("ALTER TABLE `carts`\nrename b\n/*!*/;\n{}", rows(&[orders])),
+                Some(IDEMPOTENT),
+            ),
         ] {
-            let mode = if is_idempotent { "IDEMPOTENT" } else { "STRICT" };
-            let expected = match switch.is_idempotent == is_idempotent {
-                true => sql.clone(),
-                false => sql.replace("BINLOG", &format!("SET mode = '{mode}'/*!*/;\nBINLOG")),
-            };
+            let setting = mode.map(|mode| format!("SET SESSION rbr_exec_mode = {mode}/*!*/;\n"));
+            let expected = sql.replace("BINLOG", &(setting.unwrap_or_default() + "BINLOG"));
             let mut output = vec![];
             switch.copy(sql.as_bytes(), &mut output).unwrap();
             assert_eq!(String::from_utf8(output).unwrap(), expected);

@@ -117,7 +117,7 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
         .await?;
     // The log does not say that a session turned this off to create a table.
     session.run(ACTION, "SET GLOBAL innodb_strict_mode = OFF").await?;
-    let mut switch = ModeSwitch::new(&mut session, "GLOBAL slave_exec_mode").await?;
+    let mut switch = ModeSwitch::new(node, &mut session).await?;
     defaults::apply_or_warn(node).await;
     // Consecutive steps share one client, unless a step has errors to ignore.
     for steps in

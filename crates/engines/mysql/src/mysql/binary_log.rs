@@ -84,7 +84,7 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     }
     let login = LoginFile::for_admin(node).await?;
     let mut session = admin_session(node).await?.with_long_timeout();
-    let switch = ModeSwitch::new(&mut session, "SESSION rbr_exec_mode").await?;
+    let switch = ModeSwitch::new(node, &mut session).await?;
     let mut reader_args = vec!["--no-defaults".to_string()];
     reader_args.extend(stop.map(|offset| format!("--stop-position={offset}")));
     reader_args.extend(logs.iter().map(|log| arg(log)));
