@@ -191,7 +191,7 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
     };
     let dry_run = match new.has_first_backup(&shared.app) {
         true => dry_run,
-        false => dry_run.without(&[mainstay_control::ops::backups::first_backup::STEP]),
+        false => dry_run.without(&[mainstay_control::ops::backups::first_backup::FIRST_BACKUP]),
     };
     let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
     let dry_run = backups

@@ -133,7 +133,7 @@ async fn plan_copy(shared: &ApiState, source: &Cluster, new: &NewCopy) -> Answer
             planned.plan.recovery_point
         )),
     }
-    .without(&[MEET, mainstay_control::ops::backups::first_backup::STEP]);
+    .without(&[MEET, mainstay_control::ops::backups::first_backup::FIRST_BACKUP]);
     // The texts of the restore plan name tables and nodes of the source.
     if copy.token.is_none() {
         dry_run = planned

@@ -47,6 +47,7 @@ pub fn build_body(name: String, location: LocationArgs) -> Result<AddStorage, Fa
         kind: location.kind.to_lowercase(),
         region: location.region,
         offsite: None,
+        cover: None,
         path: location.path,
         endpoint: location.endpoint,
         bucket: location.bucket,

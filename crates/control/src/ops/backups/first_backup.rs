@@ -19,9 +19,8 @@ use mainstay_operations::{StepContext, Tx};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
-/// The name and the title of the step.
-pub const STEP: &str = "first_backup";
-pub(crate) const TITLE: &str = "Make the first backup";
+/// The name of the step.
+pub const FIRST_BACKUP: &str = "first_backup";
 /// A restore of more data than this ends without waiting for the first backup, as the user waits
 /// for the data.
 const MAX_AWAITED_BYTES: u64 = 256 << 20;
@@ -83,7 +82,7 @@ async fn back_up(cx: &StepContext<App>, cluster: &ClusterId) -> Result<BackupId>
     let backup = child_backup::child(
         cx,
         cluster,
-        STEP,
+        FIRST_BACKUP,
         BackupKind::Scheduled,
         "first backup".into(),
         Some(days),

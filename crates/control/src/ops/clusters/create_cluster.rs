@@ -8,7 +8,7 @@ use crate::{
     App,
     app::call_agent,
     ops::{
-        backups::first_backup,
+        backups::first_backup::{self, FIRST_BACKUP},
         clusters::addresses::{self, AddressAssignment},
         nodes::{cold_start, node_steps, shard_steps},
     },
@@ -47,7 +47,7 @@ steps! {
     StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo("removed with the node")),
     SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo("removed with the node")),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
-    FirstBackup = effect(first_backup::STEP, first_backup::TITLE, no_undo("a good backup stays")).no_return().added(),
+    FirstBackup = effect(FIRST_BACKUP, "Make the first backup", no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
 }
 

@@ -7,7 +7,7 @@ use crate::{
     app::call_agent,
     ops::{
         backups::{
-            first_backup,
+            first_backup::{self, FIRST_BACKUP},
             restore_test::{self, Refused},
         },
         clusters::{addresses::AddressAssignment, create_cluster},
@@ -100,7 +100,7 @@ steps! {
     Start = effect("start", "Start the node with the new cluster's credentials", no_undo(GOES)),
     Meet = effect(MEET, "Wait for the other members of a group", undo),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
-    FirstBackup = effect(first_backup::STEP, first_backup::TITLE, no_undo("a good backup stays")).no_return().added(),
+    FirstBackup = effect(FIRST_BACKUP, "Make the first backup", no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
 }
 

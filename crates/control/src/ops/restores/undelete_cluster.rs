@@ -8,7 +8,7 @@
 use crate::{
     App,
     ops::{
-        backups::first_backup,
+        backups::first_backup::FIRST_BACKUP,
         clusters::{addresses, create_cluster},
         restores::restore_new,
     },
@@ -39,7 +39,7 @@ steps! {
     Start = effect("start", "Start the primary with the cluster's credentials", no_undo(GOES)),
     SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(GOES)),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
-    FirstBackup = effect(first_backup::STEP, first_backup::TITLE, no_undo("a good backup stays")).no_return().added(),
+    FirstBackup = effect(FIRST_BACKUP, "Make the first backup", no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running and resume its schedules", no_undo("put back when the operation ends")),
 }
 

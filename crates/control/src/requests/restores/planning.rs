@@ -500,7 +500,9 @@ async fn plan_new(
         .extend(expires_at.map(|at| format!("it is deleted at {at}, without a final backup")));
     if is_copy || !first_backup::Progress::after_restore(app, source.backup.data_bytes).needs_step()
     {
-        plan.steps.retain(|title| title != first_backup::TITLE);
+        let mut steps = restore_new::RestoreNew::STEPS.iter();
+        let skipped = steps.find(|step| step.name == first_backup::FIRST_BACKUP);
+        plan.steps.retain(|title| skipped.is_none_or(|step| step.title != title));
     }
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes

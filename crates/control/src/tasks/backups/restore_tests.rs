@@ -211,7 +211,11 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<DueTest>> {
         store::restore_test_results::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
     let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
     let why_due = |backup: &Backup| {
-        test_schedule::due_reason(app.now(), backup, &history, keys_changed, rules(app))
+        // A test of the empty backup from the creation says nothing about a backup with data.
+        let empty = cluster.setup.empty_backup.as_ref().filter(|empty| **empty != backup.id);
+        let counted: Vec<_> =
+            history.iter().filter(|test| Some(&test.backup) != empty).cloned().collect();
+        test_schedule::due_reason(app.now(), backup, &counted, keys_changed, rules(app))
     };
     let Some(why) = why_due(backup) else { return Ok(None) };
     let budgets = read_budget::budgets(&mut conn, &cluster.project).await?;
