@@ -11,9 +11,7 @@ use crate::{
     recovery::{self, command::all::TerminalWatcher},
     server::{config::Config, now},
 };
-use mainstay_api_types::{
-    AddStorage, ConfirmControlPlaneKit, CreateBackup, SetPointInTime, routes,
-};
+use mainstay_api_types::{AddStorage, ConfirmControlPlaneKit, CreateBackup, routes};
 use mainstay_cli::{
     exit::{Exit, Failure, Outcome},
     output::{grid, in_local_time, local_time, or_dash, seconds, write},
@@ -149,15 +147,7 @@ async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Da
             session.get(routes::show_backup(id.as_str())).await?.created_at.plus_seconds(-1),
         ));
     }
-    write(&format!(
-        "\n{cluster}: enabling point-in-time recovery, and changing the data after its backup"
-    ))?;
-    session
-        .perform(routes::set_point_in_time(
-            cluster,
-            &SetPointInTime { on: true, ..SetPointInTime::default() },
-        ))
-        .await?;
+    write(&format!("\n{cluster}: changing the data after its last backup"))?;
     data.damage(&credentials(session, cluster).await?, rows).await?;
     Ok((data, now()))
 }

@@ -216,6 +216,7 @@ async fn exercise_cluster(
     let request = RestoreRequest {
         backup: Some(backup.id),
         new: Some(copy.clone()),
+        expires: Some("1d".into()),
         ..RestoreRequest::default()
     };
     (timings.restore_new, _) = restore(session, request).await?;
