@@ -178,7 +178,7 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup>
 
 /// The backup that `latest` means: the newest one that can be restored, from `storage` if one is
 /// given. One whose data was replaced counts only if there is no other, and then only if it is no
-/// safety backup of a restore.
+/// safety backup of a restore. One with messages outranks newer ones without.
 pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
     let is_in_storage = |b: &Backup| {
         storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id))
@@ -187,7 +187,7 @@ pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>)
     let mut all = app.cluster_backups(cluster).await?;
     all.retain(|b| b.is_restorable() && is_in_storage(b));
     all.retain(|b| histories::is_current(&lineage, b) || !histories::precedes_restore(b));
-    let why = match histories::latest(&lineage, &all) {
+    let why = match histories::latest_with_messages(&lineage, &all) {
         Some(backup) if backup.is_good() => return Ok(backup.clone()),
         Some(backup) => format!(
             "the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID",

@@ -7,6 +7,7 @@
 
 use super::{
     api::{admin_api, get},
+    assertion_queries::percent_encode,
     config::{SNAPSHOT_DIR, repositories_dir},
     index_states::IndexStates,
     shards::{Shards, object_values},
@@ -49,6 +50,8 @@ const REPOSITORY_PREFIX: &str = "mainstay-";
 pub(super) const PLUGIN_INDEX_PREFIXES: [&str; 5] =
     [".opendistro", ".opensearch-", ".plugins-", ".ql-", ".tasks"];
 
+/// How many indices a refresh leaves out at most, as a URL must stay below 4 kB.
+const MAX_SKIPPED: usize = 5;
 const SECURITY_INDEX: &str = ".opendistro_security";
 
 /// Returns the names of the repositories of running backups. Any other backup repository is left
@@ -272,8 +275,16 @@ pub(super) async fn count_documents(api: &Api) -> Result<BTreeMap<String, IndexC
 
 /// Refreshes all indices, so that counts include every write that has completed.
 pub(super) async fn refresh(api: &Api) -> Result<()> {
+    // The server would wait a minute for the shards of these indices.
+    let shards = Shards::read(api).await?;
+    let skipped = shards.indices_never_assigned().into_iter().take(MAX_SKIPPED);
+    let exclusions: Vec<String> =
+        skipped.map(|name| format!("-{}", percent_encode(name))).collect();
+    let indices =
+        if exclusions.is_empty() { String::new() } else { format!("/*,{}", exclusions.join(",")) };
+    let path = format!("{indices}/_refresh?expand_wildcards=open,hidden&ignore_unavailable=true");
     api.with_timeout(SERVER_STALL_TIMEOUT)
-        .call("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None)
+        .call("counting documents", Method::POST, &path, None)
         .await
         .map(drop)
 }
