@@ -282,7 +282,8 @@ async fn gather_cluster_state<'a>(
     let nodes =
         join_all(topology.nodes.iter().map(|node| gather_node_state(app, view, topology, node)))
             .await;
-    let properties = crate::services::hosts::engines::properties(app, &cluster.engine).await?;
+    let properties =
+        crate::services::hosts::engines::properties(app, &topology.cluster.engine).await?;
     let mut facts = RemedyFacts {
         cluster: &topology.cluster,
         status: view.status,
