@@ -37,7 +37,7 @@ use mainstay_model::{
     text::pluralize,
     wal::WalPart,
 };
-use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
+use mainstay_store::{self as store, Paging, backups::BackupFilter};
 use sqlx::AnyConnection;
 use std::collections::{HashMap, HashSet};
 
