@@ -2,11 +2,12 @@
 //! that hosts the control plane runs them.
 
 use crate::{
-    App,
+    Actor, App,
+    ops::backups::restore_test::Scope,
     plan::{backups::offsite::FIRST_BACKUP_SECONDS, storages::location},
-    requests::{restores::disaster, storages::contents},
+    requests::{backups::start_restore_test_with, restores::disaster, storages::contents},
     services::{
-        backups::{offsite, restore_tests::new_test_record, self_backup},
+        backups::{self, offsite, restore_tests::new_test_record, self_backup},
         monitoring::alerts,
         people::projects,
     },
@@ -15,7 +16,7 @@ use mainstay_model::{
     ActionKind, BackupId, Error, ErrorCode, Message, OptionalExtension, Result, Time,
     alert::{AlertCondition, AlertKind},
     rehearsal::{Rehearsal, RehearsalResult, Rehearsals, RehearsedCluster},
-    restore_test::{RestoreTestOutcome, RestoreTestRecord},
+    restore_test::{REPLAY_CHECK, RestoreTestOutcome, RestoreTestRecord},
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging};
@@ -227,6 +228,20 @@ async fn record_first_restore_tests(app: &App, report: &Rehearsal) -> Result<()>
     store::commit(tx).await
 }
 
+/// Repeats each replay that has failed, to record its gap. A rehearsal changes only its own copy of
+/// the records.
+async fn repeat_failed_replays(app: &App, report: &Rehearsal) -> Result<()> {
+    for row in &report.clusters {
+        let has_failed =
+            row.checks.iter().any(|check| check.name == REPLAY_CHECK && check.failed());
+        let id = row.backup.as_deref().and_then(BackupId::parse);
+        let Some(id) = id.filter(|_| has_failed) else { continue };
+        let backup = backups::get(app, &id).await?;
+        start_restore_test_with(app, &Actor::mainstay(), &backup, Scope::Wal, None).await?;
+    }
+    Ok(())
+}
+
 /// Stores the report, and raises or clears the alert.
 pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
     if let Err(e) = compare_offsite_storages(app).await {
@@ -244,6 +259,9 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
             inside = e.internal_detail,
             "the rehearsal could not be recorded as a restore test: {e}"
         );
+    }
+    if let Err(e) = repeat_failed_replays(app, &report).await {
+        tracing::warn!(inside = e.internal_detail, "the rehearsal's replay was not repeated: {e}");
     }
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let condition = report.failure().map(|why| {
