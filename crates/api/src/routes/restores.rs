@@ -115,7 +115,7 @@ pub(crate) async fn run(
             Some(_) => DryRunPlan::of::<restore_in_place::RestoreInPlace>(summary),
             None if request.lifetime_seconds.is_some() => {
                 DryRunPlan::of::<restore_new::RestoreNew>(summary)
-                    .without(&[mainstay_control::ops::backups::first_backup::STEP])
+                    .without(&[mainstay_control::ops::backups::first_backup::FIRST_BACKUP])
             }
             None => DryRunPlan::of::<restore_new::RestoreNew>(summary),
         };
