@@ -2,15 +2,13 @@
 //! keep working.
 //!
 //! A server runs one clone at a time and continues it after its client has gone, so an abandoned
-//! clone is killed. A clone has only InnoDB's rows, so a server with tables of another on-disk
-//! storage engine, such as MyISAM, is refused.
+//! clone is killed. The server copies only InnoDB's rows, and [`non_innodb`] adds the others.
 
-use crate::connect::{
-    Session, admin_session, ident, literal, peer_session, server_error, sql_error,
-};
+use super::non_innodb::{self, TableLock};
+use crate::connect::{Session, admin_session, literal, peer_session, server_error, sql_error};
 use mainstay_drivers::{
     Result,
-    engine::{ClusterPeer, Node},
+    engine::{ClusterPeer, Exposure, Node},
     files,
     progress::Progress,
 };
@@ -18,11 +16,16 @@ use mainstay_engine_support::{remove_dir, track_written_bytes};
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{
     path::{Path, PathBuf},
+    pin::pin,
     sync::LazyLock,
     time::Duration,
 };
-use tokio::{runtime::Handle, time::sleep};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
 
+const ACTION: &str = "copying its data";
 /// The server's errors while DDL or another clone is running.
 const BUSY_ERRORS: [u16; 2] = [3633, 3634];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,15 +35,10 @@ const LOG_BYTES: u64 = 128 << 20;
 const DATA_SIZE: &str =
     "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) FROM information_schema.INNODB_TABLESPACES";
 
-/// Selects the tables whose rows a clone would lack. MEMORY tables do not count, because a restart
-/// empties them too.
-const NON_INNODB_TABLES: &str =
-    "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
- WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED')
-   AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
- ORDER BY TABLE_SCHEMA, TABLE_NAME";
-/// The most tables that an error lists.
-const MAX_LISTED_TABLES: usize = 10;
+/// Tables that are not InnoDB are locked when a clone has this many bytes left to copy, or needs
+/// [`LOCKED_TIME`] for the rest.
+const LOCKED_BYTES: u64 = 128 << 20;
+const LOCKED_TIME: Duration = Duration::from_secs(3);
 
 const SCRATCH_PREFIX: &str = "backup.";
 /// The prefix of this process's scratch directories. Any other is a leftover of an earlier process.
@@ -79,6 +77,23 @@ impl CloneSource {
         }
     }
 
+    /// Returns the source as a node, for its files and for a login on its socket. `session` is a
+    /// session of the source.
+    async fn as_node(&self, node: &Node, session: &mut Session) -> Result<Node> {
+        const ACTION: &str = "looking for its data";
+        let mut server = node.clone();
+        let CloneSource::Upstream(upstream) = self else { return Ok(server) };
+        let socket = PathBuf::from(session.scalar(ACTION, "SELECT @@socket").await?);
+        let data = PathBuf::from(session.scalar(ACTION, "SELECT @@datadir").await?);
+        server.plan.name = upstream.name.clone();
+        server.exposure = Exposure::Served;
+        server.paths.sockets = socket.with_file_name("");
+        // The server must not be able to name the files of another node.
+        server.paths.root = node.paths.root.with_file_name(upstream.node.as_str());
+        server.paths.data = server.paths.root.join(data.file_name().unwrap_or_default());
+        Ok(server)
+    }
+
     fn name<'a>(&'a self, node: &'a Node) -> &'a str {
         match self {
             CloneSource::Itself => &node.plan.name,
@@ -96,19 +111,97 @@ pub(super) async fn clone_to(
     progress: &Progress,
 ) -> Result<()> {
     let mut session = source.session(node).await?.with_long_timeout();
-    require_only_innodb(&mut session).await?;
-    let size =
+    let server = source.as_node(node, &mut session).await?;
+    let innodb_bytes: u64 =
         session.scalar("reading the size of its data", DATA_SIZE).await?.parse().unwrap_or(0);
+    let size = innodb_bytes + non_innodb::size(&server.paths.data).await?;
     require_free_space(node, source.name(node), size).await?;
     progress.set_total(size);
+    let job = CloneJob { node, source, server, destination, innodb_bytes, progress };
     tokio::select! {
-        copied = run_clone(node, source, &mut session, destination) => copied?,
+        copied = job.copy_all_tables(&mut session) => copied,
         () = track_written_bytes(destination, progress) => {
-            return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", source.name(node))));
+            Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", source.name(node))))
         }
     }
-    // Such a table may have been created during the clone.
-    require_only_innodb(&mut session).await
+}
+
+struct CloneJob<'a> {
+    node: &'a Node,
+    source: &'a CloneSource,
+    /// The source, as a node.
+    server: Node,
+    destination: &'a Path,
+    innodb_bytes: u64,
+    progress: &'a Progress,
+}
+
+impl CloneJob<'_> {
+    async fn copy_all_tables(&self, session: &mut Session) -> Result<()> {
+        if !non_innodb::has_tables(session).await? {
+            run_clone(self.node, self.source, session, self.destination).await?;
+            // Such a table may have been created during the clone.
+            if !non_innodb::has_tables(session).await? {
+                return Ok(());
+            }
+        }
+        non_innodb::set_serial_apply(&self.server, true).await?;
+        let copied = self.copy_with_lock(session).await;
+        let reset = non_innodb::set_serial_apply(&self.server, false).await;
+        copied.and(reset)
+    }
+
+    /// Clones the server, and adds its tables that are not InnoDB. These are locked as late as
+    /// possible. If that was too late, the clone is repeated with the lock from its start.
+    async fn copy_with_lock(&self, session: &mut Session) -> Result<()> {
+        let lock = match self.clone_with_late_lock(session).await? {
+            Some(lock) => lock,
+            None => {
+                let lock = TableLock::take(&self.server).await?;
+                run_clone(self.node, self.source, session, self.destination).await?;
+                lock
+            }
+        };
+        lock.copy_tables(&self.server, self.destination).await
+    }
+
+    /// Returns `None` unless a clone has ended whose consistency point is under the lock.
+    async fn clone_with_late_lock(&self, session: &mut Session) -> Result<Option<TableLock>> {
+        let reports_stage = session.scalar(ACTION, "SELECT @@performance_schema").await? == "1";
+        if !reports_stage || self.innodb_bytes <= LOCKED_BYTES {
+            return Ok(None);
+        }
+        let id = session.scalar(ACTION, "SELECT CONNECTION_ID()").await?;
+        let mut clone = pin!(run_clone(self.node, self.source, session, self.destination));
+        let lock = tokio::select! {
+            cloned = &mut clone => return cloned.map(|()| None),
+            lock = self.lock_near_end(&id) => lock?,
+        };
+        clone.await.map(|()| lock)
+    }
+
+    /// Takes the lock shortly before the clone of the session `id` has copied its files. Returns
+    /// `None` if it had copied them by then, as it may have fixed its consistency point.
+    async fn lock_near_end(&self, id: &str) -> Result<Option<TableLock>> {
+        let started = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL / 5).await;
+            let done = self.progress.sample().done;
+            let bytes_per_second = done as f64 / started.elapsed().as_secs_f64();
+            let last_bytes = (bytes_per_second * LOCKED_TIME.as_secs_f64()) as u64;
+            if self.innodb_bytes.saturating_sub(done) <= last_bytes.max(LOCKED_BYTES) {
+                break;
+            }
+        }
+        let lock = TableLock::take(&self.server).await?;
+        let copies_files = format!(
+            "SELECT COUNT(*) FROM performance_schema.clone_status s, performance_schema.clone_progress p
+              WHERE s.PID = {id} AND p.STAGE = 'FILE COPY' AND p.STATE = 'In Progress'"
+        );
+        let mut session = admin_session(&self.server).await?;
+        let is_in_time = session.scalar(ACTION, &copies_files).await? == "1";
+        Ok(is_in_time.then_some(lock))
+    }
 }
 
 /// Runs the statement, and retries it while the server is busy.
@@ -118,7 +211,6 @@ async fn run_clone(
     session: &mut Session,
     destination: &Path,
 ) -> Result<()> {
-    const ACTION: &str = "copying its data";
     let id = session.scalar(ACTION, "SELECT CONNECTION_ID()").await?;
     let mut running = RunningClone {
         node: node.clone(),
@@ -170,44 +262,6 @@ impl Drop for RunningClone {
     }
 }
 
-/// Fails if a clone would lack the rows of a table.
-async fn require_only_innodb(session: &mut Session) -> Result<()> {
-    let rows = session.rows("looking for tables that are not InnoDB's", NON_INNODB_TABLES).await?;
-    let tables: Vec<[String; 3]> = rows
-        .into_iter()
-        .filter_map(|row| {
-            row.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().try_into().ok()
-        })
-        .collect();
-    if tables.is_empty() { Ok(()) } else { Err(not_innodb_error(&tables)) }
-}
-
-/// Builds the error that names these tables (database, name and engine) and the statements that
-/// convert them.
-fn not_innodb_error(tables: &[[String; 3]]) -> Error {
-    let names: Vec<_> = tables
-        .iter()
-        .take(MAX_LISTED_TABLES)
-        .map(|[database, name, engine]| format!("{database}.{name} ({engine})"))
-        .collect();
-    let convert = tables.iter().take(MAX_LISTED_TABLES).map(|[database, name, _]| {
-        format!("ALTER TABLE {}.{} ENGINE = InnoDB;", ident(database), ident(name))
-    });
-    let more = if tables.len() > MAX_LISTED_TABLES {
-        format!(" and {} more", tables.len() - MAX_LISTED_TABLES)
-    } else {
-        String::new()
-    };
-    let message = format!(
-        "backups and replicas of MySQL have InnoDB tables only, and would lack {}{more}",
-        names.join(", ")
-    );
-    Error::conflict(
-        ErrorCode::NotInnodb,
-        format!("{message}; convert them: {}", convert.collect::<Vec<_>>().join(" ")),
-    )
-}
-
 /// Fails unless the node's disk has room for a clone of `size` bytes, with a tenth more and its
 /// logs. `name` is the node that is cloned.
 async fn require_free_space(node: &Node, name: &str, size: u64) -> Result<()> {
@@ -225,24 +279,4 @@ async fn require_free_space(node: &Node, name: &str, size: u64) -> Result<()> {
         mib(needed - free)
     );
     Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tables_that_would_be_missing_are_named_with_what_converts_them() {
-        let table = |name: &str| ["shop".to_string(), name.to_string(), "MyISAM".to_string()];
-        let error = not_innodb_error(&[table("a"), table("b`c")]);
-        assert!(
-            error.message.contains("would lack shop.a (MyISAM), shop.b`c (MyISAM);"),
-            "{error:?}"
-        );
-        assert!(error.message.ends_with(
-            "ALTER TABLE `shop`.`a` ENGINE = InnoDB; ALTER TABLE `shop`.`b``c` ENGINE = InnoDB;"
-        ));
-        let many: Vec<_> = (0..12).map(|n| table(&n.to_string())).collect();
-        assert!(not_innodb_error(&many).message.contains(" and 2 more; convert"));
-    }
 }

@@ -2,9 +2,8 @@
 //! parent folder.
 //!
 //! Backups and replicas begin with a clone: the server copies its InnoDB data into a directory on
-//! this host. A backup reads that directory into the storage and deletes it. A clone lacks the data
-//! of other tables, so a server that has any is refused, and the error gives the statement that
-//! converts them.
+//! this host. A backup reads that directory into the storage and deletes it. The files of other
+//! tables, such as MyISAM's, are added to it.
 //!
 //! Replication uses GTID sets. MySQL sends a replica the transactions that it lacks, but ignores
 //! extra ones on the replica. So Mainstay compares both sets before replication starts: see
@@ -27,6 +26,7 @@ mod group_config;
 mod group_log;
 pub(super) mod gtid;
 pub(super) mod login_cache;
+mod non_innodb;
 pub(super) mod parameters;
 mod password;
 mod point_in_time;

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Node},
 };
 
-pub(super) async fn read_replica_status(
+pub(crate) async fn read_replica_status(
     session: &mut Session,
     vendor: Vendor,
 ) -> Result<Option<NamedRow>> {
@@ -26,7 +26,7 @@ pub(super) fn field<'a>(status: &'a NamedRow, name: &str) -> &'a str {
     status.get(name).map_or("", String::as_str)
 }
 
-pub(super) fn is_applying(status: &NamedRow) -> bool {
+pub(crate) fn is_applying(status: &NamedRow) -> bool {
     field(status, "Slave_SQL_Running") == "Yes"
 }
 
