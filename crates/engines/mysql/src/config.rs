@@ -8,7 +8,8 @@ use crate::{
     event_owners, galera_config,
     names::socket,
     parameters::{ConfigLine, MySqlSetting, catalogue, lower_case},
-    role, start_limits,
+    role::{self, memory_tables::LARGEST_TABLE_BYTES},
+    start_limits,
     text_settings::{OPTIMIZER_SWITCH, TIME_ZONE},
     tools::{base_dir, environment},
     zone_setting::to_config_line,
@@ -160,6 +161,7 @@ fn replication_lines(node: &Node) -> Vec<ConfigLine> {
         // From 11.4 on, a server without a replica would otherwise never purge its logs.
         ("loose_slave_connections_needed_for_purge", "0".into()),
         ("loose_max_binlog_total_size", "8589934592".into()),
+        ("init_slave", format!("'SET SESSION max_heap_table_size = {LARGEST_TABLE_BYTES}'")),
         ("slave_net_timeout", "10".into()),
         // By default, a replica gives up after a day without its primary.
         ("master_retry_count", "0".into()),
@@ -175,6 +177,7 @@ fn isolated_lines(node: &Node) -> Vec<ConfigLine> {
         ("skip_networking", "ON".into()),
         ("event_scheduler", "OFF".into()),
         ("ssl", "OFF".into()),
+        ("max_heap_table_size", LARGEST_TABLE_BYTES.to_string()),
         ("init_file", arg(&admin_init_file(node))),
     ];
     lines.extend(match node.plan.archives_wal {

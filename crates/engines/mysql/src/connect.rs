@@ -166,6 +166,21 @@ pub(super) async fn peer_session_at(
         .map_err(|e| sql_error(name, "logging in for replication", &e))
 }
 
+/// Opens a session as the cluster's user on another node of the cluster.
+pub(super) async fn user_session_at(
+    node: &Node,
+    name: &str,
+    address: IpAddr,
+    port: u16,
+) -> Result<Session> {
+    let user = &node.plan.accounts.user;
+    let login =
+        node_login_options(node, &user.user, &user.password).host(&address.to_string()).port(port);
+    open_session(name, login, SERVER_DEFAULTS)
+        .await
+        .map_err(|e| sql_error(name, "logging in as the cluster's user", &e))
+}
+
 /// Opens a session on the source server of a migration.
 pub(super) async fn source_session(login: MySqlConnectOptions) -> Result<Session> {
     let settings = "SET SESSION sql_mode = '', autocommit = 1, lock_wait_timeout = 5";

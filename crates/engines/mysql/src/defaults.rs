@@ -11,7 +11,9 @@ use crate::{
     event_owners,
     mysql::{discover::plugin_dir, login_cache},
     parameters::session_admin,
-    read_only_sessions, time_zones,
+    read_only_sessions,
+    replicate::refill::refill_or_warn,
+    role, storage_engines, time_zones,
     tools::base_dir,
     zone_setting,
 };
@@ -31,6 +33,8 @@ const HASHING_COMPONENT: &str = "component_classic_hashing";
 #[async_trait]
 impl ServerMaintenance for MariaDb {
     async fn maintain(&self, node: &Node) -> Result<()> {
+        refill_or_warn(node).await;
+        storage_engines::refuse_unreplicated_tables(node).await?;
         crate::events::record_disabled(node).await
     }
 
@@ -91,6 +95,9 @@ async fn apply_defaults(node: &Node) -> Result<()> {
     }
     if node.exposure == Exposure::Served {
         allow_reading_routines(node, &mut session).await?;
+        storage_engines::refuse_unreplicated_tables(node).await?;
+        role::add_start_script(node).await?;
+        refill_or_warn(node).await;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::{
     MariaDb,
     connect::{NamedRow, Session, admin_session, admin_session_if_running},
     disk_state, events, gtid,
-    role::{self, Role},
+    role::{self, Role, memory_tables},
     semi_sync::status::resume_if_following,
 };
 use async_trait::async_trait;
@@ -45,6 +45,7 @@ impl FailoverControl for MariaDb {
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         events::record_disabled_or_warn(node).await;
+        memory_tables::before_demotion(&mut session).await?;
         make_read_only(node, &mut session).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.

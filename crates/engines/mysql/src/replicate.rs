@@ -1,6 +1,8 @@
 //! Creates the data of new nodes: an empty primary, or a replica from a copy of its running
 //! primary's files.
 
+pub(super) mod refill;
+
 use crate::{
     MariaDb,
     accounts::bootstrap_statements,

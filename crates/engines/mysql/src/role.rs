@@ -3,6 +3,8 @@
 //! file makes it writable. So a node that lost its data does not start empty, and a replica is
 //! never writable, not even briefly.
 
+pub(super) mod memory_tables;
+
 use crate::{
     connect::{Session, literal},
     names::REPLICATION,
@@ -130,7 +132,27 @@ pub(super) async fn set_before_writes(
     if text == old_text { Ok(()) } else { put_file(node, &node.paths.data, text).await }
 }
 
+/// Returns a replica's role file with the script for its `MEMORY` tables, and any other unchanged.
+fn with_start_script(node: &Node, text: String) -> String {
+    let script = memory_tables::replica_script(node);
+    match text.split_once('\n') {
+        Some((REPLICA_MARKER, rest)) if !rest.contains(&script) => {
+            format!("{REPLICA_MARKER}\n{script}{rest}")
+        }
+        _ => text,
+    }
+}
+
+/// Adds the script for `MEMORY` tables to a replica's role file that an earlier version has written.
+pub(super) async fn add_start_script(node: &Node) -> Result<()> {
+    let _lock = WRITING.lock().await;
+    let Ok(old_text) = read(&node.paths.data).await else { return Ok(()) };
+    let text = with_start_script(node, old_text.clone());
+    if text == old_text { Ok(()) } else { put_file(node, &node.paths.data, text).await }
+}
+
 async fn put_file(node: &Node, data: &Path, text: String) -> Result<()> {
+    let text = with_start_script(node, text);
     let spec = FileSpec { path: role_file_path(data), content: text.into_bytes(), mode: 0o600 };
     node.put_files(vec![spec]).await
 }
@@ -155,6 +177,7 @@ pub(super) async fn apply_role(
     let statements = write(node, &node.paths.data, role).await?;
     if matches!(role, Role::ReplicaOf { .. }) {
         crate::semi_sync::switches::forget_primary(node, session).await?;
+        memory_tables::before_following(node, session).await?;
     }
     let result = run_statements(session, action, &statements).await;
     if matches!(role, Role::Primary) && result.as_ref().is_err_and(|e| !e.is_transient()) {

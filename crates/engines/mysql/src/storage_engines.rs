@@ -1,9 +1,8 @@
 //! Finds the tables of other storage engines than InnoDB in multi-primary clusters, which do not
-//! replicate their rows.
+//! replicate their rows, and makes Galera refuse new ones.
 //!
-//! The servers are not told to refuse such tables. Galera's `STRICT_REPLICATION` also refuses
-//! changes of partitioned InnoDB tables in some supported versions (MDEV-27861). A MySQL node with
-//! `disabled_storage_engines` leaves its group when a node without that setting creates one.
+//! A group of MySQL refuses the rows of such tables by itself. A node with
+//! `disabled_storage_engines` would leave its group when a node without that setting creates one.
 
 use crate::{
     connect::{Session, admin_session},
@@ -13,6 +12,7 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
+    upgrade::compare_versions,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -42,6 +42,28 @@ async fn unreplicated_tables(
         _ => None,
     });
     Ok(tables.collect())
+}
+
+/// Makes a Galera node refuse new tables whose rows it would not replicate. The same mode refuses to
+/// change or drop such a table, so it is off while the node has one.
+pub(super) async fn refuse_unreplicated_tables(node: &Node) -> Result<()> {
+    let is_galera = node.plan.peers.is_some() && dialect(node).has_galera;
+    if !is_galera || refuses_partitioned_tables(&node.installed.version) {
+        return Ok(());
+    }
+    let mut session = admin_session(node).await?;
+    let tables = unreplicated_tables(node, &mut session, "TRUE").await?;
+    let mode = if tables.is_empty() { "STRICT_REPLICATION" } else { "" };
+    let statement = format!("SET GLOBAL wsrep_mode = '{mode}'");
+    session.run("refusing tables that are not replicated", &statement).await
+}
+
+/// Whether `STRICT_REPLICATION` of this version also refuses changes of partitioned InnoDB tables
+/// (MDEV-27861).
+fn refuses_partitioned_tables(version: &str) -> bool {
+    [("10.11", "10.11.11"), ("11.0", "11.4.5"), ("11.5", "11.7.2")].iter().any(|(first, fixed)| {
+        compare_versions(version, first).is_ge() && compare_versions(version, fixed).is_lt()
+    })
 }
 
 /// Describes the rows that only the node `leaving` has, or returns `None` if there are none. If
@@ -88,7 +110,7 @@ pub(super) async fn unreplicated_tables_warning(
              copy them into new InnoDB tables with INSERT ... SELECT on that node, and drop the old tables"
         ),
         Vendor::MySql => format!(
-            "{tables} cannot be replicated, so writes to such tables, backups and new nodes fail; \
+            "{tables} cannot be replicated, so writes to such tables fail; \
              convert each with ALTER TABLE ... ENGINE = InnoDB, or drop it"
         ),
     };

@@ -10,7 +10,7 @@ use crate::{
     connect::{NamedRow, Session, admin_session, admin_session_if_running, literal},
     events,
     failover::{APPLY_STALL_TIMEOUT, POLL_INTERVAL, kill_readers_if_stalled, make_read_only},
-    role::{Role, is_replica},
+    role::{Role, is_replica, memory_tables},
     semi_sync::status::resume_if_following,
 };
 use async_trait::async_trait;
@@ -57,6 +57,7 @@ impl FailoverControl for MySql {
             return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         events::record_disabled_or_warn(node).await;
+        memory_tables::before_demotion(&mut session).await?;
         make_read_only(node, &mut session).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.

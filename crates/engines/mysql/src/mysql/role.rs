@@ -14,7 +14,7 @@ use super::{
 use crate::{
     connect::{Session, admin_session, literal, peer_session_at},
     names::REPLICATION,
-    role::{FIRST_START_MARKER, Role, is_replica, read, write_text},
+    role::{FIRST_START_MARKER, Role, is_replica, memory_tables, read, write_text},
 };
 use mainstay_drivers::{
     Result,
@@ -133,6 +133,7 @@ pub(super) async fn apply_role(
     write_role(node, &node.paths.data, role).await?;
     if matches!(role, Role::ReplicaOf { .. }) {
         crate::semi_sync::switches::forget_primary(node, session).await?;
+        memory_tables::before_following(node, session).await?;
     }
     let result = session.run_all(action, &role_statements(role)).await;
     if result.as_ref().is_err_and(|e| !e.is_transient()) {

@@ -4,7 +4,7 @@
 use crate::conformance::{
     fixture::*,
     load::Load,
-    mysql_dumps::{is_mysql_family, run_client},
+    mysql_dumps::{is_mysql_family, run_client, try_run_client},
 };
 use mainstay_drivers::{
     engine::Node, multi_primary::MultiPrimary, progress::Progress, runtime::StopMode,
@@ -278,7 +278,17 @@ async fn tables_that_are_not_replicated_are_named() {
         run_client(node, usual).await;
         assert_eq!(peers.warning(node, EngineWarningKind::TooFewCopies).await, "");
 
-        run_client(node, "CREATE TABLE old_kind (n int PRIMARY KEY) ENGINE = MyISAM").await;
+        let create = "CREATE TABLE old_kind (n int PRIMARY KEY) ENGINE = MyISAM";
+        let upkeep = fixture.engine.capabilities().maintenance.unwrap();
+        if fixture.engine.info().name == "mariadb" {
+            let refusal = try_run_client(node, create.as_bytes()).await.unwrap_err();
+            assert!(refusal.contains("Galera replication not supported"), "{refusal}");
+            run_client(node, "CREATE TEMPORARY TABLE scratch (n int) ENGINE = MEMORY; INSERT INTO scratch VALUES (1)").await;
+            // An earlier version has let such tables in.
+            fixture.admin(node).await.run("SET GLOBAL wsrep_mode = ''").await.unwrap();
+        }
+        run_client(node, create).await;
+        upkeep.maintain(node).await.unwrap();
         let warning = peers.warning(node, EngineWarningKind::TooFewCopies).await;
         assert!(warning.contains("app.old_kind (MyISAM)"), "{warning}");
         if fixture.engine.info().name == "mariadb" {

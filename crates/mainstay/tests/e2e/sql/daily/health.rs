@@ -1,7 +1,7 @@
 //! A cluster that fails its applications is not shown as healthy.
 
 use super::{Shop, for_sql_engines};
-use crate::support::{Credentials, Mainstay};
+use crate::support::{Credentials, Mainstay, clients::node_id};
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
 
@@ -107,11 +107,13 @@ fn a_replica_that_stopped_gets_no_reads() {
         port: endpoint["port"].as_u64().unwrap() as u16,
         ..m.credentials("shop")
     };
-    // The replica loses the rows of this table in a restart, and then cannot apply their change.
-    shop.sql("create table lost (id int primary key, n int) engine=memory; insert into lost values (1, 1)");
+    shop.sql("create table lost (id int primary key, n int) engine=MyISAM; insert into lost values (1, 1)");
     until("the replica has the row", || {
         saw(shop.try_sql_as(&reader, "select count(*) from lost")).out.trim() == "1"
     });
+    // The replica loses the rows of this table, and then cannot apply their change.
+    let replica = m.data().join("nodes").join(node_id(m, "shop", "shop-2"));
+    std::fs::remove_file(replica.join("data/app/lost.MYD")).unwrap();
     m.cli(&["node", "restart", "shop", "shop-2", "--yes"]);
     shop.sql("update lost set n = 2");
     wait_for_alert(m, "replication_lag", "lost");
