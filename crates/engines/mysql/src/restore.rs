@@ -18,7 +18,8 @@ use mainstay_drivers::{
     Result,
     delta::DeltaMethod,
     engine::{
-        AccountManager, Backups, Node, NodePlan, ReplicaSeeding, RestoreHooks, TargetCluster,
+        AccountManager, Backups, FailoverControl, Node, NodePlan, ReplicaSeeding, RestoreHooks,
+        TargetCluster,
     },
     files,
     progress::Progress,
@@ -28,6 +29,7 @@ use mainstay_engine_support::{chown_to_node_user, remove_file, version_key};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
+    node::WalPosition,
 };
 use parking_lot::Mutex;
 use std::{
@@ -41,6 +43,11 @@ use tokio::runtime::Handle;
 impl Backups for MariaDb {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, progress).await
+    }
+
+    async fn shorten_replica_backup(&self, primary: &Node) -> Result<Option<WalPosition>> {
+        events::record_disabled(primary).await?;
+        self.position(primary).await.map(Some)
     }
 
     fn check_restore_target(

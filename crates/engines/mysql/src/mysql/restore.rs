@@ -25,7 +25,8 @@ use mainstay_drivers::{
     Result,
     delta::DeltaMethod,
     engine::{
-        AccountManager, Backups, Node, NodePlan, ReplicaSeeding, RestoreHooks, TargetCluster,
+        AccountManager, Backups, FailoverControl, Node, NodePlan, ReplicaSeeding, RestoreHooks,
+        TargetCluster,
     },
     progress::Progress,
     storage::{FileSink, SnapshotSource},
@@ -33,7 +34,10 @@ use mainstay_drivers::{
 use mainstay_engine_support::{
     chown_to_node_user, remove_dir, remove_file, restore_checksums::WrittenFiles,
 };
-use mainstay_model::backup::{BackupMetadata, Check};
+use mainstay_model::{
+    backup::{BackupMetadata, Check},
+    node::WalPosition,
+};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -44,6 +48,11 @@ use std::{
 impl Backups for MySql {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, None, progress).await
+    }
+
+    async fn shorten_replica_backup(&self, primary: &Node) -> Result<Option<WalPosition>> {
+        events::record_disabled(primary).await?;
+        self.position(primary).await.map(Some)
     }
 
     fn check_restore_target(
