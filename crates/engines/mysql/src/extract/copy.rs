@@ -1,5 +1,5 @@
 //! Copies tables from the isolated instance into the cluster: first definitions and rows, then
-//! foreign keys and triggers.
+//! foreign keys and triggers, and the other objects of a whole database.
 
 use super::{
     ACTION, COPY_SETTINGS, backup_session,
@@ -12,7 +12,9 @@ use super::{
     },
     final_names, find_table,
     foreign_keys::{foreign_key_names, foreign_keys_query},
-    list_tables, qualified_name, requested_database,
+    list_tables,
+    objects::{self, EVENT, Object, Record, SEQUENCE, move_sequences},
+    qualified_name, requested_database,
     rows::{RowWriter, backup_read_error},
     unquoted, write_error,
 };
@@ -36,17 +38,6 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The kinds of objects that are added once all tables have their rows, perhaps under another name.
 const DEFERRED_KINDS: [&str; 2] = ["foreign key", "trigger"];
 
-/// The kinds of objects that are not copied, each with the query that lists them.
-const UNCOPIED_KINDS: [(&str, &str); 4] = [
-    ("views", "SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA ="),
-    (
-        "sequences",
-        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE' AND TABLE_SCHEMA =",
-    ),
-    ("routines", "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA ="),
-    ("events", "SELECT EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA ="),
-];
-
 /// A table's name in the backup, the name of its copy while that is staged, and its final name.
 struct TableNames {
     original: String,
@@ -67,7 +58,7 @@ struct TableCopier<'a> {
     is_renamed: bool,
     /// The objects that were not copied for that reason.
     unlinked: Vec<String>,
-    /// A sentence for each trigger that has another definer than its original.
+    /// A sentence for each object that has another definer or state than its original.
     notes: Vec<String>,
 }
 
@@ -107,6 +98,19 @@ pub(super) async fn copy(
     copier.begin().await?;
     let mut rows = 0;
     let mut left_out = vec![];
+    let mut objects = vec![];
+    if is_whole_database {
+        objects = copier.read_objects(source, &mut left_out).await?;
+    }
+    let has_objects = !objects.is_empty();
+    let record_database = copier.target_database.clone();
+    let record = Record { database: &record_database, stage: &spec.stage };
+    if has_objects {
+        record.begin(&mut copier.cluster, &objects).await?;
+    }
+    // The defaults of columns need the sequences.
+    let (sequences, others) = objects.into_iter().partition(|object| object.kind == SEQUENCE);
+    left_out.extend(copier.create_objects(sequences).await?);
     for table in &tables {
         progress.start_phase(&format!("copying the rows of {}", sanitize(&table.original)));
         rows += copier
@@ -124,12 +128,17 @@ pub(super) async fn copy(
             left_out.extend(copier.add_triggers(table).await?);
         }
     }
-    if is_whole_database {
-        left_out.extend(copier.uncopied_objects().await?);
-    }
     let names: Vec<[&str; 2]> =
         tables.iter().map(|table| [table.staging.as_str(), table.final_name.as_str()]).collect();
     final_names::fill_list(&mut copier.cluster, &copier.target_database, spec, &names).await?;
+    if has_objects {
+        progress.start_phase("creating routines, views and events");
+        // Views need the tables' final names. A whole database replaces nothing, so these can be
+        // given early.
+        final_names::rename_copies(target, spec).await?;
+        left_out.extend(copier.create_objects(others).await?);
+        record.end(&mut copier.cluster).await?;
+    }
     let mut notes = copier.notes;
     notes.extend(unlinked_note(&copier.unlinked));
     Ok(CopiedItem { name, rows, left_out, notes })
@@ -231,16 +240,8 @@ impl TableCopier<'_> {
             .ok_or_else(unreadable)?;
         let create =
             self.create_statement(table, &qualified_name(&self.source_database, name)).await?;
+        let create = move_sequences(&create, &self.source_database, &self.target_database);
         self.cluster.try_rows(&create).await.map_err(|e| write_error(self.target, &e))?;
-        if self.target_database != self.source_database
-            && mentions_database(&create, &self.source_database)
-        {
-            left_out.push(format!(
-                "a sequence of its own for {}: new rows take their numbers from the one in {}",
-                sanitize(name),
-                sanitize(&self.source_database)
-            ));
-        }
         // The server may print members and defaults inexactly, so those of the copy are checked.
         if let Some(columns) =
             read_exact_columns(&mut self.backup, self.target, &self.source_database, Some(name))
@@ -316,6 +317,11 @@ impl TableCopier<'_> {
             left_out.extend(lost.map(|object| format!("{object}: only the replaced table had it")));
         }
         original.0.retain(|object, _| !DEFERRED_KINDS.contains(&object.kind));
+        let moved =
+            |part: &String| move_sequences(part, &self.source_database, &self.target_database);
+        for parts in original.0.values_mut() {
+            *parts = parts.iter().map(moved).collect();
+        }
         let copied = Catalog::read(
             &mut self.cluster,
             self.target,
@@ -489,15 +495,18 @@ impl TableCopier<'_> {
             literal(trigger)
         );
         let definer = self.backup.scalar(ACTION, &query).await?;
+        self.note_other_definer(&format!("trigger {}", sanitize(trigger)), &definer);
+        Ok(())
+    }
+
+    fn note_other_definer(&mut self, object: &str, definer: &str) {
         let user = &self.target.plan.accounts.user.user;
         if definer != format!("{user}@%") {
             self.notes.push(format!(
-                "trigger {} now runs with the rights of {user}, and not of its definer {}",
-                sanitize(trigger),
-                sanitize(&definer)
+                "{object} now runs with the rights of {user}, and not of its definer {}",
+                sanitize(definer)
             ));
         }
-        Ok(())
     }
 
     /// Runs a statement that is allowed to fail, and returns a message if the cluster refuses it.
@@ -521,20 +530,86 @@ impl TableCopier<'_> {
         }
     }
 
-    /// Returns messages that name the database's views, sequences, routines and events, which are
-    /// not copied.
-    async fn uncopied_objects(&mut self) -> Result<Vec<String>> {
-        let mut left_out = vec![];
-        for (kind, query) in UNCOPIED_KINDS {
-            let names = self
-                .backup
-                .rows(ACTION, &format!("{query} {}", literal(&self.source_database)))
-                .await?;
-            let names: Vec<String> = names.into_iter().flatten().flatten().collect();
-            if !names.is_empty() {
-                left_out.push(format!("{kind}: {}", names.join(", ")));
+    /// Reads the sequences, routines, views and events that can be copied. A message for each of the
+    /// others is added to `left_out`.
+    async fn read_objects(
+        &mut self,
+        source: &Node,
+        left_out: &mut Vec<String>,
+    ) -> Result<Vec<Object>> {
+        let mut session = backup_session(source).await?;
+        let found = objects::read(&mut session, &self.source_database, left_out).await?;
+        let existing = objects::list(&mut self.cluster, &self.target_database).await?;
+        let mut copied = vec![];
+        for mut object in found {
+            let label = object.label();
+            object.create =
+                move_sequences(&object.create, &self.source_database, &self.target_database);
+            let is_same = |[kind, name]: &[String; 2]| {
+                *kind == object.kind && name.to_lowercase() == object.name.to_lowercase()
+            };
+            if existing.iter().any(is_same) {
+                left_out.push(format!("{label}: the cluster has one of this name"));
+            } else if self.is_renamed && mentions_database(&object.create, &self.source_database) {
+                let database = sanitize(&self.source_database);
+                left_out.push(format!(
+                    "{label}: it names the database {database}, so it would use that one"
+                ));
+            } else {
+                copied.push(object);
             }
         }
-        Ok(left_out)
+        Ok(copied)
+    }
+
+    /// Creates the objects for the cluster's user, whoever their definer was. Returns a message for
+    /// each that the cluster refuses. A view may read others, so those that are refused are tried
+    /// again as long as any succeeds.
+    async fn create_objects(&mut self, mut objects: Vec<Object>) -> Result<Vec<String>> {
+        loop {
+            let count = objects.len();
+            let mut refusals = vec![];
+            for mut object in std::mem::take(&mut objects) {
+                match self.create_object(&mut object).await? {
+                    None => {}
+                    Some(refusal) => {
+                        refusals.push(refusal);
+                        objects.push(object);
+                    }
+                }
+            }
+            if objects.len() == count {
+                return Ok(refusals);
+            }
+        }
+    }
+
+    async fn create_object(&mut self, object: &mut Object) -> Result<Option<String>> {
+        let label = object.label();
+        // The event of a copy would repeat the work of the live one.
+        let was_enabled = self.is_renamed && object.kind == EVENT && object.disable();
+        let mut refusal = self.run_optional(&label, &object.settings).await?;
+        if refusal.is_none() {
+            refusal = self.run_optional(&label, &object.create).await?;
+        }
+        self.cluster
+            .run_all(ACTION, &[COPY_SETTINGS, "SET NAMES utf8mb4"].map(String::from))
+            .await?;
+        if refusal.is_some() {
+            return Ok(refusal);
+        }
+        let copy = qualified_name(&self.target_database, &object.name);
+        if object.kind == SEQUENCE {
+            let original = qualified_name(&self.source_database, &object.name);
+            counters::raise_sequence(&mut self.backup, &mut self.cluster, [&original, &copy])
+                .await?;
+        }
+        if was_enabled {
+            self.notes.push(format!("{label} is disabled in the copy; ALTER EVENT enables it"));
+        }
+        if let Some(definer) = &object.definer {
+            self.note_other_definer(&label, definer);
+        }
+        Ok(None)
     }
 }

@@ -62,19 +62,26 @@ pub(crate) async fn raise_all(
         if copy.counter < original.counter {
             raise(cluster, database, name, original.counter).await?;
         }
-        if !original.is_sequence {
-            continue;
-        }
-        let state = source
-            .rows(ACTION, &format!("SELECT next_not_cached_value, cycle_count FROM {table}"))
-            .await?
-            .concat();
-        let numbers: Vec<i128> =
-            state.iter().flatten().filter_map(|number| number.parse().ok()).collect();
-        if let [next, round] = numbers[..] {
-            // `SETVAL` never moves a sequence back.
-            cluster.run(ACTION, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
+        if original.is_sequence {
+            raise_sequence(source, cluster, [&table, &table]).await?;
         }
     }
     Ok(())
+}
+
+/// Advances the cluster's sequence `copy` to the source's sequence `original`. Both names are quoted.
+pub(super) async fn raise_sequence(
+    source: &mut Session,
+    cluster: &mut Session,
+    [original, copy]: [&str; 2],
+) -> Result<()> {
+    let state = source
+        .rows(ACTION, &format!("SELECT next_not_cached_value, cycle_count FROM {original}"))
+        .await?
+        .concat();
+    let numbers: Vec<i128> =
+        state.iter().flatten().filter_map(|number| number.parse().ok()).collect();
+    let [next, round] = numbers[..] else { return Ok(()) };
+    // `SETVAL` never moves a sequence back.
+    cluster.run(ACTION, &format!("DO SETVAL({copy}, {next}, 0, {round})")).await
 }

@@ -145,7 +145,7 @@ fn hex_literal(digits: Option<String>) -> Option<String> {
 
 /// Returns the offsets of the bytes outside of strings and quoted names. A doubled quote is read as
 /// the end of one string and the start of another.
-fn unquoted_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
+pub(super) fn unquoted_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
     let mut quote = None;
     (0..text.len()).filter(move |at| {
         let was_outside = quote.is_none();

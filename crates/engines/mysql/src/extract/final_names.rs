@@ -12,7 +12,8 @@
 
 use super::{
     ACTION, FROM_USER_TABLES, cluster_session, counters, definition::rename_triggers,
-    foreign_keys::rename_foreign_keys, qualified_name, requested_database, unquoted,
+    foreign_keys::rename_foreign_keys, objects::Record, qualified_name, requested_database,
+    unquoted,
 };
 use crate::{
     config::first_two_values,
@@ -216,6 +217,26 @@ async fn read_list(
 /// afterwards.
 pub(super) async fn publish(target: &Node, spec: &ExtractSpec) -> Result<()> {
     let mut session = cluster_session(target).await?;
+    if let Some(list) = find_list(&mut session, &spec.stage).await? {
+        let record = Record { database: &list.database, stage: &spec.stage };
+        if record.is_unfinished(&mut session).await? {
+            return Err(incomplete_error(target));
+        }
+    }
+    rename_copies(target, spec).await
+}
+
+fn incomplete_error(target: &Node) -> Error {
+    let message = format!(
+        "the copy in {} is not complete, as after a failover that lost its end; start it again",
+        target.plan.name
+    );
+    Error::conflict(ErrorCode::CopyIncomplete, message)
+}
+
+/// Renames the tables of the copy, unless that has happened.
+pub(super) async fn rename_copies(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let mut session = cluster_session(target).await?;
     let stage = spec.stage.as_str();
     let deleted =
         || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
@@ -227,11 +248,7 @@ pub(super) async fn publish(target: &Node, spec: &ExtractSpec) -> Result<()> {
     let mut renames = vec![];
     let mut replaced = None;
     if names.is_empty() {
-        let message = format!(
-            "the copy in {} is not complete, as after a failover that lost its end; start it again",
-            target.plan.name
-        );
-        return Err(Error::conflict(ErrorCode::CopyIncomplete, message));
+        return Err(incomplete_error(target));
     }
     for (staging, final_name) in names {
         // A whole database is copied into an empty one, so it replaces no table.
@@ -358,6 +375,7 @@ pub(super) async fn withdraw(target: &Node, spec: &ExtractSpec) -> Result<()> {
     let mut session = cluster_session(target).await?;
     let stage = spec.stage.as_str();
     let Some(list) = find_list(&mut session, stage).await? else { return Ok(()) };
+    Record { database: &list.database, stage }.drop_objects(&mut session).await?;
     if list.is_published {
         let existing = table_names(&mut session, &list.database).await?;
         let old = replaced_name(stage);
@@ -383,9 +401,7 @@ pub(super) async fn withdraw(target: &Node, spec: &ExtractSpec) -> Result<()> {
 pub(super) async fn finish(target: &Node, spec: &ExtractSpec) -> Result<()> {
     let mut session = cluster_session(target).await?;
     let Some(list) = find_list(&mut session, &spec.stage).await? else { return Ok(()) };
-    if !list.is_published {
-        publish(target, spec).await?;
-    }
+    publish(target, spec).await?;
     if spec.replace {
         session
             .run(

@@ -2,7 +2,8 @@
 //! running cluster.
 //!
 //! The copies are created under staging names in the target database, with their indexes, foreign
-//! keys and triggers. One `RENAME TABLE` then gives all of them their final names.
+//! keys and triggers. One `RENAME TABLE` then gives all of them their final names. A whole database
+//! also gets its sequences, routines, views and events.
 //!
 //! All work in the cluster is done as the cluster's user. So code that comes with a table runs with
 //! only that user's privileges, and belongs to that user afterwards, whoever its definer was.
@@ -18,6 +19,7 @@ mod final_names;
 mod foreign_keys;
 mod json;
 mod missing_rows;
+mod objects;
 pub(super) mod rows;
 
 use crate::{

@@ -348,7 +348,11 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
         let watched = "CREATE TABLE watched (n int); CREATE TABLE seen_by (n int);
             CREATE TRIGGER plus BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n + 1;
             CREATE TRIGGER times BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n * 10;
-            CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW INSERT INTO app.seen_by VALUES (NEW.n)";
+            CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW INSERT INTO app.seen_by VALUES (NEW.n);
+            CREATE VIEW above AS SELECT sign FROM seen; CREATE PROCEDURE outward() DELETE FROM app.watched;
+            CREATE EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' COMMENT ' ENABLE ' DO DELETE FROM watched;
+            /*M! CREATE SEQUENCE tickets START WITH 7 NOCACHE */; CREATE TABLE queue (n int DEFAULT /*M! NEXTVAL(tickets) */ /*!80000 8 */);
+            INSERT INTO queue () VALUES ()";
         sql(&node, watched).await;
         fixture.restore_beside(&node, &fixture.backup(&node).await.snapshot, "opened").await.unwrap();
         let backup = fixture.isolated_node(&node, "opened").await;
@@ -363,7 +367,18 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
         };
         let whole = ExtractSpec { database: None, name: None, rename: Some("copied".into()), replace: false, stage: "mainstay_a".into() };
         let reaches_back = "trigger tell: it names the database app, so writes to the copy would reach that one";
-        assert_eq!(copy(whole.clone()).await, [reaches_back, "views: seen", "routines: sign_of"]);
+        let uses_original = "procedure outward: it names the database app, so it would use that one";
+        sql(&node, "CREATE DATABASE copied").await;
+        extract.copy(&backup, &node, &whole, &Progress::default()).await.unwrap();
+        extract.apply_action(&node, &whole, ExtractAction::Withdraw).await.unwrap();
+        assert_eq!(sql_in(&node, "copied", "SHOW TABLES; SHOW EVENTS").await, "");
+        assert_eq!(copy(whole.clone()).await, [uses_original, reaches_back]);
+        let objects = "INSERT INTO queue () VALUES (); SELECT DISTINCT sign, sign_of(1), (SELECT MAX(n) FROM queue) FROM above";
+        for database in ["copied", "app"] {
+            assert_eq!(sql_in(&node, database, objects).await, "👍\t👍\t8", "{database}");
+        }
+        let event = "SELECT STATUS, EVENT_COMMENT FROM information_schema.EVENTS WHERE EVENT_SCHEMA = 'copied'";
+        assert!(sql(&node, event).await.starts_with("DISABLED\t ENABLE"));
         let replacing =
             ExtractSpec { name: Some("watched".into()), rename: None, replace: true, stage: "mainstay_c".into(), ..whole.clone() };
         assert_eq!(copy(replacing).await, [""; 0]);
