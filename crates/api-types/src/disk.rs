@@ -27,13 +27,12 @@ pub struct Disk {
     pub clusters: Vec<String>,
     /// Names of the backup storages on this disk.
     pub storages: Vec<String>,
-    /// What the clusters keep on this disk besides their databases, largest first. `null` if the
-    /// host does not tell.
+    /// All that the clusters keep on this disk, largest first. `null` if the host does not tell.
     #[serde(default)]
     pub uses: Option<Vec<DiskUse>>,
 }
 
-/// Space that a node takes for something other than its databases.
+/// Space that a node takes for one kind of files.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct DiskUse {
     /// Name of the cluster.

@@ -7,6 +7,7 @@ use crate::{
     runtime::HostResources,
 };
 use async_trait::async_trait;
+use mainstay_model::disk::DiskUseKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -20,6 +21,11 @@ pub trait DiskLimits: Send + Sync {
 
     /// The size of the node's temporary files, without unlinked ones.
     fn temporary_bytes(&self, paths: &NodePaths) -> u64;
+
+    /// The sizes of the other files in the data directory that are not databases, by their kind.
+    fn internal_bytes(&self, _paths: &NodePaths) -> Vec<(DiskUseKind, u64)> {
+        vec![]
+    }
 
     /// Limits the WAL and temporary files of the running node, and deletes WAL beyond the limit.
     /// Returns a message if a replica or another consumer lost WAL that it needs.

@@ -1,5 +1,5 @@
-//! Measures what nodes store besides their databases, such as WAL and temporary files, and keeps it
-//! within limits that depend on the disk's size.
+//! Measures what nodes store, and keeps their WAL and temporary files within limits that depend on
+//! the disk's size.
 //!
 //! The request's `goal` decides how much is deleted:
 //!
@@ -28,6 +28,7 @@ use mainstay_drivers::{
         CleanupLevel, DiskLimits, DiskSpace, LimitRequest, WalConsumer, size_of_entries,
     },
     engine::NodePlan,
+    files,
 };
 use mainstay_model::{ActionKind, Error, NodeId, Result, disk::DiskUseKind};
 use mainstay_rpc::verbs::{
@@ -76,8 +77,11 @@ impl Agent {
         let mut uses = vec![];
         for node in &verb.nodes {
             if let Some(record) = self.registry.find(node)? {
-                let sizes =
-                    self.sizes_by_kind(&record).await?.into_iter().filter(|(_, bytes)| *bytes > 0);
+                let mut sizes = self.sizes_by_kind(&record).await?.to_vec();
+                if verb.with_data {
+                    sizes.extend(self.remaining_sizes(&record).await?);
+                }
+                let sizes = sizes.into_iter().filter(|(_, bytes)| *bytes > 0);
                 uses.extend(sizes.map(|(kind, bytes)| NodeDiskUse {
                     node: node.clone(),
                     kind,
@@ -103,6 +107,31 @@ impl Agent {
             (DiskUseKind::TemporaryFiles, temporary),
             (DiskUseKind::ReplacedData, replaced),
         ])
+    }
+
+    /// Measures all of the node's files that [`Self::sizes_by_kind`] leaves out.
+    async fn remaining_sizes(&self, record: &Record) -> Result<Vec<(DiskUseKind, u64)>> {
+        let paths = self.volumes.node_paths(&record.plan.id);
+        let limits = self.disk_limits(&record.plan);
+        let mut sizes = limits.map_or(vec![], |limits| limits.internal_bytes(&paths));
+        // These files are in the directories `data` and `run`, but have kinds of their own.
+        let listed_bytes = sizes.iter().map(|(_, bytes)| bytes).sum::<u64>()
+            + limits.map_or(0, |limits| limits.wal_bytes(&paths) + limits.temporary_bytes(&paths));
+        let mut known_dirs = vec![paths.data.clone(), paths.run.clone(), paths.log.clone()];
+        known_dirs.extend(record.inactive_dirs.keys().map(|label| paths.root.join(label)));
+        blocking(move || {
+            let data_bytes = tree_bytes(&paths.data) + tree_bytes(&paths.run);
+            let entries = files::read_dir(&paths.root).into_iter().flatten().flatten();
+            let other_dirs =
+                entries.map(|entry| entry.path()).filter(|dir| !known_dirs.contains(dir));
+            sizes.extend([
+                (DiskUseKind::Data, data_bytes.saturating_sub(listed_bytes)),
+                (DiskUseKind::ServerLogs, tree_bytes(&paths.log)),
+                (DiskUseKind::WorkingFiles, other_dirs.map(|dir| tree_bytes(&dir)).sum()),
+            ]);
+            Ok(sizes)
+        })
+        .await
     }
 
     /// Frees disk space on the nodes as far as `verb.goal` allows. The report has what was lost,

@@ -29,11 +29,11 @@ async fn list(session: &Session) -> Outcome<()> {
     let mut rows = vec![];
     for disk in &disks {
         match &disk.uses {
-            Some(uses) => rows.extend(uses.iter().map(|usage| usage_cells(disk, usage))),
-            None => note(format!(
-                "the sizes of logs and temporary files on {} are unknown: its host does not tell them",
-                disk.path
-            )),
+            Some(uses) => {
+                rows.extend(uses.iter().map(|usage| usage_cells(disk, usage)));
+                rows.push(remainder_cells(disk, uses));
+            }
+            None => note(format!("what uses {} is unknown: its host does not tell", disk.path)),
         }
     }
     if rows.is_empty() {
@@ -41,7 +41,7 @@ async fn list(session: &Session) -> Outcome<()> {
     }
     write(&format!(
         "\n{}",
-        grid(&["disk", "node", "besides databases", "size", "freed by"], rows.into_iter())
+        grid(&["disk", "node", "used by", "size", "freed by"], rows.into_iter())
     ))
 }
 
@@ -51,6 +51,11 @@ fn usage_cells(disk: &Disk, usage: &DiskUse) -> Vec<String> {
         DiskUseKind::WalBuffer => "WAL buffer",
         DiskUseKind::TemporaryFiles => "temporary files",
         DiskUseKind::ReplacedData => "replaced data",
+        DiskUseKind::Data => "data",
+        DiskUseKind::RedoLog => "redo log",
+        DiskUseKind::EngineFiles => "undo logs and caches",
+        DiskUseKind::ServerLogs => "server logs",
+        DiskUseKind::WorkingFiles => "running backup or restore",
     });
     vec![
         disk.path.clone(),
@@ -59,6 +64,14 @@ fn usage_cells(disk: &Disk, usage: &DiskUse) -> Vec<String> {
         bytes(usage.bytes),
         or_dash(usage.command.as_deref(), String::from),
     ]
+}
+
+/// Returns the row with which the parts of a disk add up to its used space.
+fn remainder_cells(disk: &Disk, uses: &[DiskUse]) -> Vec<String> {
+    let listed = uses.iter().map(|usage| usage.bytes).sum::<u64>() + disk.reserve_bytes;
+    let rest = disk.total_bytes.saturating_sub(disk.free_bytes + listed);
+    let label = if disk.storages.is_empty() { "other files" } else { "backups and other files" };
+    vec![disk.path.clone(), "-".into(), label.into(), bytes(rest), "-".into()]
 }
 
 /// Sums a cluster's bytes of this kind. Returns `None` if its hosts do not report them.

@@ -13,11 +13,17 @@ use mainstay_drivers::{
     disk_limits::{CleanupLevel, DiskLimits, LimitRequest, round_down_to_step, size_of_entries},
     engine::{Node, NodePaths},
 };
-use mainstay_model::{ActionKind, Error, ErrorCode};
+use mainstay_model::{ActionKind, Error, ErrorCode, disk::DiskUseKind};
 
 /// Only whole binary logs can be deleted, so this size is lowered on a small disk.
 const MAX_BINLOG_SIZE: &str = "max_binlog_size";
 const MIN_BINLOG_BYTES: u64 = 16 << 20;
+
+/// How the names of the redo logs begin: InnoDB's in MariaDB and in MySQL, and Aria's.
+const REDO_LOGS: &[&str] = &["ib_logfile", "#innodb_redo", "aria_log."];
+/// The same for undo logs, the shared temporary tablespace, doublewrite files and Galera's cache.
+const ENGINE_FILES: &[&str] =
+    &["undo0", "undo_0", "ibtmp1", "#ib_", "galera.cache", "gcache.page."];
 
 /// Selects the limits that follow the disk. MySQL has no limit for temporary files. MariaDB has one
 /// for each table, and from 11.5 on one for all files.
@@ -39,6 +45,16 @@ impl DiskLimits for MariaDb {
 
     fn temporary_bytes(&self, paths: &NodePaths) -> u64 {
         size_of_entries(&paths.run, "#sql") + size_of_entries(&paths.data, "#innodb_temp")
+    }
+
+    fn internal_bytes(&self, paths: &NodePaths) -> Vec<(DiskUseKind, u64)> {
+        let size = |prefixes: &[&str]| -> u64 {
+            prefixes.iter().map(|prefix| size_of_entries(&paths.data, prefix)).sum()
+        };
+        vec![
+            (DiskUseKind::RedoLog, size(REDO_LOGS)),
+            (DiskUseKind::EngineFiles, size(ENGINE_FILES)),
+        ]
     }
 
     async fn apply_limits(

@@ -1,4 +1,4 @@
-//! Verbs that measure and limit what uses the nodes' disks besides their databases.
+//! Verbs that measure and limit what uses the nodes' disks.
 
 use super::Verb;
 use mainstay_drivers::disk_limits::{CleanupLevel, WalConsumer};
@@ -6,20 +6,19 @@ use mainstay_model::{Error, NodeId, disk::DiskUseKind};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Measures the WAL, WAL spools, temporary files and replaced data of these nodes. Empty
-    /// categories are left out.
-    MeasureDiskUse { nodes: Vec<NodeId> } -> Vec<NodeDiskUse>;
+    /// Measures the WAL, WAL spools, temporary files and replaced data of these nodes, and with
+    /// `with_data` all their other files too. Empty categories are left out.
+    MeasureDiskUse { nodes: Vec<NodeId>, #[serde(default)] with_data: bool } -> Vec<NodeDiskUse>;
     /// Limits the WAL, WAL spools and temporary files of these nodes according to their disks. This
     /// may delete WAL and cancel queries.
     LimitDiskUse { nodes: Vec<NodeWalConsumers>, goal: CleanupLevel } -> DiskCleanupReport;
 }
 
-/// The disk space that one node uses for one purpose other than its databases.
+/// The disk space that one node uses for one purpose.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeDiskUse {
     /// The ID of the node whose files take the space.
     pub node: NodeId,
-    /// What takes the space: WAL, the WAL spool, temporary files or replaced data.
     pub kind: DiskUseKind,
     /// The disk space that the node's files of this `kind` take.
     pub bytes: u64,

@@ -1,4 +1,4 @@
-//! Shows and frees what clusters keep on their disks besides their databases.
+//! Shows what clusters keep on their disks, and frees what is not their databases.
 
 use crate::{
     App, app,
@@ -23,7 +23,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Fewer bytes are not worth cancelling a query or deleting a replication slot.
 const MIN_BYTES_WORTH_FREEING: u64 = 16 << 20;
 
-/// The space that one node takes for one purpose besides its database.
+/// The space that one node takes for one purpose.
 pub struct DiskUse {
     pub cluster: String,
     pub node: String,
@@ -59,7 +59,8 @@ pub async fn on_disk(
 /// first. All data of a fenced node counts as replaced data. All `nodes` must be on one host.
 async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
     let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
-    let verb = MeasureDiskUse { nodes: nodes.iter().map(|(_, node)| node.id.clone()).collect() };
+    let ids = nodes.iter().map(|(_, node)| node.id.clone()).collect();
+    let verb = MeasureDiskUse { nodes: ids, with_data: true };
     let measured = app.agent.on(first.host.as_ref()).call(&verb).await?;
     let mut disk_uses = vec![];
     for &(topology, node) in nodes {
@@ -83,7 +84,20 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
         for disk_use in measured.iter().filter(|disk_use| disk_use.node == node.id) {
             let command = match disk_use.kind {
                 // These files count as a part of a fenced node's data.
-                DiskUseKind::Log | DiskUseKind::TemporaryFiles if node.is_fenced() => continue,
+                DiskUseKind::Data
+                | DiskUseKind::RedoLog
+                | DiskUseKind::EngineFiles
+                | DiskUseKind::Log
+                | DiskUseKind::TemporaryFiles
+                    if node.is_fenced() =>
+                {
+                    continue;
+                }
+                DiskUseKind::Data
+                | DiskUseKind::RedoLog
+                | DiskUseKind::EngineFiles
+                | DiskUseKind::ServerLogs
+                | DiskUseKind::WorkingFiles => None,
                 // The server deletes or reuses all other WAL by itself.
                 DiskUseKind::Log if has_slots => delete_slot_command(app, &topology.cluster),
                 // All of a binary log counts as needed where a consumer may read it.
@@ -176,7 +190,8 @@ async fn total_bytes(app: &App, topology: &Topology, hosts: &[Option<HostId>]) -
             .filter(|node| node.host == *host)
             .map(|node| node.id.clone())
             .collect();
-        let measured = app.agent.on(host.as_ref()).call(&MeasureDiskUse { nodes }).await?;
+        let verb = MeasureDiskUse { nodes, with_data: false };
+        let measured = app.agent.on(host.as_ref()).call(&verb).await?;
         total += measured.iter().map(|disk_use| disk_use.bytes).sum::<u64>();
     }
     Ok(total)

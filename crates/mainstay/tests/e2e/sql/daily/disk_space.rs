@@ -123,6 +123,29 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     assert!(!storage.exists(), "a storage that is away was begun anew");
 }
 
+mod the_parts_add_up {
+    use super::*;
+
+    for_sql_engines!(compare_with_du);
+
+    fn compare_with_du(engine: &'static str) {
+        let Some(shop) = Shop::create(engine, &[]) else { return };
+        let kinds = ["data", "log", "redo_log", "engine_files", "temporary_files", "server_logs"];
+        let mut du = Command::new("du");
+        du.args(["-s", "-B1"]).arg(shop.m.data().join("nodes"));
+        until("the listed sizes are those of the node's directory", || {
+            let listed: u64 = kinds.iter().map(|kind| used(&shop, kind)).sum();
+            let output = decode_output(du.output().unwrap()).out;
+            let measured: u64 = output.split_whitespace().next().unwrap().parse().unwrap();
+            saw((listed, measured));
+            listed.abs_diff(measured) < MB
+        });
+        if !shop.is_postgres() {
+            assert!(used(&shop, "redo_log") >= 8 * MB);
+        }
+    }
+}
+
 #[test]
 fn a_database_can_be_deleted_on_a_full_disk() {
     let Some(disk) = small_disk() else { return };
@@ -138,6 +161,8 @@ fn a_database_can_be_deleted_on_a_full_disk() {
     drop(filler);
     m.cli(&["disk", "list"]);
     assert!(m.cli(&["cluster", "credentials", "shop"])["url"].is_string());
+    let repair = m.cli(&["cluster", "repair", "shop"]);
+    assert_eq!(repair["remedies"][0]["command"], "mainstay disk release", "{repair}");
     std::fs::remove_file(rest).unwrap();
     m.cli(&["disk", "release"]);
     assert!(
