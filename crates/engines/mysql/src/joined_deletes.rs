@@ -22,6 +22,12 @@ pub(crate) fn replay_mode(tables: &[String]) -> String {
     mode(&format!("{name} IN ({})", names.join(", ")))
 }
 
+/// Returns the statement that sets a replica's mode. That holds for all statements and tables, so
+/// the replica is strict only if some table needs that, and `may_be_strict` is true.
+pub(crate) fn set_replica_mode(may_be_strict: &str) -> String {
+    format!("SET GLOBAL replica_exec_mode = {}", mode(may_be_strict))
+}
+
 fn mode(condition: &str) -> String {
     format!("IF(EXISTS({KEYLESS_CHILDREN} AND {condition}), 'STRICT', 'IDEMPOTENT')")
 }

@@ -10,7 +10,7 @@ use crate::{
     mysql::status::source_address,
     role::{
         self,
-        memory_tables::{LARGEST_TABLE_BYTES, list_tables, mode_variable},
+        memory_tables::{LARGEST_TABLE_BYTES, lacking_rows, list_tables, update_mode},
     },
     semi_sync::status::{is_applying, read_replica_status},
 };
@@ -30,15 +30,16 @@ pub(crate) async fn refill_or_warn(node: &Node) {
     }
 }
 
-/// Gives an idempotent replica the rows of its primary, and makes it strict. Does nothing on other
-/// nodes, or while the replica lags.
+/// Updates a replica's mode, and gives it the rows of its primary if it may lack them. Does nothing
+/// on other nodes, and copies nothing while the replica lags.
 async fn refill(node: &Node) -> Result<()> {
     if role::is_replica(&node.paths.data) != Some(true) {
         return Ok(());
     }
     let mut replica = admin_session(node).await?;
-    let mode = mode_variable(node);
-    if replica.scalar(ACTION, &format!("SELECT @@GLOBAL.{mode}")).await? != "IDEMPOTENT" {
+    update_mode(node, &mut replica).await?;
+    let lacking = lacking_rows(node);
+    if replica.scalar(ACTION, &format!("SELECT {}", lacking.is_clear)).await? == "1" {
         return Ok(());
     }
     let status = read_replica_status(&mut replica, dialect(node).vendor).await?;
@@ -53,7 +54,7 @@ async fn refill(node: &Node) -> Result<()> {
     }
     let tables = list_tables(&mut replica).await?;
     if tables.is_empty() || copy_tables(node, &mut replica, &mut primary, &tables).await? {
-        replica.run(ACTION, &format!("SET GLOBAL {mode} = 'STRICT'")).await?;
+        replica.run(ACTION, lacking.clear).await?;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@
 use crate::{
     connect::{Session, ident},
     dialect::{Vendor, dialect},
+    joined_deletes,
 };
 use mainstay_drivers::{Result, engine::Node};
 
@@ -22,12 +23,38 @@ const QUOTED_NAME: &str =
 /// raised its own limit on the primary, so copies of the table need one that is high enough for all.
 pub(crate) const LARGEST_TABLE_BYTES: u64 = 1 << 40;
 
-/// Returns the name of the variable that makes a replica strict or idempotent.
-pub(crate) fn mode_variable(node: &Node) -> &'static str {
+/// The SQL with which a running replica remembers that its tables may lack rows.
+pub(crate) struct LackingRows {
+    /// The statement that records this, and makes the replica idempotent.
+    set: &'static str,
+    pub clear: &'static str,
+    /// The condition that is true while the replica has all rows.
+    pub is_clear: &'static str,
+}
+
+pub(crate) fn lacking_rows(node: &Node) -> LackingRows {
     match dialect(node).vendor {
-        Vendor::MariaDb => "slave_exec_mode",
-        Vendor::MySql => "replica_exec_mode",
+        Vendor::MariaDb => LackingRows {
+            set: "SET GLOBAL slave_exec_mode = 'IDEMPOTENT'",
+            clear: "SET GLOBAL slave_exec_mode = 'STRICT'",
+            is_clear: "@@GLOBAL.slave_exec_mode = 'STRICT'",
+        },
+        // MySQL is also idempotent for joined deletes, so a statement without effect is the mark.
+        Vendor::MySql => LackingRows {
+            set: "SET GLOBAL replica_exec_mode = 'IDEMPOTENT', GLOBAL init_replica = 'DO 0'",
+            clear: "SET GLOBAL init_replica = ''",
+            is_clear: "IFNULL(@@GLOBAL.init_replica, '') = ''",
+        },
     }
+}
+
+/// Gives a replica of MySQL the mode that its present tables need.
+pub(crate) async fn update_mode(node: &Node, session: &mut Session) -> Result<()> {
+    if dialect(node).vendor != Vendor::MySql {
+        return Ok(());
+    }
+    let statement = joined_deletes::set_replica_mode(lacking_rows(node).is_clear);
+    session.run("setting its replication mode", &statement).await
 }
 
 /// Lists the `MEMORY` tables by database and name.
@@ -44,7 +71,7 @@ pub(crate) async fn list_tables(session: &mut Session) -> Result<Vec<(String, St
 /// Returns the lines that a starting replica runs before it replicates. They use each table for the
 /// first time, without logging that. They must not run in a server that has started already.
 pub(crate) fn replica_script(node: &Node) -> String {
-    let idempotent = format!("SET GLOBAL {} = 'IDEMPOTENT'", mode_variable(node));
+    let LackingRows { set: idempotent, is_clear, .. } = lacking_rows(node);
     let tables = format!("SELECT {QUOTED_NAME} AS name {FROM_TABLES}");
     let ignore_errors = "DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END";
     let each_table = match dialect(node).vendor {
@@ -63,7 +90,9 @@ pub(crate) fn replica_script(node: &Node) -> String {
              PREPARE truncation FROM @truncation; EXECUTE truncation; END; END LOOP; END//\n\
              DELIMITER ;\n\
              CALL mysql.mainstay_start();\n\
-             DROP PROCEDURE mysql.mainstay_start;"
+             DROP PROCEDURE mysql.mainstay_start;\n\
+             {};",
+            joined_deletes::set_replica_mode(is_clear)
         ),
     };
     format!(
@@ -77,10 +106,9 @@ pub(crate) fn replica_script(node: &Node) -> String {
 /// Prepares a running server for another primary, whose `MEMORY` tables may have other rows.
 pub(crate) async fn before_following(node: &Node, session: &mut Session) -> Result<()> {
     if list_tables(session).await?.is_empty() {
-        return Ok(());
+        return update_mode(node, session).await;
     }
-    let idempotent = format!("SET GLOBAL {} = 'IDEMPOTENT'", mode_variable(node));
-    session.run("following its primary", &idempotent).await
+    session.run("following its primary", lacking_rows(node).set).await
 }
 
 /// Opens each table of a primary, so that nothing is left to log once it is a replica.

@@ -6,11 +6,11 @@ mod statements;
 use super::unusual_data::database::{Database, Engine};
 use crate::{
     storage::pitr::{format_micros, wait_until_restorable, window},
-    support::{Mainstay, unpacked_dir},
+    support::{Mainstay, clients::run_when_unlocked, unpacked_dir},
 };
 use mainstay_testkit::{next_seed, until};
 use rustix::process::{Pid, Signal, kill_process};
-use statements::{Script, VOLATILE};
+use statements::{JOINED_DELETES, Script, VOLATILE};
 use std::{path::PathBuf, time::Duration};
 
 const SECOND: i64 = 1_000_000;
@@ -147,6 +147,23 @@ fn mysql_8() {
 #[test]
 fn mysql_9() {
     World::unpacked(Engine::Mysql, "mysql", &[]).into_iter().for_each(each_pause_is_restored);
+}
+
+#[test]
+fn a_replica_of_mysql_follows_joined_deletes() {
+    let Some(w) =
+        World::unpacked(Engine::Mysql, "mysql84", &["--version", "8.4", "--replicas", "1"])
+    else {
+        return;
+    };
+    // The former primary becomes a replica without a restart.
+    for (number, replica) in [("1", "shop-2"), ("2", "shop-1")] {
+        let script = JOINED_DELETES.join(";\n").replace('#', number).replace('?', "0");
+        w.database("shop", None).run(&script);
+        let expected = w.dump("shop");
+        run_when_unlocked(&w.m, &["node", "promote", "shop", replica, "--yes"]);
+        assert_eq!(difference(&expected, &w.dump("shop")), None);
+    }
 }
 
 /// The first moment has no commit since its backup. At the second one, the drop has begun.
