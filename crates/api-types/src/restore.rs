@@ -142,6 +142,10 @@ pub struct ExtractRequest {
     /// Whether to replace an existing table or key with the same name. The replaced data is lost.
     #[serde(default)]
     pub replace: bool,
+    /// Whether to restore only the keys that the cluster lacks. Existing keys keep their values.
+    /// Without this and `replace`, one existing key fails the whole request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub missing_keys: bool,
     /// Name of the cluster in `to`, as confirmation. Required with `replace`.
     #[serde(default)]
     pub confirm: Option<String>,

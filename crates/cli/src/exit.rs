@@ -126,7 +126,7 @@ impl Failure {
 fn helpful_options(code: &str) -> &'static str {
     match ErrorCode::from(code) {
         ErrorCode::TableExists => " (--as NAME or --replace)",
-        ErrorCode::KeyExists => " (--replace or --keys PATTERN)",
+        ErrorCode::KeyExists => " (--missing-keys, or else --replace)",
         _ => "",
     }
 }

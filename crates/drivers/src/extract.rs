@@ -26,6 +26,9 @@ pub struct ExtractSpec {
     pub rename: Option<String>,
     /// Whether an existing object with the final name may be replaced.
     pub replace: bool,
+    /// Whether only the keys that the target lacks are copied. See [`Extractor::copies_keys`].
+    #[serde(default)]
+    pub missing_keys: bool,
     /// The staging name of the copy until it is complete: unique, and made of lower-case letters,
     /// digits and underscores.
     pub stage: String,
@@ -99,6 +102,12 @@ pub trait Extractor: Send + Sync {
         format: ExportFormat,
         output: File,
     ) -> Result<()>;
+
+    /// Whether [`ExtractSpec::name`] is a pattern of keys. Only such an engine gets
+    /// [`ExtractSpec::missing_keys`].
+    fn copies_keys(&self) -> bool {
+        false
+    }
 
     /// The engine's support for restoring only the files that one table or database needs. `None`
     /// if the isolated instance needs all files of a backup.

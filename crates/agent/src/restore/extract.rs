@@ -49,6 +49,11 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Option<u64>> {
         let extractor = self.extractor(&verb.target.engine)?;
+        if verb.part.missing_keys && !extractor.copies_keys() {
+            let message =
+                "this cluster has tables, and no keys; restore their missing rows instead";
+            return Err(Error::invalid("missing_keys", message));
+        }
         let target = self.running_node(&verb.target).await?;
         let mut facts = verb.facts;
         if verb.replays {

@@ -153,6 +153,7 @@ pub(crate) async fn extract(
         to,
         rename,
         replace,
+        missing_keys,
         confirm,
     } = body;
     let source = RestoreRequest {
@@ -164,7 +165,7 @@ pub(crate) async fn extract(
         confirm,
         ..RestoreRequest::default()
     };
-    let request = ExtractRequest { source, database, name, rename, replace };
+    let request = ExtractRequest { source, database, name, rename, replace, missing_keys };
     if query.is_true("dry_run") {
         return plan_extraction(
             &shared,
@@ -189,8 +190,9 @@ async fn plan_extraction(
     let object_name =
         state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
     let name = state.part.rename.as_deref().unwrap_or(object_name);
+    let kept = if state.part.missing_keys { "; keys that exist keep their values" } else { "" };
     let summary = format!(
-        "cluster {} will get a copy of {object_name} from backup {}, as of {recovery_point}",
+        "cluster {} will get a copy of {object_name} from backup {}, as of {recovery_point}{kept}",
         target.name, state.backup
     );
     let loss_warning = state.part.replace.then(|| {

@@ -487,6 +487,7 @@ mod tests {
         for fine in [
             "bk_1 --table a --to shop",
             "--until now --keys a* --to shop --replace",
+            "bk_1 --keys a* --missing-keys --to shop",
             "bk_1 --table a --file a.csv",
             "bk_1 --database a --to b",
         ] {
@@ -498,6 +499,8 @@ mod tests {
             "bk_1 --table a",
             "bk_1 --table a --to shop --file a.csv",
             "bk_1 --keys a --file a.csv",
+            "bk_1 --table a --missing-keys --to shop",
+            "bk_1 --keys a --missing-keys --replace --to shop",
         ] {
             assert!(read(&format!("restore extract {bad}")).is_err(), "{bad}");
         }

@@ -57,7 +57,7 @@ Examples:
   mainstay restore extract --from-cluster shop --until '5 minutes ago' --table orders --to shop-test --replace
   mainstay restore extract bk_… --table orders --file orders.csv
   mainstay restore extract bk_… --database shop --as shop_before --to shop
-  mainstay restore extract bk_… --keys 'session:*' --to cache")]
+  mainstay restore extract bk_… --keys 'session:*' --missing-keys --to cache")]
     Extract(Extract),
     /// Lead through the restore of an attached cluster, step by step
     #[command(
@@ -153,6 +153,9 @@ pub struct Extract {
     /// Restore the keys that match this pattern, such as 'session:*'
     #[arg(long, value_name = "PATTERN", conflicts_with = "table")]
     pub keys: Option<String>,
+    /// Restore only the keys that the cluster lacks; existing keys keep their values
+    #[arg(long, requires = "keys", conflicts_with_all = ["table", "replace"])]
+    pub missing_keys: bool,
     /// Database that contains the table; without --table, the whole database is restored [default:
     /// the cluster's database]
     #[arg(long, value_name = "NAME")]

@@ -32,6 +32,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
         mut table,
         missing_rows,
         keys,
+        missing_keys,
         database,
         to,
         file,
@@ -91,6 +92,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
         to,
         rename,
         replace,
+        missing_keys,
         confirm,
     };
     let request = routes::extract_table(&body);

@@ -22,6 +22,7 @@ use mainstay_model::{
     backup::BackupMetadata,
     backup_contents::{BackupContents, BackupItem, ExportFormat},
     error::sanitize,
+    text::pluralize,
 };
 use redis::{Pipeline, cmd, pipe};
 use std::fs::File;
@@ -73,6 +74,7 @@ impl Extractor for RedisFamily {
         // Without wildcards, the pattern is one key, so a conflict is known before the restore.
         let is_key = !pattern.contains(['*', '?', '[', '\\']);
         if !spec.replace
+            && !spec.missing_keys
             && is_key
             && session.query::<u64>("looking for the key", cmd("EXISTS").arg(pattern)).await? > 0
         {
@@ -92,7 +94,12 @@ impl Extractor for RedisFamily {
         let mut target = Server::new(open_session(target_node, spec).await?).await?;
         let stage = StagingNames(&spec.stage);
         delete_staged_keys(&mut target.session, &stage).await?;
-        let keys = matching_keys(&mut source.session, key_pattern(spec)?).await?;
+        let mut keys = matching_keys(&mut source.session, key_pattern(spec)?).await?;
+        let mut existing = vec![];
+        if spec.missing_keys {
+            let mut exists = keys_exist(&mut target.session, &keys).await?.into_iter();
+            (existing, keys) = keys.into_iter().partition(|_| exists.next() == Some(true));
+        }
         progress.start_phase("copying the keys");
         let mut copied = 0;
         for batch in keys.chunks(BATCH_KEYS) {
@@ -122,7 +129,7 @@ impl Extractor for RedisFamily {
             name: key_pattern(spec)?.into(),
             rows: copied,
             left_out: comparison.notes(),
-            notes: vec![],
+            notes: existing_keys_note(&existing).into_iter().collect(),
         })
     }
 
@@ -135,10 +142,17 @@ impl Extractor for RedisFamily {
         let mut session = open_session(target, spec).await?;
         let stage = StagingNames(&spec.stage);
         match action {
-            ExtractAction::Publish => publish(&mut session, &stage, spec.replace).await,
-            ExtractAction::Withdraw => withdraw(&mut session, &stage).await,
-            ExtractAction::Finish => delete_staged_keys(&mut session, &stage).await,
+            ExtractAction::Publish => publish(&mut session, &stage, spec).await,
+            ExtractAction::Withdraw if !spec.missing_keys => withdraw(&mut session, &stage).await,
+            // Missing keys that were published stay, as clients may have written to them since.
+            ExtractAction::Withdraw | ExtractAction::Finish => {
+                delete_staged_keys(&mut session, &stage).await
+            }
         }
+    }
+
+    fn copies_keys(&self) -> bool {
+        true
     }
 
     async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
@@ -263,21 +277,29 @@ async fn keys_exist(session: &mut Session, keys: &[Key]) -> Result<Vec<bool>> {
 }
 
 /// Renames all staged keys to their real names, in one transaction.
-async fn publish(session: &mut Session, stage: &StagingNames<'_>, replace: bool) -> Result<()> {
+async fn publish(
+    session: &mut Session,
+    stage: &StagingNames<'_>,
+    spec: &ExtractSpec,
+) -> Result<()> {
     if is_published(session, stage).await? {
         return Ok(());
     }
     let keys = staged_keys(session, stage).await?;
     let taken = keys_exist(session, &keys).await?;
-    if let Some((key, _)) = keys.iter().zip(&taken).find(|(_, taken)| **taken && !replace) {
+    let is_refused = !spec.replace && !spec.missing_keys;
+    if let Some((key, _)) = keys.iter().zip(&taken).find(|(_, taken)| **taken && is_refused) {
         return Err(key_exists_error(key));
     }
     let mut commands = transaction();
     for (key, taken) in keys.iter().zip(taken) {
-        if taken {
+        if taken && spec.replace {
             commands.cmd("RENAME").arg(key).arg(stage.replaced_name(key)).ignore();
         }
-        commands.cmd("RENAME").arg(stage.staged_name(key)).arg(key).ignore();
+        // A client may have written the key just now. Its value then stays, and so does the staged
+        // one.
+        let rename = if spec.replace { "RENAME" } else { "RENAMENX" };
+        commands.cmd(rename).arg(stage.staged_name(key)).arg(key).ignore();
     }
     commands.cmd("SET").arg(stage.marker_name()).arg(1);
     // A `RENAME` fails if its key has expired by now, and the transaction continues.
@@ -290,9 +312,11 @@ async fn withdraw(session: &mut Session, stage: &StagingNames<'_>) -> Result<()>
         let keys = staged_keys(session, stage).await?;
         let replaced: Vec<Key> = keys.iter().map(|key| stage.replaced_name(key)).collect();
         let was_replaced = keys_exist(session, &replaced).await?;
+        let is_staged = keys_exist(session, &stage.staged_names(&keys)).await?;
         let mut commands = transaction();
-        for (key, was_replaced) in keys.iter().zip(was_replaced) {
+        for ((key, was_replaced), is_staged) in keys.iter().zip(was_replaced).zip(is_staged) {
             match was_replaced {
+                _ if is_staged => continue,
                 true => commands.cmd("RENAME").arg(stage.replaced_name(key)).arg(key).ignore(),
                 false => commands.cmd("UNLINK").arg(key).ignore(),
             };
@@ -331,9 +355,18 @@ fn transaction() -> Pipeline {
     pipeline
 }
 
+/// Says which keys of the backup were not restored, because the cluster has them.
+fn existing_keys_note(keys: &[Key]) -> Option<String> {
+    const MAX_NAMED: usize = 10;
+    let names = keys.iter().take(MAX_NAMED).map(|key| sanitize(&String::from_utf8_lossy(key)));
+    let names: Vec<String> = names.chain((keys.len() > MAX_NAMED).then(|| "…".into())).collect();
+    let count = pluralize(keys.len(), "key");
+    (!keys.is_empty()).then(|| format!("kept the current value of {count}: {}", names.join(", ")))
+}
+
 fn key_exists_error(key: &[u8]) -> Error {
     let message = format!(
-        "the cluster has a key {} already; replace it, or choose other keys",
+        "the cluster has a key {} already; restore only the missing keys, or replace the existing ones and lose their values",
         sanitize(&String::from_utf8_lossy(key))
     );
     Error::conflict(ErrorCode::KeyExists, message).with_field("name")

@@ -36,6 +36,8 @@ pub struct ExtractRequest {
     pub rename: Option<String>,
     /// Whether existing data of that name is replaced.
     pub replace: bool,
+    /// Whether only the keys that the target lacks are restored.
+    pub missing_keys: bool,
 }
 
 /// A request that was checked.
@@ -138,6 +140,10 @@ pub(super) async fn find_transfer(
 /// estimates. The backup is restored into a temporary instance on the host of the target's primary,
 /// and the part is copied from there.
 pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> Result<Extraction> {
+    if request.missing_keys && request.replace {
+        let message = "existing keys are either kept or replaced; choose one";
+        return Err(Error::invalid("missing_keys", message));
+    }
     let transfer = find_transfer(app, project, &request.source).await?;
     transfer.require_space(app).await?;
     let Transfer { target, backup, storage, until, host, .. } = transfer;
@@ -147,6 +153,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
         name: request.name.clone(),
         rename: request.rename.clone(),
         replace: request.replace,
+        missing_keys: request.missing_keys,
         stage: format!("mainstay_{node}"),
     };
     let primary = topology::load(app, &target.id).await?.primary_plan()?;

@@ -185,6 +185,7 @@ pub fn extract_spec(name: &str, stage: &str) -> ExtractSpec {
         name: Some(name.into()),
         rename: None,
         replace: false,
+        missing_keys: false,
         stage: stage.into(),
     }
 }
@@ -454,6 +455,27 @@ async fn keys_come_back_by_a_pattern() {
         assert_query(fixture, &node, "GET b:1", "old").await;
         opened.apply(&replacing, ExtractAction::Withdraw).await.unwrap();
         assert_query(fixture, &node, "GET b:1", "new").await;
+        assert_query(fixture, &node, "DBSIZE", "3").await;
+
+        // The application writes one key before the copy, and one during it.
+        for command in ["DEL a:1 a:2 b:1", "RPUSH b:1 job"] {
+            client.run(command).await.unwrap();
+        }
+        let missing = ExtractSpec { missing_keys: true, ..extract_spec("*", "mainstay_e") };
+        assert_eq!(
+            opened.copy(&missing).await.unwrap().notes,
+            ["kept the current value of 1 key: b:1"]
+        );
+        client.run("SET a:2 new").await.unwrap();
+        for action in [ExtractAction::Publish, ExtractAction::Withdraw] {
+            opened.apply(&missing, action).await.unwrap();
+        }
+        for (question, answer) in
+            [("GET a:1", "old"), ("GET a:2", "new"), ("LINDEX b:1 0", "job"), ("DBSIZE", "3")]
+        {
+            assert_query(fixture, &node, question, answer).await;
+        }
+        assert_eq!(opened.extract(&missing).await.rows, 0);
         assert_query(fixture, &node, "DBSIZE", "3").await;
         opened.close().await;
     })

@@ -365,7 +365,7 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
             extract.apply_action(&node, &part, ExtractAction::Finish).await.unwrap();
             copied.left_out
         };
-        let whole = ExtractSpec { database: None, name: None, rename: Some("copied".into()), replace: false, stage: "mainstay_a".into() };
+        let whole = ExtractSpec { database: None, name: None, rename: Some("copied".into()), replace: false, missing_keys: false, stage: "mainstay_a".into() };
         let reaches_back = "trigger tell: it names the database app, so writes to the copy would reach that one";
         let uses_original = "procedure outward: it names the database app, so it would use that one";
         sql(&node, "CREATE DATABASE copied").await;

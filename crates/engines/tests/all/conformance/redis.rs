@@ -194,6 +194,7 @@ fn extract_spec(pattern: &str) -> ExtractSpec {
         name: Some(pattern.into()),
         rename: None,
         replace: true,
+        missing_keys: false,
         stage: NAME.into(),
     }
 }

@@ -91,6 +91,7 @@ fn table(name: &str) -> ExtractSpec {
         name: Some(name.into()),
         rename: None,
         replace: false,
+        missing_keys: false,
         stage: format!("mainstay_{name}"),
     }
 }

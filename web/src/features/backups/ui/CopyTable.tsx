@@ -24,7 +24,7 @@ interface Props {
   onClose: () => void;
 }
 
-/** Puts one table of a backup into a running cluster. Nothing else there changes. */
+/** Puts one table of a backup, or some keys, into a running cluster. Nothing else there changes. */
 export function CopyTable({ project, backup, item, database, onBegun, onClose }: Props) {
   const { data: clusters } = useQuery(clustersQuery(project));
   const sameEngine = (clusters?.items ?? []).filter((c) => c.engine === backup.engine);
@@ -33,17 +33,21 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   // A sharded cluster cannot be the target. If the backup's own cluster is sharded, the user has to choose another one.
   const to = sharded.includes(chosen) ? '' : chosen;
   const [rename, setRename] = useState('');
+  // The keys of a backup are listed as one item, whose name is the pattern for all of them.
+  const isKeys = item.name === '*' && !item.exportable;
+  const [pattern, setPattern] = useState(item.name);
   const [replace, setReplace] = useState(false);
   const [key] = useState(newKey);
   const act = useExtract(project);
-  const body: ExtractRequest = { ...backup.when, name: item.name, to, replace, ...(rename ? { rename } : {}), ...(database ? { database } : {}) };
+  const part = isKeys ? { name: pattern, missing_keys: !replace } : { name: item.name, ...(rename ? { rename } : {}) };
+  const body: ExtractRequest = { ...backup.when, ...part, to, replace, ...(database ? { database } : {}) };
   const { data: plan, error } = useQuery(extractPlanQuery(project, body, to !== ''));
   const names = sameEngine.filter((c) => !isSharded(c)).map((c) => c.name);
   return (
     <ConfirmDialog
       opened
       onClose={onClose}
-      title={`Copy ${item.name} to a cluster`}
+      title={`Copy ${isKeys ? 'keys' : item.name} to a cluster`}
       action="Copy"
       typed={replace ? to : undefined}
       danger={replace}
@@ -54,8 +58,12 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
       onConfirm={() => act.mutate({ key, body: replace ? { ...body, confirm: to } : body }, { onSuccess: (begun) => onBegun((begun as Operation).id) })}
     >
       <Select label="Cluster" description={sharded.length > 0 ? 'Keys can be copied only to a cluster without shards.' : undefined} placeholder="Choose a cluster" data={names} value={to || null} onChange={(next) => setChosen(next ?? '')} allowDeselect={false} />
-      <TextInput label="Name of the copy" placeholder="Same as in the backup" value={rename} onChange={(event) => setRename(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
-      <Checkbox label="Replace an existing table; its data is lost" checked={replace} onChange={(event) => setReplace(event.currentTarget.checked)} />
+      {isKeys ? (
+        <TextInput label="Keys" description="A pattern, such as session:*" value={pattern} onChange={(event) => setPattern(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
+      ) : (
+        <TextInput label="Name of the copy" placeholder="Same as in the backup" value={rename} onChange={(event) => setRename(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
+      )}
+      <Checkbox label={isKeys ? 'Replace existing keys; their values are lost' : 'Replace an existing table; its data is lost'} checked={replace} onChange={(event) => setReplace(event.currentTarget.checked)} />
       {plan?.numbers?.rows ? <p style={{ margin: 0 }}>The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.</p> : null}
       {plan?.numbers?.seconds ? <p style={{ margin: 0 }}>The last restore test took {duration(plan.numbers.seconds)}.</p> : null}
       {plan ? <PlanText plan={plan} /> : error ? <PlanError error={error} /> : to ? <Waiting /> : null}
