@@ -20,6 +20,25 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The pattern for the names of the objects that a live migration creates at the source.
 const MIGRATION_NAMES: &str = "'^mainstay_op_'";
 
+/// The comment of the subscription when the copy is complete, and it only replicates.
+pub(super) const STAGE_COMPLETE: &str = "complete";
+
+/// The kinds of objects that decide what statements do, and that the cluster's user can define.
+const BEHAVIOUR_KINDS: [&str; 12] = [
+    "aggregate",
+    "columns of table",
+    "domain constraint",
+    "function",
+    "materialized view",
+    "policy",
+    "procedure",
+    "query of materialized view",
+    "query of view",
+    "rule",
+    "trigger",
+    "view",
+];
+
 /// Selects the objects of the database, with one branch for each catalogue. It is a part of
 /// [`with_objects`], which defines the tables that it reads. `{ours}` stands for
 /// [`MIGRATION_NAMES`]. Its columns are:
@@ -206,7 +225,7 @@ fn with_objects() -> String {
 
 /// Selects each [`Object`]. Versions print the same definition in different ways. So a definition
 /// is compared only if it is younger than the publication, which is created before the definitions
-/// are copied.
+/// are copied. In the cluster, the subscription's comment marks the end of the copy.
 const DEFINITIONS: &str = "
 SELECT coalesce(
     json_agg(
@@ -214,7 +233,13 @@ SELECT coalesce(
             concat(part, type), identity, coalesce(signature, identity),
             md5(convert_to(concat(definition), 'UTF8')),
             coalesce(
-                age <= (SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}), false
+                age <= (SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}),
+                age <= (
+                    SELECT max(age(xmin))
+                    FROM pg_description
+                    WHERE classoid = 'pg_subscription'::regclass AND description = '{complete}'
+                ),
+                false
             )
         )
     ),
@@ -315,8 +340,7 @@ pub(super) async fn notes(
     if compares_objects {
         rights_notes =
             rights::differences(node, &rights::read_plan(node, &mut sides.source).await?);
-        let query = with_objects() + &DEFINITIONS.replace("{ours}", MIGRATION_NAMES);
-        let (in_source, in_cluster) = sides.query_json::<Vec<Object>>(&query).await?;
+        let (in_source, in_cluster) = read_objects(sides).await?;
         findings = differences(&in_source, &in_cluster);
         never_copied = sides.source.query_json(&(with_objects() + NEVER_COPIED)).await?;
     }
@@ -333,6 +357,35 @@ pub(super) async fn notes(
     }
     let notes = findings.iter().map(|(finding, names)| format_note(finding, names));
     Ok(notes.chain(rights_notes).chain(setting_notes).collect())
+}
+
+async fn read_objects(sides: &mut SessionPair) -> Result<(Vec<Object>, Vec<Object>)> {
+    let query =
+        DEFINITIONS.replace("{ours}", MIGRATION_NAMES).replace("{complete}", STAGE_COMPLETE);
+    sides.query_json(&(with_objects() + &query)).await
+}
+
+/// Lists the functions, views, defaults and the like that the source has created or changed since
+/// the copy, and that the cluster does not have in that form. `None` if there are none.
+pub(super) async fn outdated_objects(sides: &mut SessionPair) -> Result<Option<String>> {
+    const MAJOR: &str = "SELECT current_setting('server_version_num')::int / 10000;";
+    let (source_major, cluster_major) = sides.query_json::<u32>(MAJOR).await?;
+    let (in_source, in_cluster) = read_objects(sides).await?;
+    let copies: BTreeMap<_, _> =
+        in_cluster.iter().map(|object| ((&object.kind, &object.key), object)).collect();
+    let is_outdated = |object: &&Object| match copies.get(&(&object.kind, &object.key)) {
+        // A missing object is not named again for its columns or query.
+        None => !object.kind.contains(" of "),
+        // Another version may never print the same text, so a user's own change has to count.
+        Some(copy) if copy.is_changed && source_major != cluster_major => false,
+        Some(copy) => copy.definition_hash != object.definition_hash,
+    };
+    let changed = in_source
+        .iter()
+        .filter(|object| object.is_changed && BEHAVIOUR_KINDS.contains(&object.kind.as_str()));
+    Ok(list_names(
+        changed.filter(is_outdated).map(|object| format!("{} {}", object.kind, object.name)),
+    ))
 }
 
 /// Finds the objects that only one side has, or that the source has changed since the copy.

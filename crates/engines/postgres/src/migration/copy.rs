@@ -3,7 +3,7 @@
 //! with more rights. The objects get their owners and privileges afterwards.
 
 use super::{
-    FROM_USER_TABLES,
+    FROM_USER_TABLES, NOT_IN_EXTENSION,
     access::SourceAccess,
     as_notes,
     content::{QualifiedName, quoted_name},
@@ -280,25 +280,31 @@ pub(super) fn split_key_entries(entries: &str, indexes: &[QualifiedName]) -> (St
     (key_entries, rest)
 }
 
-/// Selects the populated materialized views. With ` = false` appended, it selects the others.
+/// Selects the materialized views. A condition and the semicolon follow.
 const VIEWS: &str = "
 SELECT coalesce(json_agg(format('%I.%I', n.nspname, c.relname)), '[]')
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind = 'm' AND c.relispopulated";
+WHERE c.relkind = 'm'";
 
-/// Refreshes the materialized views that are populated at the source, and returns their number. A
-/// view that fails is tried again after the others, as it may read from one of them.
-pub(super) async fn refresh_views(node: &Node, from: Login) -> Result<usize> {
-    let names =
-        |result: String| serde_json::from_str::<Vec<String>>(&result).map_err(Error::internal);
-    let filled = names(query_text(node, from, "the source", &format!("{VIEWS};")).await?)?;
+/// Refreshes the materialized views that are populated at the source. All are emptied first, so a
+/// view that reads from another one fails until that is filled, and is tried again.
+pub(super) async fn refresh_views(node: &Node, from: Login) -> Result<()> {
+    let filled: Vec<String> =
+        query_json(node, from, SOURCE, &format!("{VIEWS} AND c.relispopulated;")).await?;
     // Only names from the cluster's own catalogue are put into statements.
-    let mut views = names(
-        query_text(node, login::target(node), "the cluster", &format!("{VIEWS} = false;")).await?,
-    )?;
+    let mut views: Vec<String> = query_json(
+        node,
+        login::target(node),
+        login::CLUSTER,
+        &format!("{VIEWS} AND {NOT_IN_EXTENSION};"),
+    )
+    .await?;
     views.retain(|view| filled.contains(view));
-    let count = views.len();
     let client = login::target_client(node).await?;
+    for view in &views {
+        let empty = format!("REFRESH MATERIALIZED VIEW {view} WITH NO DATA");
+        client.batch_execute(&empty).await.map_err(sql("emptying the materialized views"))?;
+    }
     while !views.is_empty() {
         let mut failed = vec![];
         let mut last_error = None;
@@ -315,7 +321,7 @@ pub(super) async fn refresh_views(node: &Node, from: Login) -> Result<usize> {
             _ => views = failed,
         }
     }
-    Ok(count)
+    Ok(())
 }
 
 async fn job_count(node: &Node) -> Result<u32> {

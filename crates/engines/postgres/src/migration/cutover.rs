@@ -12,6 +12,7 @@ use super::{
     as_notes, catalogue,
     check::{self, MAY_TERMINATE},
     content::{self, Comparison, QualifiedName, display_name, is_among, quoted_name},
+    copy::refresh_views,
     database, live,
     logical_readiness::{LARGE_OBJECT_BYTES, MAX_PAUSED_BYTES},
     login::{self, Login, do_block},
@@ -281,13 +282,15 @@ pub(super) async fn verify(
     }
     comparison.sides.query_text("COMMIT;").await?;
     // A changed definition is reported first, as it explains a difference and can be corrected.
-    live::require_same_definitions(node, &mut comparison.sides).await?;
+    live::require_same_objects(node, &mut comparison.sides).await?;
     let hint =
         "replication does not carry changes such as ALTER TABLE … USING; start the migration again";
     let mut migrated = comparison.result().map_err(|e| e.with_hint(hint))?;
     // Replication carries no change of owners or privileges.
     let access = SourceAccess::read(node, &mut comparison.sides.source).await?;
     access.copy(node).await?;
+    // Replication does not fill materialized views, which still have the rows of the copy.
+    refresh_views(node, from).await?;
     migrated.notes.extend(as_notes(access.checks(node)));
     migrated.notes.extend(catalogue::notes(node, &mut comparison.sides, true).await?);
     Ok(LiveVerification { arrived: migrated, mark })
@@ -312,7 +315,7 @@ pub(super) async fn cut_over(
     sides.source.query_text(&check_writers).await?;
     let mut tables = unverified_tables(&mut sides.source, name, verified).await?;
     if !verified.ends_with(&catalogue::fingerprint(&mut sides.source).await?) {
-        live::require_same_definitions(node, &mut sides).await?;
+        live::require_same_objects(node, &mut sides).await?;
     }
     // The blocking session replaces the source's, so the next statements run in its transaction.
     sides.source = block_writers(node, &from, &mut sides.source, name).await?;
@@ -326,7 +329,7 @@ pub(super) async fn cut_over(
     publication::require_unchanged(&mut sides.source, name).await?;
     let is_as_verified = verified.ends_with(&catalogue::fingerprint(&mut sides.source).await?);
     if !is_as_verified {
-        live::require_same_definitions(node, &mut sides).await?;
+        live::require_same_objects(node, &mut sides).await?;
         tables = unverified_tables(&mut sides.source, name, verified).await?;
     }
     settings::copy(node, &mut sides.source).await?;

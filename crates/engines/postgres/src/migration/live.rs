@@ -6,6 +6,7 @@
 use super::{
     OriginalSource,
     access::SourceAccess,
+    catalogue::{self, STAGE_COMPLETE},
     copy::{
         SchemaDump, analyze, create_database, identity_indexes, refresh_views, split_key_entries,
         with_progress,
@@ -44,7 +45,6 @@ const MAX_ERRORS: i64 = 5;
 /// the indexes, and only replicating.
 const STAGE_COPYING: &str = "copying";
 const STAGE_FINISHING: &str = "finishing";
-const STAGE_COMPLETE: &str = "complete";
 
 /// Sets up replication, waits for the initial copy, and creates the remaining indexes and
 /// constraints. Returns notes for the user. A repeated call resumes a copy that is under way.
@@ -285,13 +285,10 @@ async fn create_remaining_definitions(node: &Node, from: Login, name: &str) -> R
     unreplicated::copy(node, &from, &publication::unreplicable_tables(node, &from).await?).await?;
     access.copy(node).await?;
     settings::copy(node, &mut PsqlSession::open(node, from.clone(), SOURCE).await?).await?;
-    let mut notes: Vec<String> = vec![];
-    if refresh_views(node, from).await? > 0 {
-        notes.push("materialized views have the data of the copy; after the cutover, run REFRESH MATERIALIZED VIEW".into());
-    }
+    refresh_views(node, from).await?;
     analyze(node).await?;
     mark_complete(&session, name).await?;
-    Ok(notes)
+    Ok(vec![])
 }
 
 pub(super) async fn mark_complete(session: &Session, name: &str) -> Result<()> {
@@ -335,6 +332,20 @@ async fn is_worker_running(session: &Session, name: &str) -> Result<bool> {
 /// differ from the cluster's.
 pub(super) async fn require_same_definitions(node: &Node, sides: &mut SessionPair) -> Result<()> {
     let Some(statements) = definitions::missing_statements(sides).await? else { return Ok(()) };
+    block(node, "tables", &format!("Unless something was renamed, they are: {statements}")).await
+}
+
+/// Like [`require_same_definitions`], and also for what replication does not need but applications
+/// do, such as functions, views, defaults and policies. That takes longer, so only a cutover asks.
+pub(super) async fn require_same_objects(node: &Node, sides: &mut SessionPair) -> Result<()> {
+    require_same_definitions(node, sides).await?;
+    let Some(objects) = catalogue::outdated_objects(sides).await? else { return Ok(()) };
+    block(node, "objects", &format!("`pg_dump --schema-only` prints their definitions: {objects}"))
+        .await
+}
+
+/// Lets the user into the database, and fails with the advice to repeat the source's changes there.
+async fn block(node: &Node, changed: &str, details: &str) -> Result<()> {
     database::admit_user(node, true).await?;
     let place = node
         .migration
@@ -342,8 +353,8 @@ pub(super) async fn require_same_definitions(node: &Node, sides: &mut SessionPai
         .as_ref()
         .map(|name| format!(", in the database {}", sanitize(name)));
     let message = format!(
-        "blocked: tables were changed at the source, and the migration continues when the cluster has the same changes; make them with \
-         `mainstay cluster connect {}`{}. Unless something was renamed, they are: {statements}",
+        "blocked: {changed} were changed at the source, and the migration continues when the cluster has the same changes; make them with \
+         `mainstay cluster connect {}`{}. {details}",
         node.plan.cluster_name,
         place.unwrap_or_default()
     );

@@ -93,6 +93,12 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     let blocked = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap_err();
     run(&new, blocked.message.split_once("they are: ").unwrap_or_else(|| panic!("{blocked:?}")).1)
         .await;
+    let blocked = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap_err();
+    assert!(
+        blocked.message.ends_with(": columns of table public.plain, view public.later"),
+        "{blocked:?}"
+    );
+    run(&new, "CREATE VIEW later AS SELECT 1 AS n; ALTER TABLE plain ALTER v SET DEFAULT 5").await;
 
     let stop = Arc::new(AtomicBool::new(false));
     let writers = [(); 3].map(|()| tokio::spawn(transfer(old.clone(), stop.clone())));
@@ -117,11 +123,7 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
         Duration::from_secs(2),
     );
     live.clean_up_source(&new, &from, NAME, before.as_deref()).await.unwrap();
-    let listed = [
-        "the cluster's user new, which is no superuser, takes the place of: old",
-        "changed at the source after the copy: columns of table (public.plain)",
-        "not copied: view (public.later)",
-    ];
+    let listed = ["the cluster's user new, which is no superuser, takes the place of: old"];
     assert_eq!((verified.arrived.notes, notes), (listed.map(String::from).into(), vec![]));
     assert_eq!((verified.arrived.tables, verified.arrived.rows), (12, Some(21)));
     assert_eq!(dump_rows(&new, &new).await, dump_rows(&old, &new).await);
@@ -168,12 +170,13 @@ async fn what_the_log_does_not_carry_is_found() {
     assert!(refused.message.contains("public.large"), "{refused:?}");
 
     let verified = verify().await.unwrap().mark;
-    run(&old, "CREATE FUNCTION late() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
+    let late = "CREATE FUNCTION late() RETURNS int LANGUAGE sql AS 'SELECT 1'";
+    run(&old, late).await;
+    let blocked = live.cut_over(&new, &from, NAME, &verified).await.unwrap_err();
+    assert!(blocked.message.ends_with(": function public.late()"), "{blocked:?}");
+    run(&new, late).await;
     let mark = live.cut_over(&new, &from, NAME, &verified).await.unwrap();
-    assert_eq!(
-        migration.compare(&new, &from, &mark, true).await.unwrap().notes,
-        ["not copied: function (public.late())"]
-    );
+    assert_eq!(migration.compare(&new, &from, &mark, true).await.unwrap().notes, [""; 0]);
     migration.allow_writes(&new, &from, before.as_deref()).await.unwrap();
 
     let verified = verify().await.unwrap().mark;
@@ -197,4 +200,26 @@ async fn what_the_log_does_not_carry_is_found() {
     let preflight = migration.check(&new, Some(&from)).await.unwrap();
     assert!(!preflight.supports_live, "{preflight:?}");
     assert!(format!("{preflight:?}").contains("more than 16 MB: public.scratch"), "{preflight:?}");
+}
+
+/// From version 16 on, a view is printed without the names of its only table.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_waits_for_a_changed_view_and_refreshes_materialized_ones() {
+    let fixture = postgres_fixture().await;
+    let Some(old) = primary_of_version(&fixture, "postgres", "15", "old").await else {
+        return mainstay_testkit::missing("PostgreSQL 15");
+    };
+    let new = newest_primary(&fixture, "postgres", "new").await.unwrap();
+    let schema = "CREATE TABLE t (id int PRIMARY KEY); CREATE VIEW seen AS SELECT id FROM t;
+        CREATE MATERIALIZED VIEW total AS SELECT count(*) AS n FROM t; CREATE MATERIALIZED VIEW again AS TABLE total";
+    follow(&fixture, &old, &new, schema).await;
+    let from = source(&old);
+    let live = fixture.engine.capabilities().migration.unwrap().live().unwrap();
+    let change = "CREATE OR REPLACE VIEW seen AS SELECT id FROM t WHERE id > 1";
+    run(&old, &format!("INSERT INTO t VALUES (1), (2); {change}")).await;
+    let blocked = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap_err();
+    assert!(blocked.message.ends_with(": query of view public.seen"), "{blocked:?}");
+    run(&new, change).await;
+    live.verify(&new, &from, NAME, &Progress::default()).await.unwrap();
+    assert_eq!(query_value(&new, "SELECT n FROM again").await, "2");
 }
