@@ -21,6 +21,7 @@ mod json;
 mod missing_rows;
 mod objects;
 pub(super) mod rows;
+pub(super) mod sequences;
 
 use crate::{
     config::first_two_values,

@@ -6,13 +6,14 @@
 use super::{
     WAS_READ_ONLY, check,
     compare::{self, ComparisonStart, DatabaseContent},
-    copy, import, is_read_only, ledger, login, sequences, snapshot,
+    copy, import, is_read_only, ledger, login, snapshot,
     target::{self, Target},
 };
 use crate::{
     MariaDb,
     connect::{Session, admin_session, ident, literal},
     dialect::dialect,
+    extract::{cluster_session, sequences},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -71,7 +72,7 @@ impl Migrator for MariaDb {
     ) -> Result<Vec<String>> {
         let mut loaded = import::load(Target::cluster(node), dump, progress).await?;
         loaded.notes.extend(loaded.checks.into_iter().map(|warning| warning.detail));
-        loaded.notes.extend(sequences::advance(node, false).await?);
+        loaded.notes.extend(advance_sequences(node, false).await?);
         Ok(loaded.notes)
     }
 
@@ -106,7 +107,7 @@ impl Migrator for MariaDb {
             return Err(source_changed());
         }
         let mut migrated = compared?;
-        migrated.notes.extend(sequences::advance(node, quickly).await?);
+        migrated.notes.extend(advance_sequences(node, quickly).await?);
         target::release(node).await?;
         Ok(migrated)
     }
@@ -162,6 +163,14 @@ impl AllowSourceWrites for MariaDb {
     ) -> String {
         read_only_statement(node, source, WRITABLE) + ";"
     }
+}
+
+/// Advances the sequences that are behind the migrated rows, and returns notes.
+async fn advance_sequences(node: &Node, is_cutover: bool) -> Result<Vec<String>> {
+    let mut session = cluster_session(node).await?;
+    let scope = format!("TABLE_SCHEMA {}", target::condition(node));
+    let columns = sequences::find_columns(&mut session, &scope).await?;
+    sequences::advance(node, &mut session, columns, is_cutover).await
 }
 
 /// Compares all rows. The source must be read-only.

@@ -26,7 +26,6 @@ mod live;
 mod login;
 mod pipe;
 mod rights;
-mod sequences;
 mod server;
 mod server_accounts;
 mod snapshot;

@@ -78,6 +78,16 @@ pub fn required_column(table: &str, column: &str) -> String {
     )
 }
 
+/// Describes a column that only the backup has, and one of its type that only the live table has.
+pub fn renamed_column(table: &str, former: &str, present: &str) -> String {
+    format!(
+        "column {} of {} may have been renamed to {}, and would lose its values, so rename it back until the rows are restored, or {BY_HAND}",
+        sanitize(former),
+        sanitize(table),
+        sanitize(present)
+    )
+}
+
 /// The notes about the columns that only the live table has, and those that only the backup has.
 pub fn column_notes(table: &str, added: &[&str], dropped: &[&str]) -> Vec<String> {
     let table = sanitize(table);

@@ -1,7 +1,10 @@
 //! Implements `RowRestorer` with the modules beside this one.
 
 use super::{
-    super::{backup_session, cluster_session, find_table, list_tables},
+    super::{
+        backup_session, catalog::scope_condition, cluster_session, find_table, list_tables,
+        sequences,
+    },
     ACTION,
     constraints::{inserted_violations, staged_violations},
     staged::StagedTable,
@@ -151,8 +154,25 @@ impl Comparison {
         }
     }
 
+    /// Advances the sequences that would repeat the numbers of the staged rows.
+    async fn advance_sequences(&mut self, target: &Node) -> Result<()> {
+        for table in self.tables.iter().filter(|table| table.counts.missing > 0) {
+            let live = &table.live.table;
+            let scope =
+                scope_condition("TABLE_SCHEMA", &live.schema, "TABLE_NAME", Some(&live.name));
+            let mut all = sequences::find_columns(&mut self.cluster, &scope).await?;
+            for columns in all.values_mut() {
+                columns.retain(|column| table.value(&column.name).is_some());
+                columns.iter_mut().for_each(|column| column.table.clone_from(&table.name));
+            }
+            self.notes.extend(sequences::advance(target, &mut self.cluster, all, false).await?);
+        }
+        Ok(())
+    }
+
     /// Inserts the rows, and leaves the transaction open.
     async fn insert(&mut self, target: &Node, progress: &Progress) -> Result<()> {
+        self.advance_sequences(target).await?;
         self.cluster.run_all(ACTION, &INSERTING.map(String::from)).await?;
         for table in self.tables.iter_mut().filter(|table| table.counts.missing > 0) {
             progress

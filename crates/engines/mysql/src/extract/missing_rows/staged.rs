@@ -15,8 +15,8 @@ use super::{
 use crate::connect::{Session, ident};
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_engine_support::tables::missing_rows::{
-    changed_type_note, changed_values, column_notes, key_not_in_backup, required_column,
-    rows_do_not_fit, unique_key_note,
+    changed_type_note, changed_values, column_notes, key_not_in_backup, renamed_column,
+    required_column, rows_do_not_fit, unique_key_note,
 };
 use mainstay_model::{Error, backup_contents::TableRows, error::sanitize};
 
@@ -76,6 +76,12 @@ impl StagedTable {
     fn added(&self) -> impl Iterator<Item = &Column> {
         let columns = self.live.columns.iter();
         columns.filter(|column| !column.is_generated && self.former_column(&column.name).is_none())
+    }
+
+    /// The columns that only the backup has.
+    fn dropped(&self) -> impl Iterator<Item = &Column> {
+        let live = &self.live.columns;
+        self.former.iter().filter(|old| !live.iter().any(|new| is_same_name(&new.name, &old.name)))
     }
 
     /// Returns the value of the staged row `m` for a live column, if the backup has one.
@@ -168,7 +174,12 @@ impl StagedTable {
     /// Returns a sentence for each column that cannot take the staged rows.
     pub fn column_problems(&self) -> Vec<String> {
         let required = self.added().filter(|column| column.is_required);
-        required.map(|column| required_column(&self.counts.name, &column.name)).collect()
+        let required = required.map(|column| required_column(&self.counts.name, &column.name));
+        let renamed = self.dropped().filter_map(|old| {
+            let new = self.added().find(|new| new.kind == old.kind)?;
+            Some(renamed_column(&self.counts.name, &old.name, &new.name))
+        });
+        renamed.chain(required).collect()
     }
 
     /// Inserts the staged rows, except those that a client has inserted meanwhile.
@@ -239,8 +250,7 @@ impl StagedTable {
     pub fn notes(&self) -> Vec<String> {
         let name = &self.counts.name;
         let added = Vec::from_iter(self.added().map(|column| column.name.as_str()));
-        let mut dropped = Vec::from_iter(self.former.iter().map(|column| column.name.as_str()));
-        dropped.retain(|old| !self.live.columns.iter().any(|live| is_same_name(&live.name, old)));
+        let dropped = Vec::from_iter(self.dropped().map(|column| column.name.as_str()));
         let mut notes = column_notes(name, &added, &dropped);
         notes.extend(self.written().filter_map(|column| {
             let former = self.former_column(&column.name).filter(|old| old.kind != column.kind)?;

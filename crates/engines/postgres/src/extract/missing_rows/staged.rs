@@ -14,8 +14,8 @@ use bytes::{Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
 use mainstay_drivers::{Result, progress::Progress};
 use mainstay_engine_support::tables::missing_rows::{
-    changed_type_note, changed_values, column_notes, key_not_in_backup, required_column,
-    rows_do_not_fit, unique_key_note,
+    changed_type_note, changed_values, column_notes, key_not_in_backup, renamed_column,
+    required_column, rows_do_not_fit, unique_key_note,
 };
 use mainstay_model::{Error, backup_contents::TableRows, error::sanitize};
 use std::pin::pin;
@@ -44,7 +44,7 @@ pub(super) struct StagedTable {
     pub name: String,
     /// The columns in the order of the texts.
     pub pairs: Vec<ColumnPair>,
-    dropped: Vec<String>,
+    dropped: Vec<Column>,
     pub counts: TableRows,
 }
 
@@ -109,11 +109,7 @@ impl StagedTable {
             original: original.clone(),
             name: format!("pg_temp.mainstay_missing_{number}"),
             pairs,
-            dropped: former
-                .into_iter()
-                .filter(|old| !old.is_generated)
-                .map(|old| old.name)
-                .collect(),
+            dropped: former.into_iter().filter(|old| !old.is_generated).collect(),
             counts: TableRows { name, ..TableRows::default() },
         })
     }
@@ -233,6 +229,13 @@ impl StagedTable {
         let required = self.added_columns().filter(|column| column.is_required);
         let mut problems =
             Vec::from_iter(required.map(|column| required_column(&self.counts.name, &column.name)));
+        // In a table that was created again, the numbers of the columns do not show a new name.
+        if self.original.id != self.live.table.id {
+            problems.extend(self.dropped.iter().filter_map(|old| {
+                let new = self.added_columns().find(|new| new.kind == old.kind)?;
+                Some(renamed_column(&self.counts.name, &old.name, &new.name))
+            }));
+        }
         problems.extend(self.compare_values(writer, "m", &format!("{} m", self.name)).await?);
         Ok(problems)
     }
@@ -302,7 +305,7 @@ impl StagedTable {
     pub fn notes(&self) -> Vec<String> {
         let name = &self.counts.name;
         let added = Vec::from_iter(self.added_columns().map(|column| column.name.as_str()));
-        let dropped = Vec::from_iter(self.dropped.iter().map(String::as_str));
+        let dropped = Vec::from_iter(self.dropped.iter().map(|column| column.name.as_str()));
         let mut notes = column_notes(name, &added, &dropped);
         notes.extend(self.written().filter_map(|(_, pair)| {
             Some(changed_type_note(name, &pair.live, pair.former_kind.as_ref()?, &pair.kind))

@@ -195,3 +195,39 @@ async fn deleted_rows_come_back_and_live_rows_stay() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_that_was_created_again_loses_no_column_and_repeats_no_number() {
+    on_newest(async |fixture| {
+        let id = match fixture.engine.info().name {
+            "postgres" => "serial",
+            "mariadb" => "int DEFAULT nextval(numbers)",
+            "mysql" => "int AUTO_INCREMENT",
+            _ => return,
+        };
+        let node = fixture.primary("again").await;
+        let create =
+            |column: &str| format!("CREATE TABLE notes (id {id} PRIMARY KEY, {column} text)");
+        let has_sequence = id.contains("numbers");
+        if has_sequence {
+            run(fixture, &node, &["CREATE SEQUENCE numbers"]).await;
+        }
+        run(fixture, &node, &[&create("body"), "INSERT INTO notes (body) VALUES ('a'), ('b')"])
+            .await;
+        let snapshot = fixture.backup(&node).await.snapshot;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;
+        let shop = Shop { fixture, node: &node, opened };
+        shop.run(&["DROP TABLE notes", &create("content")]).await;
+        if has_sequence {
+            shop.run(&["ALTER SEQUENCE numbers RESTART"]).await;
+        }
+        let refusal = shop.add(&["notes"], true).await.unwrap_err().message;
+        assert!(refusal.contains("may have been renamed to content"), "{refusal}");
+        shop.run(&["ALTER TABLE notes RENAME COLUMN content TO body"]).await;
+        shop.add(&["notes"], true).await.unwrap();
+        shop.run(&["INSERT INTO notes (body) VALUES ('c')"]).await;
+        assert_eq!(shop.query("SELECT id, body FROM notes ORDER BY id").await, "1\ta\n2\tb\n3\tc");
+        shop.opened.close().await;
+    })
+    .await;
+}

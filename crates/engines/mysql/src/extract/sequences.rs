@@ -1,11 +1,9 @@
 //! Advances the sequences of MariaDB that are behind the rows of their tables. The server itself
 //! keeps an `AUTO_INCREMENT` counter ahead of the rows.
 
-use super::target;
 use crate::{
     connect::{Session, cells, ident, server_error, sql_error},
-    dialect::{Vendor, dialect},
-    extract::cluster_session,
+    databases::NOT_SYSTEM_DATABASE,
     sequences::highest_value,
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -16,31 +14,37 @@ use std::collections::BTreeMap;
 
 const ACTION: &str = "advancing the sequences";
 
+/// The columns of each sequence, by the sequence's database and name.
+pub(crate) type SequenceColumns = BTreeMap<(String, String), Vec<NumberedColumn>>;
+
 /// A column whose default is nothing but the next value of a sequence.
-struct Column {
-    table: String,
-    /// The expression for its number.
-    value: String,
-    /// The maximum of its type.
+pub(crate) struct NumberedColumn {
+    /// The quoted name of the table whose rows are read.
+    pub table: String,
+    pub name: String,
+    /// The maximum of its type, if that is an integer.
     highest: Option<i128>,
 }
 
-/// Advances the sequences of the migrated databases, and returns notes.
-pub(super) async fn advance(node: &Node, is_cutover: bool) -> Result<Vec<String>> {
-    if dialect(node).vendor == Vendor::MySql {
-        return Ok(vec![]);
-    }
-    let mut session = cluster_session(node).await?;
-    let all = columns_by_sequence(node, &mut session).await?;
+/// Advances each sequence that is behind its columns, and returns notes.
+pub(crate) async fn advance(
+    node: &Node,
+    session: &mut Session,
+    all: SequenceColumns,
+    is_cutover: bool,
+) -> Result<Vec<String>> {
     let seconds = if is_cutover { CUTOVER_LIMIT.as_secs() } else { 0 };
     let mut report = SequenceReport::new(is_cutover);
     'sequences: for ((database, name), columns) in all {
         let quoted = format!("{}.{}", ident(&database), ident(&name));
         let shown = format!("{database}.{name}");
-        let Some(sequence) = read_sequence(&mut session, &quoted).await? else { continue };
+        let Some(sequence) = read_sequence(session, &quoted).await? else { continue };
         let mut results = vec![];
-        for Column { table, value, highest } in &columns {
-            let query = sequence.furthest_query(table, value, *highest);
+        for NumberedColumn { table, name, highest } in &columns {
+            let name = ident(name);
+            let value =
+                if highest.is_some() { name } else { format!("CAST({name} AS DECIMAL(30))") };
+            let query = sequence.furthest_query(table, &value, *highest);
             let query = format!("SET STATEMENT max_statement_time = {seconds} FOR {query}");
             let rows = match report.has_time() {
                 true => Some(session.try_rows(&query).await),
@@ -71,15 +75,12 @@ pub(super) async fn advance(node: &Node, is_cutover: bool) -> Result<Vec<String>
     Ok(report.into_notes())
 }
 
-/// Returns the columns of each sequence that has any, by the sequence's database and name.
-async fn columns_by_sequence(
-    node: &Node,
-    session: &mut Session,
-) -> Result<BTreeMap<(String, String), Vec<Column>>> {
-    let is_target = target::condition(node);
+/// Finds the columns in the tables that meet `scope`, a condition on `information_schema.COLUMNS`.
+/// MySQL has no sequences, and so no such columns.
+pub(crate) async fn find_columns(session: &mut Session, scope: &str) -> Result<SequenceColumns> {
     let sequences = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
-         WHERE TABLE_TYPE = 'SEQUENCE' AND TABLE_SCHEMA {is_target}"
+         WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND TABLE_TYPE = 'SEQUENCE'"
     );
     let mut by_default = BTreeMap::new();
     for row in session.rows(ACTION, &sequences).await? {
@@ -87,7 +88,7 @@ async fn columns_by_sequence(
         by_default
             .insert(format!("nextval({}.{})", ident(&database), ident(&name)), (database, name));
     }
-    let mut all: BTreeMap<_, Vec<Column>> = BTreeMap::new();
+    let mut all = SequenceColumns::new();
     if by_default.is_empty() {
         return Ok(all);
     }
@@ -95,7 +96,7 @@ async fn columns_by_sequence(
     let columns = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COLUMN_DEFAULT
          FROM information_schema.COLUMNS
-         WHERE COLUMN_DEFAULT LIKE 'nextval(%' AND TABLE_SCHEMA {is_target}
+         WHERE COLUMN_DEFAULT LIKE 'nextval(%' AND {scope}
              AND (BINARY TABLE_SCHEMA, BINARY TABLE_NAME) NOT IN (
                  SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.VIEWS
              )"
@@ -107,11 +108,9 @@ async fn columns_by_sequence(
             continue;
         };
         let Some(sequence) = by_default.get(&default) else { continue };
-        let name = ident(&name);
         let highest = highest_value(&kind);
-        let value = if highest.is_some() { name } else { format!("CAST({name} AS DECIMAL(30))") };
         let table = format!("{}.{}", ident(&database), ident(&table));
-        all.entry(sequence.clone()).or_default().push(Column { table, value, highest });
+        all.entry(sequence.clone()).or_default().push(NumberedColumn { table, name, highest });
     }
     Ok(all)
 }
