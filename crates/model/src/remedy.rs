@@ -74,8 +74,8 @@ pub struct Remedy {
     /// What the remedy does.
     #[schema(value_type = RemedyAction)]
     pub action: OpenEnum<RemedyAction>,
-    /// Name of the node or host, or ID of the operation, backup or restore. `null` if the action is
-    /// about the whole cluster.
+    /// Name of the node, host or disk, or ID of the operation, backup or restore. `null` if the
+    /// action is about the whole cluster.
     pub target: Option<String>,
     /// The deadline of a wait, or the point in time of a restore. Otherwise `null`.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -90,7 +90,7 @@ pub struct Remedy {
     /// Writes up to this time are kept. `null` unless `loss` is `after`.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub loses_after: Option<Time>,
-    /// The command that performs the remedy. `null` for manual work and most waits.
+    /// The command that performs the remedy. `null` for most manual work and waits.
     pub command: Option<String>,
     /// The actions that `title`, `reason` and `command` quote. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -145,8 +145,8 @@ impl Remedy {
         } else {
             format!(", which {}", self.describe_loss())
         };
-        // For a wait or for manual work, only the title is given.
-        let shows_command = self.action.known().is_none_or(RemedyAction::is_request);
+        // For a wait, only the title is given.
+        let shows_command = self.action != RemedyAction::Wait;
         match &self.command {
             Some(command) if shows_command => format!("{title} with `{command}`{loss}"),
             _ => title,

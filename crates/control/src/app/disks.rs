@@ -95,19 +95,27 @@ impl DiskHistories {
         })
     }
 
-    /// Why these nodes cannot write, if their disk was full at the latest measurement.
-    pub(crate) fn full_disk_message<'a>(
+    /// A disk of these nodes that was full at the latest measurement.
+    pub(crate) fn full_disk<'a>(
         &self,
         mut nodes: impl Iterator<Item = &'a NodeId>,
-    ) -> Option<String> {
+    ) -> Option<DiskStatus> {
         let disks = self.lock();
         nodes.find_map(|node| {
             disks
                 .iter()
                 .map(|entry| &entry.disk)
                 .find(|disk| disk_alerts::is_full(disk) && disk.nodes.binary_search(node).is_ok())
-                .map(disk_alerts::describe_full_disk)
+                .cloned()
         })
+    }
+
+    /// Why these nodes cannot write, if their disk was full at the latest measurement.
+    pub(crate) fn full_disk_message<'a>(
+        &self,
+        nodes: impl Iterator<Item = &'a NodeId>,
+    ) -> Option<String> {
+        self.full_disk(nodes).as_ref().map(disk_alerts::describe_full_disk)
     }
 }
 

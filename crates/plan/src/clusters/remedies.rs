@@ -15,11 +15,12 @@ pub use facts::{LockingOperation, NodeFacts, RemedyFacts, RestorePoint, Unreacha
 
 use facts::{remedy, with_unknown_loss};
 use mainstay_model::{
-    ActionKind, Message,
+    ActionKind, Message, amount,
     cluster::DesiredState,
     node::NodeObservation,
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
+use mainstay_rpc::verbs::DiskStatus;
 
 /// Returns the candidate remedies. Remedies that lose no data come first, and a gentler step comes
 /// before a harsher one.
@@ -50,7 +51,8 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     remedies.sort_by_key(|remedy| {
         (remedy.loss != RemedyLoss::None, remedy.action != RemedyAction::Wait && !is_gentle(remedy))
     });
-    let mut unique: Vec<Remedy> = vec![];
+    // Nothing else helps for long while the disk is full.
+    let mut unique = facts.full_disk.as_ref().map(remedies_for_full_disk).unwrap_or_default();
     for remedy in remedies {
         if !unique.iter().any(|known| {
             (known.action, &known.target, known.until)
@@ -62,6 +64,22 @@ pub fn candidates(facts: &RemedyFacts) -> Vec<Remedy> {
     unique
 }
 
+/// Returns the steps that make room on a full disk.
+fn remedies_for_full_disk(disk: &DiskStatus) -> Vec<Remedy> {
+    let path = disk.path.display().to_string();
+    let reason = format!("the disk {path} is full");
+    let release = (disk.reserve_bytes > 0).then(|| {
+        let size = amount::approximate_size(disk.reserve_bytes);
+        let title = format!("Free {size} of reserved disk space");
+        let command = ActionKind::ReleaseDiskReserve.action();
+        remedy(RemedyAction::Manual, Some("reserve"), title, &reason, Some(command))
+    });
+    let title =
+        "Delete data or backups, or enlarge the disk; `mainstay disk list` shows what uses it";
+    let delete = remedy(RemedyAction::Manual, Some(&path), title.into(), &reason, None);
+    release.into_iter().chain([delete]).collect()
+}
+
 /// Whether the remedy is sorted before the steps that cancel an operation or remove something.
 /// Among the remedies that lose data, the removal of a host counts as gentle too.
 fn is_gentle(remedy: &Remedy) -> bool {
@@ -69,8 +87,8 @@ fn is_gentle(remedy: &Remedy) -> bool {
         || remedy.loss != RemedyLoss::None && remedy.action == RemedyAction::RemoveHost
 }
 
-/// Returns manual advice for when no candidate is accepted, for example with a full disk or a
-/// replica that cannot keep up.
+/// Returns manual advice for when no candidate is accepted, for example with a replica that
+/// cannot keep up.
 pub fn last_resort(facts: &RemedyFacts) -> Option<Remedy> {
     let node = facts
         .nodes

@@ -292,6 +292,7 @@ async fn gather_cluster_state<'a>(
         votes: view.votes,
         delays_writes: properties.is_some_and(|properties| properties.delays_writes),
         holder,
+        full_disk: app.disks.full_disk(topology.nodes.iter().map(|node| &node.id)),
         restore_points: vec![],
         abandoned_restore: None,
         settle_seconds: app.options.node_start_timeout.as_secs_f64(),

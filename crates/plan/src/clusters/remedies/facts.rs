@@ -8,6 +8,7 @@ use mainstay_model::{
     remedy::{Remedy, RemedyAction, RemedyLoss},
 };
 use mainstay_operations::AllowedActions;
+use mainstay_rpc::verbs::DiskStatus;
 
 pub struct RemedyFacts<'a> {
     /// The cluster, with the primaries of its shards as they were observed.
@@ -20,6 +21,8 @@ pub struct RemedyFacts<'a> {
     /// Whether the engine can acknowledge a write that is not in its files yet.
     pub delays_writes: bool,
     pub holder: Option<LockingOperation>,
+    /// A disk of the nodes that was full at its latest measurement.
+    pub full_disk: Option<DiskStatus>,
     /// The restore points, newest first. They are only needed if [`RemedyFacts::has_outage`].
     pub restore_points: Vec<RestorePoint>,
     /// The restore that was abandoned halfway, so that the cluster's endpoints stay closed.

@@ -25,6 +25,7 @@ struct Case {
     only_starts: bool,
     votes: bool,
     delays_writes: bool,
+    full_disk: Option<DiskStatus>,
 }
 
 const ALL: AllowedActions = AllowedActions {
@@ -62,6 +63,7 @@ fn case(states: &[EngineState]) -> Case {
         only_starts: false,
         votes: false,
         delays_writes: false,
+        full_disk: None,
     }
 }
 
@@ -104,6 +106,7 @@ impl Case {
             nodes: (0..self.nodes.len()).map(node).collect(),
             votes: self.votes,
             delays_writes: self.delays_writes,
+            full_disk: self.full_disk.clone(),
             holder: self.holder.map(holder),
             restore_points: vec![RestorePoint {
                 backup: BackupId::new(),
@@ -128,6 +131,23 @@ impl Case {
             format!("{:?}{target}{}", remedy.action, loss.map_or("", |(_, mark)| mark))
         };
         candidates(&facts).iter().map(word).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn room_on_a_full_disk_comes_before_a_start() {
+    for (reserve_bytes, expected) in
+        [(1, "Manual Manual Start Restore!"), (0, "Manual Start Restore!")]
+    {
+        let disk = DiskStatus {
+            path: "/data".into(),
+            total_bytes: 9,
+            free_bytes: 0,
+            nodes: vec![],
+            places: vec![],
+            reserve_bytes,
+        };
+        assert_eq!(case(&[Crashed]).with(|case| case.full_disk = Some(disk)).remedies(), expected);
     }
 }
 
