@@ -72,7 +72,7 @@ pub(super) struct Dialect {
     pub has_snapshot_position: bool,
     /// Whether every version prints the defaults of binary columns in hexadecimal.
     pub prints_hexadecimal: bool,
-    /// Whether backups have only InnoDB tables.
+    /// Whether migrations convert tables to InnoDB, also for a cluster with one primary.
     pub only_innodb: bool,
 }
 

@@ -6,7 +6,7 @@ use crate::{
     dialect::{TLS_URL, UNVERIFIED_TLS_URL, Vendor, WIRE},
     discover, event_owners, galera, login_file,
     parameters::{self, catalogue},
-    probe, replicate, sizing, text_settings,
+    probe, replicate, role, sizing, text_settings,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -170,6 +170,7 @@ impl ManagedServer for MariaDb {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         config::ensure_certificate(node).await?;
         login_file::remove_leftovers(node).await?;
+        role::add_start_script(node).await?;
         galera::prepare_start(node).await?;
         Ok(binlog::node_for_start(node))
     }

@@ -1,5 +1,5 @@
-//! Finds the `MEMORY` tables with rows. No stop and no backup keeps these rows, and a replica has
-//! only those that were written since its own start.
+//! Finds the `MEMORY` tables with rows. No stop and no backup keeps these rows, and a replica may
+//! have only those that were written since its own start.
 
 use crate::{
     MariaDb,

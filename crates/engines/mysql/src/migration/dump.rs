@@ -47,7 +47,8 @@ const DEFINERS_NOTE: &str =
     "views, routines, triggers and events belong to the cluster's user, whoever defined them";
 const STRICT_MODE_NOTE: &str =
     "SET innodb_strict_mode is left out, so the cluster's setting applies";
-const CONVERTED_NOTE: &str = "MyISAM, Aria, ARCHIVE and CSV tables are converted to InnoDB, as this cluster backs up or replicates only those";
+const CONVERTED_NOTE: &str =
+    "tables of other storage engines, such as MyISAM, are converted to InnoDB";
 /// SQL modes that MySQL 8 has removed, and that have no effect on data or stored code.
 const REMOVED_MODES: [&str; 4] =
     ["NO_AUTO_CREATE_USER", "NO_FIELD_OPTIONS", "NO_KEY_OPTIONS", "NO_TABLE_OPTIONS"];
@@ -303,7 +304,7 @@ impl DumpFilter {
         }
         if statement.has_words_at(kind, &["TABLE"])
             && self.only_innodb
-            && definition::convert_to_innodb(statement)
+            && definition::convert_to_innodb(statement, self.vendor)
         {
             self.pending_notes.add(CONVERTED_NOTE);
         }

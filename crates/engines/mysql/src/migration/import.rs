@@ -207,10 +207,8 @@ async fn require_only_innodb(node: &Node, session: &mut Session) -> Result<()> {
     if table.is_empty() {
         return Ok(());
     }
-    let message = format!(
-        "this cluster backs up or replicates InnoDB tables only, and would lack {}",
-        sanitize(&table)
-    );
+    let message =
+        format!("this cluster imports tables as InnoDB, and cannot convert {}", sanitize(&table));
     Err(Error::invalid("file", message)
         .with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }

@@ -10,7 +10,7 @@ use crate::{
     event_owners,
     names::socket,
     parameters::{ConfigLine, catalogue, lower_case},
-    role::role_file_path as role_file,
+    role::{memory_tables::LARGEST_TABLE_BYTES, role_file_path as role_file},
     start_limits,
     tools::{base_dir, environment},
 };
@@ -159,6 +159,7 @@ fn isolated_lines(node: &Node) -> Vec<ConfigLine> {
         ("caching_sha2_password_auto_generate_rsa_keys", "OFF".into()),
         // Rows of a binary log may be as large as this.
         ("max_allowed_packet", "1073741824".into()),
+        ("max_heap_table_size", LARGEST_TABLE_BYTES.to_string()),
         // A binary log does not say that a session turned these off to create a table.
         ("innodb_strict_mode", "OFF".into()),
         ("restrict_fk_on_non_standard_key", "OFF".into()),

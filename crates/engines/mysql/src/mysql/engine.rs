@@ -17,7 +17,7 @@ use crate::{
     dialect::{TLS_URL, UNVERIFIED_TLS_URL, Vendor, WIRE},
     event_owners,
     parameters::{catalogue, describe, session_admin},
-    role::has_password,
+    role::{add_start_script, has_password},
     sizing, text_settings,
 };
 use async_trait::async_trait;
@@ -188,6 +188,7 @@ impl ManagedServer for MySql {
     /// An isolated instance needs a certificate too, because nobody can log in without TLS.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         shared::ensure_certificate(&Node { exposure: Exposure::Served, ..node.clone() }).await?;
+        add_start_script(node).await?;
         group::prepare_start(node).await?;
         Ok(node.clone())
     }

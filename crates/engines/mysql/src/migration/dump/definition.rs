@@ -1,7 +1,8 @@
 //! Edits `CREATE` and `ALTER` statements so that the cluster's user can run them, and the cluster
-//! can back up and replicate the result.
+//! can replicate the result.
 
 use super::statement::{Statement, Token};
+use crate::dialect::Vendor;
 use std::ops::Range;
 
 const OBJECT_KINDS: [&str; 13] = [
@@ -116,7 +117,7 @@ pub(super) fn disable_event(statement: &mut Statement<'_>, replica: &str) -> boo
 
 /// Converts a table to InnoDB, and removes the options that InnoDB refuses. Returns whether it had
 /// another engine.
-pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
+pub(super) fn convert_to_innodb(statement: &mut Statement<'_>, vendor: Vendor) -> bool {
     // `options` are the indexes of the tokens that may begin an option: those outside of
     // parentheses, and all from `PARTITION BY` on, as each partition can name an engine. They end
     // at a `SELECT`.
@@ -138,9 +139,12 @@ pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
     let has_option = |at: usize, name: &str, values: &[&str]| {
         statement.token(at).is(name) && statement.token(value(at)).names_any(values)
     };
+    // MariaDB converts tables only for Galera, which refuses `MEMORY` tables too.
+    let memory: &[&str] = if vendor == Vendor::MariaDb { &["MEMORY", "HEAP"] } else { &[] };
+    let convertible = [&CONVERTIBLE_ENGINES[..], memory].concat();
     let engines: Vec<usize> = options
         .iter()
-        .filter(|at| has_option(**at, "ENGINE", &CONVERTIBLE_ENGINES))
+        .filter(|at| has_option(**at, "ENGINE", &convertible))
         .map(|at| value(*at))
         .collect();
     let is_refused = |at: &usize| {
