@@ -25,6 +25,7 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{ActionKind, Error, Secret, error::sanitize, migration::MigrationCheck};
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{self, BufRead, BufReader, Read},
     os::fd::OwnedFd,
@@ -34,7 +35,14 @@ use std::{
 const ACTION: &str = "looking at what arrived";
 
 /// The codes of the warnings that the server stored another value than the dump has.
-const CHANGED_VALUE_WARNINGS: [u16; 9] = [1048, 1263, 1264, 1265, 1266, 1292, 1299, 1366, 1406];
+const CHANGED_VALUE_WARNINGS: [u16; 8] = [1048, 1263, 1264, DATA_TRUNCATED, 1266, 1299, 1366, 1406];
+/// The warning about a value that was cut. The empty value of an `ENUM` gets it too, although that
+/// is stored as it was dumped.
+const DATA_TRUNCATED: u16 = 1265;
+/// The warning about a conversion, which is mostly that of a condition or a generated column.
+const WRONG_VALUE: u16 = 1292;
+/// The most columns whose warnings are told apart. No dump has this many truncated `ENUM` columns.
+const MAX_WARNED_COLUMNS: usize = 10_000;
 
 /// The start of MySQL's warning about a foreign key to a key that is not unique.
 const OLD_FOREIGN_KEY_WARNING: &str = "Warning (Code 6124)";
@@ -71,9 +79,9 @@ pub(super) async fn load(target: Target<'_>, dump: &Path, progress: &Progress) -
         .await
         .map_err(|e| with_advice(e, Origin::Dump))?;
     let mut notes = std::mem::take(&mut filter.notes);
-    let (changed_values, has_old_foreign_keys) = warnings.await.map_err(Error::internal)??;
-    notes.extend(changed_values);
+    let warnings = warnings.await.map_err(Error::internal)??;
     let mut session = admin_session(node).await?.with_long_timeout();
+    notes.extend(require_unchanged_values(node, &mut session, &warnings).await?);
     let has_lower_case_names = server::has_lower_case_names(&mut session).await?;
     if let Some(names) = filter.inventory.case_conflict.as_ref().filter(|_| has_lower_case_names) {
         let message = format!("the dump has {names}, which are one name in this cluster");
@@ -100,7 +108,7 @@ pub(super) async fn load(target: Target<'_>, dump: &Path, progress: &Progress) -
     }
     checks.extend(filter.account_warnings());
     checks.extend(plan.warnings);
-    if has_old_foreign_keys {
+    if warnings.has_old_foreign_keys {
         checks.extend(old_foreign_keys_warning(target.cluster).await?);
     }
     if node.migration.database.is_some() {
@@ -129,30 +137,75 @@ async fn loader_login(node: &Node) -> Result<LoginFile> {
     LoginFile::for_user(node, MIGRATION_NAME, &password, Some(database)).await
 }
 
-/// Summarises the warnings about changed values in the client's output. Dumps turn strict mode off,
-/// so the server only warns: `Warning (Code 1265): Data truncated …`. Also returns whether a
-/// foreign key refers to a key that is not unique.
-fn read_warnings(printed: impl Read) -> io::Result<(Option<String>, bool)> {
+/// What the server has warned of during a load. Dumps turn strict mode off, so it refuses no value.
+#[derive(Default)]
+struct Warnings {
+    /// The first warning that a value was changed, other than [`DATA_TRUNCATED`].
+    changed: Option<String>,
+    /// The first [`DATA_TRUNCATED`] of each column, by the column's name in lower case.
+    truncated: BTreeMap<String, String>,
+    /// The first [`WRONG_VALUE`].
+    converted: Option<String>,
+    /// Whether a foreign key refers to a key that is not unique.
+    has_old_foreign_keys: bool,
+}
+
+/// Reads the warnings in the client's output, such as
+/// `Warning (Code 1265): Data truncated for column 'c' at row 1`.
+fn read_warnings(printed: impl Read) -> io::Result<Warnings> {
     let mut printed = BufReader::new(printed);
     let mut line = vec![];
-    let mut count = 0u64;
-    let mut first = None;
-    let mut has_old_foreign_keys = false;
+    let mut warnings = Warnings::default();
     // The result of a `SELECT` in the dump may have lines of any length.
     while printed.by_ref().take(4096).read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
         if let Some((number, message)) =
             text.strip_prefix("Warning (Code ").and_then(|rest| rest.split_once("): "))
-            && number.parse().is_ok_and(|number: u16| CHANGED_VALUE_WARNINGS.contains(&number))
+            && let Ok(number) = number.parse::<u16>()
         {
-            count += 1;
-            first.get_or_insert_with(|| sanitize_server_message(message));
+            let shown = || sanitize_server_message(message);
+            if number == DATA_TRUNCATED && warnings.truncated.len() < MAX_WARNED_COLUMNS {
+                let column = message.split_once('\'').and_then(|(_, rest)| rest.rsplit_once('\''));
+                let column = column.map_or("", |(name, _)| name).to_lowercase();
+                warnings.truncated.entry(column).or_insert_with(shown);
+            } else if CHANGED_VALUE_WARNINGS.contains(&number) {
+                warnings.changed.get_or_insert_with(shown);
+            } else if number == WRONG_VALUE {
+                warnings.converted.get_or_insert_with(shown);
+            }
         }
-        has_old_foreign_keys |= text.starts_with(OLD_FOREIGN_KEY_WARNING);
+        warnings.has_old_foreign_keys |= text.starts_with(OLD_FOREIGN_KEY_WARNING);
         line.clear();
     }
-    let summary = first.map(|first| format!("the server warned {count} times that it changed what the dump has; the first warning: {first}"));
-    Ok((summary, has_old_foreign_keys))
+    Ok(warnings)
+}
+
+/// Fails if the server has stored other values than the dump has. Returns a note for warnings that
+/// a faithful load gives too.
+async fn require_unchanged_values(
+    node: &Node,
+    session: &mut Session,
+    warnings: &Warnings,
+) -> Result<Option<String>> {
+    let mut truncated = warnings.truncated.clone();
+    if !truncated.is_empty() {
+        let enums = format!(
+            "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE DATA_TYPE = 'enum' AND TABLE_SCHEMA {}",
+            target::condition(node)
+        );
+        for name in session.rows(ACTION, &enums).await?.into_iter().flatten().flatten() {
+            truncated.remove(&name.to_lowercase());
+        }
+    }
+    if let Some(warning) = warnings.changed.as_ref().or(truncated.values().next()) {
+        let message = format!("the server would store other values than the dump has: {warning}");
+        let hint = "correct that value or the type of its column in the dump, or migrate from the running server";
+        return Err(Error::invalid("file", message).with_hint(hint));
+    }
+    let first = warnings.truncated.values().next().or(warnings.converted.as_ref());
+    Ok(first.map(|warning| {
+        format!("the server warned of an empty ENUM value or a conversion, so check this value: {warning}")
+    }))
 }
 
 /// Returns a warning unless the cluster lets clients work with foreign keys to keys that are not
