@@ -83,11 +83,11 @@ pub(crate) fn replica_script(node: &Node) -> String {
         // has loops only in procedures.
         Vendor::MySql => format!(
             "DROP PROCEDURE IF EXISTS mysql.mainstay_start;\n\
-             DELIMITER //\n\
+             DELIMITER $$\n\
              CREATE PROCEDURE mysql.mainstay_start() SQL SECURITY INVOKER BEGIN DECLARE name TEXT CHARACTER SET utf8mb4; \
              DECLARE tables CURSOR FOR {tables}; DECLARE EXIT HANDLER FOR NOT FOUND BEGIN END; OPEN tables; \
              LOOP FETCH tables INTO name; BEGIN {ignore_errors}; {idempotent}; SET @truncation = CONCAT('TRUNCATE TABLE ', name); \
-             PREPARE truncation FROM @truncation; EXECUTE truncation; END; END LOOP; END//\n\
+             PREPARE truncation FROM @truncation; EXECUTE truncation; END; END LOOP; END$$\n\
              DELIMITER ;\n\
              CALL mysql.mainstay_start();\n\
              DROP PROCEDURE mysql.mainstay_start;\n\
