@@ -9,7 +9,7 @@ use crate::{
     audit::{self, AuditOutcome, AuditedRequest},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, dry_run, earlier_cli, endpoint, exposition, idempotency, limits, problem,
+    dashboard, docs, dry_run, endpoint, exposition, idempotency, limits, problem,
     rate::counted,
     redaction, revocation, routes,
     shared::{ApiState, BASE},
@@ -166,12 +166,7 @@ async fn guard(
             Ok(endpoint) => endpoint,
             Err(e) => return error_response(e),
         };
-        let needs_substitutes = earlier_cli::needs_substitutes(endpoint, request.headers());
-        let response = guarded(&guard_state.shared, endpoint, request, next).await;
-        if !needs_substitutes {
-            return response;
-        }
-        earlier_cli::with_substitutes(response).await.unwrap_or_else(error_response)
+        guarded(&guard_state.shared, endpoint, request, next).await
     };
     tokio::spawn(work).await.unwrap_or_else(|e| {
         error_response(Error::internal(format!("a handler did not end well: {e}")))

@@ -12,7 +12,6 @@ mod cookies;
 mod dashboard;
 mod docs;
 mod dry_run;
-mod earlier_cli;
 mod endpoint;
 mod exposition;
 mod feed;

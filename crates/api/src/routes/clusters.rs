@@ -40,7 +40,7 @@ use mainstay_control::{
         clusters::{
             self, Deletion, copy_expiry,
             create::{self, NewCluster},
-            impact, maintenance_window, settings, test_copies,
+            impact, maintenance_window, protection, settings, test_copies,
         },
         hosts::destruction,
         monitoring::activity,
@@ -198,12 +198,7 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
         .into_iter()
         .chain(new.require_tls.then(|| "clients must use TLS".into()))
         .fold(dry_run, DryRunPlan::also);
-    let window = requests::clusters::protection::window(
-        &shared.app,
-        &planned.engine,
-        &new.maintenance_window,
-    )
-    .await?;
+    let window = protection::window(&shared.app, &planned.engine, &new.maintenance_window).await?;
     let dry_run =
         window.iter().map(maintenance_window::describe_window).fold(dry_run, DryRunPlan::also);
     let sentence = |setting: mainstay_model::engine::RecommendedSetting| {

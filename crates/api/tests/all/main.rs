@@ -8,7 +8,6 @@ mod copy_tokens;
 mod doctor;
 mod documents;
 mod dry_runs;
-mod earlier_cli;
 mod events;
 mod idempotency;
 mod isolation;
