@@ -5,10 +5,11 @@ use crate::connect::{admin_session, ident};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::Check;
 
+/// A MERGE table has no rows of its own, and is reported as corrupt if one of its parts was dropped.
 const TABLES: &str = "
 SELECT TABLE_SCHEMA, TABLE_NAME
 FROM information_schema.TABLES
-WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
+WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND NOT ENGINE <=> 'MRG_MyISAM'
     AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
 ORDER BY TABLE_SCHEMA, TABLE_NAME";
 
