@@ -311,7 +311,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         show_latest_backup(id) -> reply<Backup>: Get "/clusters/{id}/backups/latest",
             "Show the newest good backup of a cluster", VIEWER => latest;
         create_backup(id) with CreateBackup -> operation(BackupOutput): Post "/clusters/{id}/backups",
-            "Create a backup", OPERATOR dry => create;
+            "Create a backup", OPERATOR dry lossy => create;
         show_backup(id) -> reply<Backup>: Get "/backups/{id}", "Show a backup", VIEWER => show;
         delete_backup(id) with Confirm -> operation(BackupDeleted): Delete "/backups/{id}", "Delete a backup", ADMIN dry guarded => delete;
         copy_backup(id) with CopyBackup -> operation(BackupOutput): Post "/backups/{id}/copies",

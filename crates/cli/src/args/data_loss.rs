@@ -6,7 +6,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 const ID: &str = "allow_data_loss";
 
 /// Each noun with its verbs whose routes are `lossy`.
-const COMMANDS: [(&str, &[&str]); 5] = [
+const COMMANDS: [(&str, &[&str]); 6] = [
+    ("backup", &["create"]),
     ("cluster", &["delete", "repair", "resize", "restart", "resync", "stop", "upgrade"]),
     ("database", &["delete"]),
     ("group", &["restore"]),

@@ -52,6 +52,9 @@ pub async fn create(
 ) -> Result<(Backup, OperationId)> {
     require_can_back_up(app, cluster).await?;
     let is_cold = is_cold(app, cluster, &new).await?;
+    if new.stop_nodes {
+        super::submit::guard_stop(app, by, cluster).await?;
+    }
     let backup = new_backup::build_row(app, cluster, &new).await?;
     let mut tx = app.store.begin_write().await?;
     new_backup::require_within_manual_limit(app, &mut tx, cluster).await?;

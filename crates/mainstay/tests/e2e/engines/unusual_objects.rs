@@ -32,7 +32,8 @@ fn rabbitmq_loses_no_message_without_consent() {
     );
 
     ask(&["transient mails 5"]);
-    assert_loss_refused(&m, &["cluster restart jobs", "cluster delete jobs"], "mails in billing");
+    let stops = ["cluster restart jobs", "cluster delete jobs", "backup create jobs --stop-nodes"];
+    assert_loss_refused(&m, &stops, "mails in billing");
     assert_eq!(ask(&["read mails"]), "4 5");
     run_when_unlocked(&m, &["database", "delete", "jobs", "billing", "--allow-data-loss", "--yes"]);
     assert_eq!(amqp(&url, None, &["read orders"]), None);
