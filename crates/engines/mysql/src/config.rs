@@ -8,7 +8,10 @@ use crate::{
     event_owners, galera_config,
     names::socket,
     parameters::{ConfigLine, MySqlSetting, catalogue, lower_case},
-    role::{self, memory_tables::LARGEST_TABLE_BYTES},
+    role::{
+        self,
+        memory_tables::{LARGEST_TABLE_BYTES, allow_large_tables},
+    },
     start_limits,
     text_settings::{OPTIMIZER_SWITCH, TIME_ZONE},
     tools::{base_dir, environment},
@@ -161,7 +164,7 @@ fn replication_lines(node: &Node) -> Vec<ConfigLine> {
         // From 11.4 on, a server without a replica would otherwise never purge its logs.
         ("loose_slave_connections_needed_for_purge", "0".into()),
         ("loose_max_binlog_total_size", "8589934592".into()),
-        ("init_slave", format!("'SET SESSION max_heap_table_size = {LARGEST_TABLE_BYTES}'")),
+        ("init_slave", format!("'{}'", allow_large_tables())),
         ("slave_net_timeout", "10".into()),
         // By default, a replica gives up after a day without its primary.
         ("master_retry_count", "0".into()),

@@ -10,7 +10,7 @@ use crate::{
     mysql::status::source_address,
     role::{
         self,
-        memory_tables::{LARGEST_TABLE_BYTES, lacking_rows, list_tables, update_mode},
+        memory_tables::{allow_large_tables, lacking_rows, list_tables, update_mode},
     },
     semi_sync::status::{is_applying, read_replica_status},
 };
@@ -96,9 +96,8 @@ async fn copy_tables(
         return Ok(false);
     }
     prepare_reading(replica).await?;
-    let settings =
-        format!("SET SESSION sql_log_bin = 0, max_heap_table_size = {LARGEST_TABLE_BYTES}");
-    replica.run_all(ACTION, &[settings, lock("WRITE")]).await?;
+    let unlogged = "SET SESSION sql_log_bin = 0".into();
+    replica.run_all(ACTION, &[unlogged, allow_large_tables(), lock("WRITE")]).await?;
     // After a promotion, the rows are the clients' own.
     if role::is_replica(&node.paths.data) != Some(true) {
         return Ok(false);
@@ -123,7 +122,7 @@ async fn copyable_bytes(primary: &mut Session, database: &str, table: &str) -> R
     let database = literal(database);
     let table = literal(table);
     let query = format!(
-        "SELECT DATA_LENGTH FROM information_schema.TABLES
+        "SELECT TABLE_ROWS * AVG_ROW_LENGTH FROM information_schema.TABLES
           WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {table} AND TABLE_TYPE = 'BASE TABLE'
             AND NOT EXISTS (SELECT 1 FROM information_schema.TRIGGERS
                  WHERE EVENT_OBJECT_SCHEMA = {database} AND EVENT_OBJECT_TABLE = {table}

@@ -20,8 +20,16 @@ const QUOTED_NAME: &str =
     "CONCAT('`', REPLACE(TABLE_SCHEMA, '`', '``'), '`.`', REPLACE(TABLE_NAME, '`', '``'), '`')";
 
 /// A table gets its size limit from the session that creates or first opens it. A client may have
-/// raised its own limit on the primary, so copies of the table need one that is high enough for all.
-pub(crate) const LARGEST_TABLE_BYTES: u64 = 1 << 40;
+/// raised its own limit on the primary, so copies of the table get at least this one. It cannot be
+/// huge, because MariaDB allocates a share of it at once.
+pub(crate) const LARGEST_TABLE_BYTES: u64 = 1 << 30;
+
+/// Returns the statement that gives a session's tables that limit.
+pub(crate) fn allow_large_tables() -> String {
+    format!(
+        "SET SESSION max_heap_table_size = GREATEST(@@GLOBAL.max_heap_table_size, {LARGEST_TABLE_BYTES})"
+    )
+}
 
 /// The SQL with which a running replica remembers that its tables may lack rows.
 pub(crate) struct LackingRows {
@@ -95,9 +103,11 @@ pub(crate) fn replica_script(node: &Node) -> String {
             joined_deletes::set_replica_mode(is_clear)
         ),
     };
+    let large_tables = allow_large_tables();
     format!(
         "SET NAMES utf8mb4;\n\
-         SET SESSION sql_log_bin = 0, sql_mode = '', max_heap_table_size = {LARGEST_TABLE_BYTES};\n\
+         SET SESSION sql_log_bin = 0, sql_mode = '';\n\
+         {large_tables};\n\
          {each_table}\n\
          SET SESSION sql_log_bin = 1;\n"
     )
