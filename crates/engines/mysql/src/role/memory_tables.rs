@@ -27,7 +27,7 @@ pub(crate) const LARGEST_TABLE_BYTES: u64 = 1 << 30;
 /// Returns the statement that gives a session's tables that limit.
 pub(crate) fn allow_large_tables() -> String {
     format!(
-        "SET SESSION max_heap_table_size = GREATEST(@@GLOBAL.max_heap_table_size, {LARGEST_TABLE_BYTES})"
+        "SET SESSION max_heap_table_size = CAST(GREATEST(@@GLOBAL.max_heap_table_size, {LARGEST_TABLE_BYTES}) AS UNSIGNED)"
     )
 }
 
