@@ -16,7 +16,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    ActionKind, BackupId, ClusterId, Error, ErrorCode, Time, backup::Check, node::WalPosition,
+    BackupId, ClusterId, Error, ErrorCode, Time, backup::Check, node::WalPosition,
 };
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -142,13 +142,13 @@ impl std::fmt::Display for ReplayTarget {
 /// The error for WAL that was read completely, but that the engine cannot apply. It leaves a gap in
 /// the recovery window, so it must not be used if the host may be the cause.
 pub fn replay_error(reason: String, last_good: Option<Time>) -> Error {
-    let restore = last_good.map(|at| ActionKind::Restore.action().until(at));
-    Error::integrity(reason).with_code(ErrorCode::ReplayFailed).with_actions(restore)
+    let error = Error::integrity(reason).with_code(ErrorCode::ReplayFailed).with_field("until");
+    Error { choices: last_good.iter().map(Time::to_string).collect(), ..error }
 }
 
 /// The last moment before the WAL that has failed, if a [`replay_error`] has it.
 pub fn last_good_moment(error: &Error) -> Option<Time> {
-    error.actions.iter().find_map(|action| action.until)
+    Time::parse(error.choices.first()?)
 }
 
 /// An engine's part of point-in-time recovery: receives WAL into a local directory (the spool), and

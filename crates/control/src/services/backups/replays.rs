@@ -9,7 +9,9 @@ use crate::{
     services::backups::wal_catalogue::WalCatalogue,
 };
 use mainstay_drivers::wal_archive;
-use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Time, backup::Backup};
+use mainstay_model::{
+    Error, ErrorCode, ErrorKind, Result, Time, backup::Backup, wal::WalArchiveState,
+};
 use mainstay_store as store;
 
 /// Passes on the result of a restore of `base` to `until`. If the WAL could not be replayed, it
@@ -32,9 +34,15 @@ pub(crate) async fn record_gap<T>(
         reason: e.message.clone(),
     };
     let mut tx = app.store.begin_write().await?;
-    let WalCatalogue { bases, parts, .. } = WalCatalogue::load(&mut tx, &base.cluster).await?;
-    for changed in replay::record_failure(&bases, &parts, &base.id, &failed, app.now()) {
-        store::backups::update(&mut tx, &changed).await?;
+    let WalCatalogue { archive, bases, parts } = WalCatalogue::load(&mut tx, &base.cluster).await?;
+    let changed = replay::record_failure(&bases, &parts, &base.id, &failed, app.now());
+    for backup in &changed {
+        store::backups::update(&mut tx, backup).await?;
+    }
+    // The window after a new gap needs a base backup, however recent the last one is.
+    if let Some(archive) = archive.filter(|_| !changed.is_empty()) {
+        let archive = WalArchiveState { base_asked_at: None, ..archive };
+        store::wal::put_archive_state(&mut tx, &base.cluster, &archive).await?;
     }
     let mut bases = store::backups::of_cluster(&mut tx, &base.cluster).await?;
     store::commit(tx).await?;
