@@ -106,7 +106,8 @@ fn replicates_beside_memory_tables(engine: &'static str) {
     run_when_unlocked(m, &["node", "restart", "shop", "shop-2", "--yes"]);
     write();
     shop.wait_on_replica(&state, "4\tNULL\tIDEMPOTENT");
-    shop.sql("drop trigger noted");
+    // The restarts have left the replica with an old estimate of rows, which looks like a loss.
+    shop.sql("drop trigger noted; analyze table orders");
 
     // The backup is read from the replica. It cannot be replayed if that has logged anything itself.
     wait_until_running(m, "shop", 2);
