@@ -12,6 +12,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
+use mainstay_model::ErrorCode;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -84,6 +85,9 @@ async fn plan(session: &Session, request: &RestoreRequest) -> Outcome<RestorePla
 /// run.
 async fn restore(session: &Session, mut request: RestoreRequest) -> Outcome<()> {
     let plan = plan(session, &request).await?;
+    if request.to.is_some() && session.common.dry_run {
+        refuse_data_loss(session, &request, &plan).await?;
+    }
     if session.common.dry_run {
         return session.show(&plan);
     }
@@ -121,6 +125,20 @@ async fn restore(session: &Session, mut request: RestoreRequest) -> Outcome<()> 
         None => note(format!("next: mainstay cluster credentials {}", plan.target)),
     }
     Ok(())
+}
+
+/// Fails if the restore would be refused for a loss of data, which its plan does not check. Other
+/// refusals are left to the restore itself, as even a viewer may see the plan.
+async fn refuse_data_loss(
+    session: &Session,
+    request: &RestoreRequest,
+    plan: &RestorePlan,
+) -> Outcome<()> {
+    let confirmed = RestoreRequest { confirm: Some(plan.target.clone()), ..request.clone() };
+    match session.try_plan(&routes::run_restore(&confirmed).with_if_match(&plan.hash)).await {
+        Err(e) if e.code == ErrorCode::WouldLoseData => Err(e.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Prints what a restore has left out or found.
