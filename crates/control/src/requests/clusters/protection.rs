@@ -58,7 +58,7 @@ pub(crate) async fn inherit(
         return Ok(());
     };
     cluster.protected = original.protected;
-    if let Some(config) = &original.pitr {
+    if let Some(config) = original.pitr.as_ref().filter(|_| app.options.protects_by_default) {
         cluster.pitr = Some(with_usable_storages(app, cluster, config.clone()).await?);
     }
     Ok(())

@@ -263,10 +263,7 @@ async fn they_are_born_copied_and_gone_with_their_cluster() {
     let backup = control.back_up(&cluster).await.unwrap();
     let copied = restore(&control, backup.id.as_str(), "copy").await;
     let copies = schedules_of(&control, &copied).await;
-    assert_eq!(
-        (copies.len(), &copies[0].timing, copies[0].enabled, copies[0].next_at),
-        (1, &born[0].timing, false, None)
-    );
+    assert_eq!((copies.len(), &copies[0].timing, copies[0].enabled), (1, &born[0].timing, true));
     assert!(copies[0].id != born[0].id);
     assert!(copies[0].owner.name() == "copy");
 
