@@ -478,8 +478,9 @@ async fn record_part(
     }
     let parts = store::wal::parts(&mut tx, &part.cluster).await?;
     let earlier = parts.iter().filter(|p| p.storage == part.storage && p.chain_id == part.chain_id);
-    if earlier.map(|p| p.to).max().is_some_and(|to| to < part.from) {
-        // The window after a gap needs a new base backup, however recent the last one is.
+    if earlier.map(|p| p.to).max().is_none_or(|to| to < part.from) {
+        // The window after a gap needs a new base backup, however recent the last one is. So does
+        // the first window, if the storage failed until now.
         archive.base_asked_at = None;
     }
     let storage_state = archive.storages.entry(part.storage.clone()).or_default();
