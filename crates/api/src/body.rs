@@ -120,7 +120,8 @@ fn explain(path: &str, message: &str) -> Error {
     if message.starts_with("duplicate field") {
         return Error::invalid(&field_path(path, quoted), "this field is given twice");
     }
-    let field = if path == "." { "body" } else { path };
+    // The path may have a key of a map, which the user has chosen.
+    let field = &mainstay_model::error::sanitize(if path == "." { "body" } else { path });
     Error::invalid(
         field,
         expected.map_or_else(|| "invalid value".into(), |e| format!("expected {}", in_words(e))),

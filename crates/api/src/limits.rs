@@ -32,7 +32,7 @@ fn too_large_error(start: &[u8]) -> Error {
 }
 
 /// Reads a request's body, and stops at the limit.
-pub async fn read_body(content: Body) -> Result<Bytes> {
+pub(crate) async fn read_body(content: Body) -> Result<Bytes> {
     let mut bytes = vec![];
     let mut parts = content.into_data_stream();
     while let Some(part) = parts.next().await {

@@ -17,6 +17,7 @@ pub(super) mod events;
 pub(super) mod exec_mode;
 pub(super) mod failure;
 pub(super) mod purge;
+pub(crate) mod refusal;
 pub(super) mod replay;
 pub(super) mod spool;
 pub(super) mod walk;

@@ -4,7 +4,7 @@
 use super::{
     events::{self, Events, Transaction, Xa},
     exec_mode::ModeSwitch,
-    failure,
+    refusal::refusal,
     walk::FIRST_EVENT_OFFSET,
 };
 use crate::{
@@ -350,7 +350,7 @@ async fn replay_steps(node: &Node, steps: &[ReplayStep], switch: ModeSwitch) -> 
         |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
     let (ignored, errors): (Vec<&str>, Vec<&str>) =
         applied.stderr.lines().filter(|line| line.starts_with("ERROR")).partition(is_harmless);
-    if let Some(refusal) = errors.first().and_then(|line| failure::refusal(line)) {
+    if let Some(refusal) = errors.first().and_then(|line| refusal(line)) {
         return Err(refusal);
     }
     if let Some(error) = errors.first() {

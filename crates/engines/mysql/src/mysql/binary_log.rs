@@ -3,7 +3,7 @@
 
 use super::create_select;
 use crate::{
-    binlog::{exec_mode::ModeSwitch, failure},
+    binlog::{exec_mode::ModeSwitch, refusal},
     connect::{LONG_TIMEOUT, Session, admin_session},
     login_file::LoginFile,
     tools::{require_success, tool},
@@ -104,7 +104,7 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     let (read, switched, written) = tokio::join!(reading, switching, writing);
     // The client's error comes first, because `mysqlbinlog` then only reports a broken pipe.
     let written = written?;
-    if let Some(refusal) = written.stderr.lines().find_map(failure::refusal) {
+    if let Some(refusal) = written.stderr.lines().find_map(refusal::refusal) {
         return Err(refusal);
     }
     require_success("mysql", node, written)?;

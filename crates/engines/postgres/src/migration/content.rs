@@ -5,6 +5,7 @@ use super::{
     checksum::{self, COLUMNS, Checksum, Columns, RowHash},
     login::Login,
     psql_session::{PsqlSession, SessionPair},
+    qualified_name::{QualifiedName, quoted_name},
     sequences::{self, Positions},
 };
 use crate::connect::{ident, literal};
@@ -22,13 +23,6 @@ const TID_RANGE_SCANS_SINCE: u32 = 14;
 const SHORTEST_FLOATS_SINCE: u32 = 12;
 /// The most differences that an error names.
 const MAX_NAMED: usize = 5;
-
-/// The schema and the name of a table or sequence.
-pub(super) type QualifiedName = (String, String);
-
-pub(super) fn quoted_name((schema, name): &QualifiedName) -> String {
-    format!("{}.{}", ident(schema), ident(name))
-}
 
 pub(super) fn display_name((schema, name): &QualifiedName) -> String {
     sanitize(&format!("{schema}.{name}"))

@@ -4,9 +4,10 @@
 
 use super::{
     checksum::{COLUMNS, Columns, SETTINGS},
-    content::{QualifiedName, display_name, quoted_name},
+    content::display_name,
     login::{self, CLUSTER, Login, SESSION_SETUP, psql, query_json, query_text},
     pipe::pipe,
+    qualified_name::{QualifiedName, quoted_name},
     unreplicated,
 };
 use crate::{

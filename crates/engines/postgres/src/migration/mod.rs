@@ -25,6 +25,7 @@ mod pipe;
 mod policies;
 mod psql_session;
 mod publication;
+mod qualified_name;
 mod record;
 mod rights;
 mod script;

@@ -8,10 +8,11 @@
 
 use super::{
     FROM_USER_TABLES, OriginalSource,
-    content::{QualifiedName, is_among, quoted_name},
+    content::is_among,
     logical_readiness::{HAS_IDENTITY, is_replicable},
     login::{self, CLUSTER, Login, do_block, query_json, query_text},
     psql_session::PsqlSession,
+    qualified_name::{QualifiedName, quoted_name},
 };
 use crate::connect::{connect_admin, literal, sql};
 use mainstay_drivers::{Result, engine::Node};

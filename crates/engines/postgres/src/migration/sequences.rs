@@ -1,9 +1,8 @@
 //! Advances the sequences of a migrated database that are behind the rows of their tables.
 
 use super::{
-    IS_USER_SCHEMA, NOT_IN_EXTENSION,
-    content::{QualifiedName, quoted_name},
-    login,
+    IS_USER_SCHEMA, NOT_IN_EXTENSION, login,
+    qualified_name::{QualifiedName, quoted_name},
 };
 use crate::connect::{ident, literal, sql};
 use mainstay_drivers::{Result, engine::Node};

@@ -2,10 +2,11 @@
 //! [`super::logical_readiness`] finds. They are copied as a whole while writes pause.
 
 use super::{
-    content::{QualifiedName, is_among, quoted_name},
+    content::is_among,
     jobs,
     login::{self, CLUSTER, Login, do_block, query_json, query_text},
     pipe::copy_rows,
+    qualified_name::{QualifiedName, quoted_name},
     target::{connect_target, installed_extensions},
 };
 use crate::{connect::sql, extensions, monitoring, session_options};
