@@ -8,7 +8,7 @@ use super::{
     qualified_name::{QualifiedName, quoted_name},
     sequences::{self, Positions},
 };
-use crate::connect::{ident, literal};
+use crate::connect::literal;
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
 use mainstay_model::{Error, error::sanitize, text::pluralize};
 use serde::Deserialize;
