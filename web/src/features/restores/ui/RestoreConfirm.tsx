@@ -1,6 +1,7 @@
 import { useState, type FormEvent } from 'react';
 import { Button } from '@mantine/core';
 import { useConnection } from '~/api/connection';
+import { AllowDataLoss } from '~/shared/ui/AllowDataLoss';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
 import type { Where } from '../model';
 
@@ -28,6 +29,7 @@ export function RestoreConfirm({ planned, target, where, sent, onClose, onRestor
   };
   return (
     <form onSubmit={submit} style={{ display: 'contents' }}>
+      <AllowDataLoss />
       <DialogFooter confirmation={target && (planned || text) ? { name: target, text, onChange: setText } : undefined} error={sent.error}>
         <Button variant="default" onClick={onClose} disabled={sent.isPending}>
           Cancel
