@@ -7,7 +7,9 @@ import { ALLOW_DATA_LOSS } from '~/shared/lib/actions';
 /** Appears in a dialog whose request was refused because it would lose data. The consent ends with the dialog. */
 export function AllowDataLoss() {
   const refusal = useSyncExternalStore(subscribeLossRefusal, lossRefusal);
-  useEffect(() => forgetLossRefusal, []);
+  useEffect(() => {
+    return forgetLossRefusal;
+  }, []);
   return refusal ? <Consent allowed={refusal.allowed} /> : null;
 }
 

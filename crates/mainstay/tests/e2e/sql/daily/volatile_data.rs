@@ -55,6 +55,7 @@ fn a_slot_that_would_be_lost_stops_a_promotion() {
 fn a_deleted_database_comes_back_by_the_advised_command() {
     let Some(shop) = Shop::create("postgres", &["--pitr"]) else { return };
     let m = &shop.m;
+    until("the window opens", || crate::storage::pitr::window(m, "shop")["from"].is_string());
     run(m, "database create shop other");
     let other = Credentials { database: "other".into(), ..m.credentials("shop") };
     shop.sql_as(&other, "create table t as select 7 n");
