@@ -13,6 +13,7 @@ ALTER ROLE web SET app.tenant = 'a'; ALTER ROLE web IN DATABASE old SET search_p
 CREATE EXTENSION pgcrypto; REVOKE EXECUTE ON FUNCTION gen_random_bytes FROM PUBLIC; GRANT EXECUTE ON FUNCTION gen_random_bytes TO visitor;
 CREATE SCHEMA api AUTHORIZATION keeper; GRANT USAGE ON SCHEMA api TO visitor, viewer;
 CREATE TABLE notes (id serial PRIMARY KEY, body text, is_private bool); INSERT INTO notes VALUES (1, 'hello', false), (2, 'secret', true);
+SELECT setval('notes_id_seq', 9);
 ALTER TABLE notes OWNER TO keeper, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY shared ON notes TO viewer USING (NOT is_private); CREATE POLICY own ON notes TO keeper USING (true);
 GRANT SELECT ON notes TO viewer; GRANT SELECT (id), UPDATE (body) ON notes TO "Back Office" WITH GRANT OPTION;
