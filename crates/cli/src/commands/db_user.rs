@@ -40,8 +40,8 @@ pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outco
                 return Ok(Exit::Done);
             };
             note(match (result.backup, result.until) {
-                (Some(_), Some(until)) => format!(
-                    "database {database} deleted; to bring it back: mainstay restore extract --until {} --database '{}' --to {cluster}",
+                (Some(backup), Some(until)) => format!(
+                    "database {database} deleted after backup {backup}; to bring it back: mainstay restore extract --until {} --database '{}' --to {cluster}",
                     until.format_for_flag(),
                     database.replace('\'', r"'\''")
                 ),

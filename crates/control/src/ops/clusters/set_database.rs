@@ -4,9 +4,12 @@ use crate::{
     App,
     app::call_agent,
     ops::backups::child_backup,
-    services::clusters::{
-        data_loss::{self, Disruption, Scope},
-        topology,
+    services::{
+        backups::offsite,
+        clusters::{
+            data_loss::{self, Disruption, Scope},
+            topology,
+        },
     },
 };
 use mainstay_model::{
@@ -44,6 +47,15 @@ impl State {
         let scope = Scope::Database(&self.name);
         data_loss::guard(app, &cluster, Disruption::Deletion, scope, self.allows_data_loss).await
     }
+}
+
+/// Whether point-in-time recovery is on, and has a backup onto which it replays the WAL archive.
+async fn has_open_window(app: &App, cluster: &ClusterId) -> Result<bool> {
+    if app.cluster(cluster).await?.pitr.is_none() {
+        return Ok(false);
+    }
+    let inventory = offsite::load_inventory(&mut *app.store.read().await?, cluster).await?;
+    Ok(inventory.restore_points(None).iter().any(|point| point.replays_wal))
 }
 
 steps! {
@@ -86,8 +98,7 @@ impl Operation for SetDatabase {
                 // Clients may have written volatile data during the backup.
                 state.guard_data(&cx.app).await?;
                 // This is noted here, as a repeated deletion may come after the database is gone.
-                let has_pitr = cx.app.cluster(&state.cluster).await?.pitr.is_some();
-                state.until = has_pitr.then(|| cx.app.now());
+                state.until = has_open_window(&cx.app, &state.cluster).await?.then(|| cx.app.now());
                 Ok(())
             }
             Effect::Create | Effect::Delete => {
