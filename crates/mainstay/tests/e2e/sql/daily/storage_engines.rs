@@ -27,13 +27,13 @@ impl Shop {
     }
 
     /// Restores the current moment from `backup`, in place.
-    fn restore_now(&self, backup: &serde_json::Value) {
+    fn restore_now(&self, backup: &serde_json::Value, flags: &[&str]) {
         let moment = jiff::Timestamp::now().as_microsecond();
         wait_until_restorable(&self.m, "shop", moment);
         let until = format_micros(moment);
         let backup = backup["id"].as_str().unwrap();
         let restore = ["restore", "run", backup, "--until", &until, "--to", "shop", "--yes"];
-        run_when_unlocked(&self.m, &restore);
+        run_when_unlocked(&self.m, &[&restore[..], flags].concat());
     }
 }
 
@@ -60,7 +60,7 @@ fn mysql_keeps_the_rows_of_every_storage_engine() {
          insert into attic values (4); create table empty_one.later (n int) engine = MyISAM",
     );
     shop.wait_on_replica(rows, "2\t3\t4\t5");
-    shop.restore_now(&backup);
+    shop.restore_now(&backup, &[]);
     assert_eq!(shop.sql(rows), "2\t3\t4\t5");
     shop.wait_on_replica(rows, "2\t3\t4\t5");
 }
@@ -114,7 +114,7 @@ fn replicates_beside_memory_tables(engine: &'static str) {
     shop.sql("create event purge_orders on schedule every 1 day starts '2037-01-01' disable do delete from orders");
     let backup = m.cli(&["backup", "create", "shop"]);
     write();
-    shop.restore_now(&backup);
+    shop.restore_now(&backup, &["--allow-data-loss"]);
     assert_eq!(shop.sql("select status from information_schema.events"), "DISABLED");
     shop.sql("insert into `hits``ä` values (1, 0, 0)");
     write();
