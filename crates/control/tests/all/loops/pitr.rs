@@ -94,14 +94,20 @@ impl Scenario for CreateProtected {
         let request = protected_request(self.0.engine);
         Ok(create::create(app, &test_actor(), &project(app).await?, request).await?.1)
     }
-    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let has_backup = world.backups().await?.iter().any(|backup| backup.is_good());
-        let has_window = match cluster(app, "shop").await {
-            Ok(shop) => pitr::view(app, &shop).await?.window().is_some(),
+    fn kept_backup_kind(&self) -> Option<BackupKind> {
+        Some(BackupKind::Scheduled)
+    }
+    /// A fault in the backup does not fail the creation. The backup must then be due.
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let is_protected = match cluster(app, "shop").await {
+            Ok(shop) => {
+                pitr::view(app, &shop).await?.window().is_some()
+                    || app.stored_value(&format!("first_backup_due/{}", shop.id)).await?.is_some()
+            }
             Err(_) => false,
         };
-        if (has_backup, has_window) != (succeeded, succeeded) {
-            return check_failed(format!("{succeeded}: backup {has_backup}, window {has_window}"));
+        if is_protected != succeeded {
+            return check_failed(format!("succeeded {succeeded}, protected {is_protected}"));
         }
         Ok(())
     }

@@ -261,11 +261,8 @@ fn a_moment_comes_back_to_the_second() {
     m.cli(&["restore", "run", "--until", &format_micros(third), "--to", "shop", "--yes"]);
     holds_exactly(&m, "shop", &all, third);
     m.cli(&["cluster", "pitr", "off", "shop"]);
-    // The restored clusters archive their own WAL.
-    let shop = m.cli(&["cluster", "show", "shop"]);
-    let id = shop["id"].as_str().unwrap();
     until("no keeper is left", || {
-        !m.processes().iter().any(|(_, line)| line.contains("pg_receivewal") && line.contains(id))
+        !m.processes().iter().any(|(_, line)| line.contains("pg_receivewal"))
     });
     assert_eq!(m.psql("shop", "select count(*) from pg_replication_slots"), "0");
 }
