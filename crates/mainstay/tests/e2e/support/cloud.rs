@@ -50,7 +50,7 @@ pub fn http(url: &str, token: &str, body: Option<&Value>) -> Option<Value> {
     let mut reply = String::new();
     let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
     let head = format!(
-        "Host: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Length: {}\r\nConnection: close",
+        "Host: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close",
         body.len()
     );
     stream
