@@ -159,7 +159,9 @@ impl SnapshotSource for BackupStream {
         metadata.stop = parse_position(tool_log).or_else(|| metadata.start.clone());
         metadata.history = metadata.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
         metadata.as_of = parse_commit_block_time(tool_log);
-        metadata.stopped_at = parse_end_time(tool_log);
+        // An end in the future would keep the next writes out of the recovery window.
+        let now = Time::from(jiff::Timestamp::now());
+        metadata.stopped_at = parse_end_time(tool_log).map(|end| end.min(now));
         let session = &mut self.session;
         let counted = async {
             Ok::<_, Error>((
