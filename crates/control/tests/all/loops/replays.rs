@@ -41,6 +41,7 @@ impl Scene {
     async fn open() -> Scene {
         let world = World::new().await.unwrap();
         world.set_clock(Arc::new(SharedClock));
+        world.clients.set_idle(true);
         let (control, _) = shop_with_a_moment(&world).await;
         let shop = cluster(&control.app, "shop").await.unwrap();
         let backups = world.backups().await.unwrap();
