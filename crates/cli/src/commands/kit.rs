@@ -20,7 +20,7 @@ const DEFAULT_PROJECT: &str = "default";
 pub(super) async fn hand_over(session: &Session, named: Option<PathBuf>) -> Outcome<()> {
     let time = jiff::Zoned::now().strftime("%Y%m%d-%H%M%S");
     let file = named.clone().unwrap_or_else(|| format!("mainstay-{time}.kit").into());
-    // A file that a script has left on this machine is not a kit that somebody keeps.
+    // The kit counts as saved only if a user knows of its file.
     let is_noticed = named.is_some() || std::io::stderr().is_terminal();
     let project = session.common.project.as_deref().unwrap_or(DEFAULT_PROJECT);
     let Err(failure) = write(session, project, &file, is_noticed).await else { return Ok(()) };

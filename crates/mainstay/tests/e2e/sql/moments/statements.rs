@@ -54,7 +54,7 @@ const POSTGRES_STORIES: &[Story] = &[
         "INSERT INTO r# SELECT generate_series(1, ?)",
         "CREATE MATERIALIZED VIEW m# AS SELECT count(*) FROM r#",
         "ALTER TABLE r# DETACH PARTITION low#",
-        "CREATE TABLE heir# () INHERITS (low#); INSERT INTO heir# VALUES (?)",
+        "CREATE TABLE inherited# () INHERITS (low#); INSERT INTO inherited# VALUES (?)",
     ],
     &[
         "CREATE UNLOGGED TABLE u# (v text); INSERT INTO u# VALUES ('volatile-row')",
