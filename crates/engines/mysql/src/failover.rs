@@ -3,6 +3,7 @@
 
 use crate::{
     MariaDb,
+    binlog::salvage,
     connect::{NamedRow, Session, admin_session, admin_session_if_running},
     disk_state, events, gtid,
     role::{self, Role, memory_tables},
@@ -12,11 +13,11 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     disk_state::NodeDiskState,
-    engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
+    engine::{ClusterPeer, FailoverControl, Node, SalvagedWal, WritesStopped},
     wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -29,6 +30,11 @@ pub(super) const APPLY_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 impl FailoverControl for MariaDb {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
         current_position(node, &mut admin_session(node).await?).await
+    }
+
+    async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
+        apply_relay_log(node, &mut admin_session(node).await?).await?;
+        salvage::mariadb(node, lost).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {

@@ -39,6 +39,11 @@ impl Gtid {
 pub(super) const SELECT_EXECUTED: &str =
     "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_state)";
 
+/// Lets replication go on after the node's binary log, which has every transaction that it has
+/// replicated or written. A new copy has no binary log yet.
+pub(super) const RESUME_AFTER_OWN_LOG: &str =
+    "SET GLOBAL gtid_slave_pos = IF(@@gtid_binlog_pos = '', @@gtid_slave_pos, @@gtid_binlog_pos)";
+
 /// Returns the position of the newest GTID in the list.
 pub(super) fn position(list: &str) -> Option<WalPosition> {
     parse(list).into_iter().max_by_key(|gtid| gtid.number).map(Gtid::position)

@@ -7,6 +7,7 @@ pub(super) mod memory_tables;
 
 use crate::{
     connect::{Session, literal},
+    gtid,
     names::REPLICATION,
 };
 use mainstay_drivers::{
@@ -60,9 +61,7 @@ impl Role<'_> {
             ],
             Role::ReplicaOf { address, port, password } => vec![
                 set_server_id,
-                // The node has every transaction in its binary log, whether it replicated or wrote
-                // it. A new copy has no binary log yet.
-                "SET GLOBAL gtid_slave_pos = IF(@@gtid_binlog_pos = '', @@gtid_slave_pos, @@gtid_binlog_pos)".into(),
+                gtid::RESUME_AFTER_OWN_LOG.into(),
                 format!(
                     "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = {}, MASTER_PASSWORD = {}, \
                      MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_SSL = 0, MASTER_SSL_VERIFY_SERVER_CERT = 0",

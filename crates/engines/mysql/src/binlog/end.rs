@@ -7,7 +7,7 @@ use super::{
 use mainstay_drivers::{Result, files};
 use std::path::{Path, PathBuf};
 
-const QUERY_EVENT: u8 = 2;
+pub(super) const QUERY_EVENT: u8 = 2;
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const END_EVENTS: [u8; 3] = [16, 38, 40];
 /// The offset of the flags in MariaDB's GTID event.
@@ -23,14 +23,8 @@ pub(crate) struct EventTypes {
     pub gtid: u8,
 }
 
-/// Reads the newest log that has its GTID list, and returns the body of that event. `visit` gets
-/// the server ID and the GTID event of each complete transaction in the log. Returns `None` if no
-/// log has such a list.
-pub(crate) fn read_newest_log(
-    data: &Path,
-    types: &EventTypes,
-    mut visit: impl FnMut(u32, &[u8]),
-) -> Result<Option<Vec<u8>>> {
+/// Lists the binary logs of a data directory, oldest first.
+pub(super) fn numbered_logs(data: &Path) -> Result<Vec<PathBuf>> {
     let numbered = |path: PathBuf| {
         Some((
             path.file_name()?.to_str()?.strip_prefix("binlog.")?.parse::<u64>().ok()?,
@@ -40,7 +34,18 @@ pub(crate) fn read_newest_log(
     let mut logs: Vec<(u64, PathBuf)> =
         files::read_dir(data)?.flatten().filter_map(|entry| numbered(entry.path())).collect();
     logs.sort();
-    for (_, log) in logs.iter().rev() {
+    Ok(logs.into_iter().map(|(_, log)| log).collect())
+}
+
+/// Reads the newest log that has its GTID list, and returns the body of that event. `visit` gets
+/// the server ID and the GTID event of each complete transaction in the log. Returns `None` if no
+/// log has such a list.
+pub(crate) fn read_newest_log(
+    data: &Path,
+    types: &EventTypes,
+    mut visit: impl FnMut(u32, &[u8]),
+) -> Result<Option<Vec<u8>>> {
+    for log in numbered_logs(data)?.iter().rev() {
         let mut list = None;
         let mut open_transaction = None;
         let mut end = TransactionEnd::default();

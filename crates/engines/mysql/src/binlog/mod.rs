@@ -19,6 +19,7 @@ pub(super) mod failure;
 pub(super) mod purge;
 pub(crate) mod refusal;
 pub(super) mod replay;
+pub(super) mod salvage;
 pub(super) mod spool;
 pub(super) mod walk;
 

@@ -117,14 +117,8 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
         .await?;
     // The log does not say that a session turned this off to create a table.
     session.run(ACTION, "SET GLOBAL innodb_strict_mode = OFF").await?;
-    let mut switch = ModeSwitch::new(node, &mut session).await?;
     defaults::apply_or_warn(node).await;
-    // Consecutive steps share one client, unless a step has errors to ignore.
-    for steps in
-        plan.steps.chunk_by(|a, b| a.harmless_errors.is_empty() && b.harmless_errors.is_empty())
-    {
-        switch = replay_steps(node, steps, switch).await?;
-    }
+    apply_steps(node, &mut session, &plan.steps).await?;
     let reached = gtid::position(&session.scalar(ACTION, "SELECT @@gtid_binlog_pos").await?);
     // The log may have brought an old password back.
     session.run_all(ACTION, &admin_statements(node)).await?;
@@ -148,6 +142,32 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
         false,
         format!("replayed to transaction {reached}, but the log goes to {last}"),
     ))
+}
+
+/// Replays all transactions after `base` from the logs in `dir`.
+pub(super) async fn apply_all(
+    node: &Node,
+    session: &mut Session,
+    dir: &Path,
+    base: Gtid,
+) -> Result<()> {
+    let dir = dir.to_owned();
+    // The log's timestamps have 32 bits.
+    let until = Time(0).plus_seconds(1 << 32);
+    let plan = tokio::task::spawn_blocking(move || plan_replay(&dir, base, until))
+        .await
+        .map_err(Error::internal)??;
+    apply_steps(node, session, &plan.steps).await
+}
+
+async fn apply_steps(node: &Node, session: &mut Session, steps: &[ReplayStep]) -> Result<()> {
+    let mut switch = ModeSwitch::new(node, session).await?;
+    // Consecutive steps share one client, unless a step has errors to ignore.
+    for steps in steps.chunk_by(|a, b| a.harmless_errors.is_empty() && b.harmless_errors.is_empty())
+    {
+        switch = replay_steps(node, steps, switch).await?;
+    }
+    Ok(())
 }
 
 /// Returns a warning if the target is within the `second` of the last transaction.

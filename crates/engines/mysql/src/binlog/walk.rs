@@ -21,6 +21,8 @@ pub(super) const HEADER_BYTES: usize = 19;
 pub(crate) struct Event<'a> {
     /// The offset in the file.
     pub offset: u64,
+    /// The size with the header.
+    pub size: u64,
     /// The Unix time of the event.
     pub second: u32,
     pub kind: u8,
@@ -58,6 +60,7 @@ pub(crate) fn walk(
         }
         if !visit(Event {
             offset,
+            size,
             second: read_u32(&header),
             kind: header[TYPE_AT],
             server: read_u32(&header[SERVER_ID_AT..]),

@@ -3,6 +3,7 @@
 use super::{
     MySql, disk_state, gtid, login_cache,
     role::{apply_role, replica_of, require_no_errant_transactions, write_pending_replica_role},
+    salvage,
     status::replica_status,
 };
 use crate::{
@@ -17,11 +18,11 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     disk_state::{NodeDiskState, WalEnd},
-    engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
+    engine::{ClusterPeer, FailoverControl, Node, SalvagedWal, WritesStopped},
     wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 use tokio::time::Instant;
 
 /// Selects the scheduled events that MySQL disabled on a replica.
@@ -37,6 +38,11 @@ pub(super) const SELECT_EXECUTED: &str =
 impl FailoverControl for MySql {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
         current_position(&mut admin_session(node).await?).await
+    }
+
+    async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
+        apply_relay_log(node, &mut admin_session(node).await?).await?;
+        salvage::run(node, lost).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {

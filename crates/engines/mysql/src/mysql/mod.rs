@@ -35,6 +35,7 @@ mod rejoin;
 mod replicate;
 mod restore;
 mod role;
+mod salvage;
 mod shutdown;
 pub(super) mod status;
 

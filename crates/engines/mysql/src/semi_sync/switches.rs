@@ -18,7 +18,7 @@ pub(super) const PREFIX: &str = "rpl_semi_sync";
 const ACKNOWLEDGER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The vendor's words for the two sides, in variables and statements.
-pub(super) fn sides(vendor: Vendor) -> (&'static str, &'static str) {
+pub(crate) fn sides(vendor: Vendor) -> (&'static str, &'static str) {
     match vendor {
         Vendor::MariaDb => ("master", "slave"),
         Vendor::MySql => ("source", "replica"),

@@ -482,16 +482,38 @@ fn is_copied_if_damaged(engine: &'static str) {
     assert!(pair.rejoin("copy")["kept_in"].is_string());
 }
 
-fn is_copied_if_diverged(engine: &'static str) {
-    let Some(pair) = Pair::create(engine) else { return };
+/// Freezes the primary after writes that its replica has not received.
+fn write_ahead_of_replica(pair: &Pair) {
     let [primary, replica] =
         [0, 1].map(|node| node_processes(&pair.m, &pair.m.nodes("shop")[node]));
     signal(&replica, Signal::STOP);
     // This is more than the sockets hold.
     pair.sql("insert into u values (3, repeat('x', 12000000)), (4, repeat('x', 12000000)); insert into u values (5, 'only here')");
+    pair.sql("alter table u add w int default 7; update u set w = 8 where n = 5");
     signal(&primary, Signal::STOP);
     signal(&replica, Signal::CONT);
+}
+
+fn loses_nothing_with_a_readable_log(engine: &'static str) {
+    let Some(pair) = Pair::create(engine) else { return };
+    write_ahead_of_replica(&pair);
+    let done = pair.m.try_cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]);
+    assert_eq!(done.code, 0, "{done:?}");
+    let rows = pair.client(engine, &["-Ne", "select n, length(v), w from u order by n"]);
+    assert_eq!(rows, "1\t6\t7\n3\t12000000\t7\n4\t12000000\t7\n5\t9\t8\n", "{done:?}");
+    pair.sql("delete from u where n in (3, 4); alter table u drop w");
+    assert_eq!(pair.rejoin("follow")["kept_in"], Value::Null);
+}
+
+fn is_copied_if_diverged(engine: &'static str) {
+    let Some(pair) = Pair::create(engine) else { return };
+    write_ahead_of_replica(&pair);
+    // The log is out of reach during the promotion, as on a lost host.
+    let mut logs = files(&root(&pair.m, 0).join("data"));
+    logs.retain(|file| file.to_string_lossy().contains("/binlog.0"));
+    logs.iter().for_each(|log| fs::rename(log, log.with_added_extension("away")).unwrap());
     force_promotion(&pair.m);
+    logs.iter().for_each(|log| fs::rename(log.with_added_extension("away"), log).unwrap());
     let result = pair.rejoin("copy");
     assert!(
         result["reason"].as_str().unwrap().contains("transactions that shop-2 lacks"),
@@ -511,5 +533,5 @@ macro_rules! cases {
     };
 }
 
-cases!(mariadb: follows_again, is_copied_if_damaged, is_copied_if_diverged);
-cases!(mysql: follows_again, is_copied_if_damaged, is_copied_if_diverged);
+cases!(mariadb: follows_again, is_copied_if_damaged, is_copied_if_diverged, loses_nothing_with_a_readable_log);
+cases!(mysql: follows_again, is_copied_if_damaged, is_copied_if_diverged, loses_nothing_with_a_readable_log);
