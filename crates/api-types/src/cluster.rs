@@ -431,6 +431,10 @@ pub struct SetAllowList {
     /// IP addresses and networks that can connect, at most 1000. An empty list lets every address
     /// connect.
     pub allow_list: Vec<AllowListEntry>,
+    /// Confirms that an empty list replaces one with entries. If the endpoint is at a network
+    /// address, that is refused otherwise. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub clear: bool,
 }
 
 /// IP addresses and networks that can connect to a cluster.

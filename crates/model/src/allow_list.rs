@@ -93,6 +93,12 @@ pub fn is_open(list: &[AllowEntry]) -> bool {
     list.is_empty() || covers_family(list, true)
 }
 
+/// Whether every address may connect to an endpoint at `host`.
+pub fn is_open_at(list: &[AllowEntry], host: &str) -> bool {
+    let is_ipv6 = host.contains(':');
+    is_open(list) || is_ipv6 && covers_family(list, false)
+}
+
 /// Whether the list lets in all IPv4 addresses if `v4` is set, or else all IPv6 addresses.
 fn covers_family(list: &[AllowEntry], v4: bool) -> bool {
     list.iter().any(|e| e.cidr.prefix_len() == 0 && matches!(e.cidr, IpNet::V4(_)) == v4)
@@ -178,6 +184,13 @@ mod tests {
         }
         assert!(warnings(&list(&["10.0.0.0/8"])).is_empty());
         assert!(warnings(&list(&["::/0", "10.0.0.0/8"])).is_empty());
+    }
+
+    #[test]
+    fn a_list_with_all_addresses_is_open() {
+        assert!(is_open_at(&list(&["10.0.0.0/8", "0.0.0.0/0"]), "192.0.2.1"));
+        assert!(is_open_at(&list(&["::/0"]), "2001:db8::1"));
+        assert!(!is_open_at(&list(&["::/0", "10.0.0.0/8"]), "192.0.2.1"));
     }
 
     #[test]

@@ -260,10 +260,12 @@ impl Cluster {
         self.set_shards(shards);
     }
 
-    /// Whether anybody who reaches the machine can try to log in: the allow-list is empty, and the
-    /// endpoint is not on loopback. Always false for a cluster that Mainstay only backs up.
+    /// Whether anybody who reaches the machine can try to log in: the allow-list admits all, and
+    /// the endpoint is not on loopback. Always false for a cluster that Mainstay only backs up.
     pub fn is_open_to_all(&self) -> bool {
-        self.allow_list.is_empty() && !self.read_write.is_local() && !self.setup.attached
+        crate::allow_list::is_open_at(&self.allow_list, &self.read_write.host)
+            && !self.read_write.is_local()
+            && !self.setup.attached
     }
 
     /// The node's role according to the stored cluster, not to a probe. In a multi-primary cluster,

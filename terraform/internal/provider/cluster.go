@@ -25,7 +25,7 @@ var clusterAttributes = inProject(attributes{
 	"plan":               {types.StringType, defaulted | normalized | ignoresCase, "Plan that sets the size of each node."},
 	"replicas":           {types.Int32Type, defaulted, "Number of nodes besides the first, in each shard."},
 	"settings":           {stringMap, normalized, "Engine parameters. Those that are not named are left alone."},
-	"allow_list":         {stringSet, defaulted | normalized, "Addresses and networks that can connect. If empty, all can."},
+	"allow_list":         {stringSet, defaulted | normalized, "Addresses and networks that can connect. Default: all. To open a cluster again, list 0.0.0.0/0 and ::/0."},
 	"require_tls":        {types.BoolType, defaulted, "Whether clients without TLS are refused."},
 	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
 	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},

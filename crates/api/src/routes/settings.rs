@@ -170,6 +170,7 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllow
         )
         .into());
     }
+    let is_clearing = body.clear;
     let list = entries(body.allow_list)?;
     let submit = async |cluster: &Cluster| {
         clusters::set_allow_list(&on.shared.app, &on.caller.actor, cluster, list.clone()).await
@@ -182,6 +183,9 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(body): Body<dto::SetAllow
     let mut client_ip = on.caller.actor.client_ip;
     let check = async |cluster: &Cluster| {
         require_not_deleted(cluster)?;
+        if !is_clearing {
+            clusters::require_kept_closed(cluster, &list)?;
+        }
         client_ip = client_ip.map(|ip| address_seen_by_endpoint(cluster, ip));
         match on.is_dry_run() {
             true => Ok::<_, Error>(vec![(

@@ -585,7 +585,7 @@ pub struct Allow {
     /// Add IP addresses or networks to the allow-list
     #[arg(long, value_name = "CIDR,...", group = "change")]
     pub add: Option<Vec<String>>,
-    /// Remove IP addresses or networks from the allow-list
+    /// Remove IP addresses or networks from the allow-list, but not its last entry
     #[arg(long, value_name = "CIDR,...", group = "change")]
     pub remove: Option<Vec<String>>,
     /// Remove all entries, so that every address may connect

@@ -60,11 +60,8 @@ pub(crate) async fn allow(session: &Session, args: Allow) -> Outcome {
         return Ok(Exit::Done);
     };
     let locked_out = ask_before_lockout(session, &args.name, &list).await?;
-    if session
-        .perform(routes::set_allow_list(&args.name, &SetAllowList { allow_list: list }))
-        .await?
-        .is_some()
-    {
+    let body = SetAllowList { allow_list: list, clear: args.clear };
+    if session.perform(routes::set_allow_list(&args.name, &body)).await?.is_some() {
         session.show(&session.get(routes::show_allow_list(&args.name)).await?)?;
         if let Some(own_address) = locked_out {
             note(format!(
@@ -141,9 +138,10 @@ async fn new_allow_list(session: &Session, args: &Allow) -> Outcome<Option<Vec<A
         }
     }
     if list.is_empty() && args.remove.is_some() {
-        note(
-            "warning: this removes the last entry of the allow-list, so that every address may connect",
-        );
+        return Err(Failure::usage(
+            "without its last entry, the allow-list would let every address connect; to keep \
+             other machines out, use --set 127.0.0.1, and to allow every address, use --clear",
+        ));
     }
     list.extend(with_note(input::split_lists(args.add.as_deref().unwrap_or_default())));
     Ok(Some(list))

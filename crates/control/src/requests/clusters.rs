@@ -380,7 +380,7 @@ fn owner_notes(
     let installed = engine.map_or(&[][..], |engine| engine.versions.as_slice());
     let mut notes = version_notes::notes(cluster, installed, app.now());
     notes.extend(version_notes::unscheduled(cluster).filter(|_| !is_scheduled));
-    if context.has_machines && cluster.is_open_to_all() {
+    if context.has_machines && cluster.allow_list.is_empty() && cluster.is_open_to_all() {
         let allow = ActionKind::ChangeAllowList.on(&cluster.name).short();
         let closed = format!(
             "on rented machines, the provider's firewall lets no client in until the cluster \
@@ -540,6 +540,19 @@ pub async fn configure(
 /// Whether `caller`, an address a client of the endpoint comes from, would be locked out.
 pub fn locks_out(list: &[AllowEntry], caller: Option<IpAddr>) -> bool {
     caller.is_some_and(|c| !allow_list::allows(list, c))
+}
+
+/// Fails if the list is empty and would open the cluster to other machines. Whoever removes an
+/// address wants to keep it out, also if it is the last one.
+pub fn require_kept_closed(cluster: &Cluster, list: &[AllowEntry]) -> Result<()> {
+    if !list.is_empty() || cluster.allow_list.is_empty() || cluster.read_write.is_local() {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        "allow_list",
+        "an empty list would let every address connect, also the removed ones. To keep other \
+         machines out, list only 127.0.0.1. To admit all, list 0.0.0.0/0 and ::/0, or send `clear`",
+    ))
 }
 
 pub async fn set_allow_list(

@@ -21,7 +21,7 @@ export const allowPlanQuery = (project: string, cluster: string, list: readonly 
     queryKey: keys.plan(project, 'clusters', cluster, 'allow-plan', { list }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(api.PUT('/api/v1/clusters/{id}/allow-list', { params, body: { allow_list: [...list] } }))) as Plan;
+      return (await ask(api.PUT('/api/v1/clusters/{id}/allow-list', { params, body: { allow_list: [...list], clear: list.length === 0 } }))) as Plan;
     },
     retry: false,
     gcTime: 0,
@@ -34,7 +34,8 @@ export function useSetAllowList(project: string, cluster: string) {
       ask(
         api.PUT('/api/v1/clusters/{id}/allow-list', {
           params: { path: { id: cluster }, query: { project }, header: { 'If-Match': tag } },
-          body: { allow_list: [...list] },
+          // The dialog has the user confirm an empty list.
+          body: { allow_list: [...list], clear: list.length === 0 },
         }),
       ),
     onSuccess: (operation) => began(client, project, operation as Operation),

@@ -31,6 +31,9 @@ fn an_address_off_the_list_reads_why_and_nothing_else_and_open_sessions_end() {
     let bad = m.try_cli(&["cluster", "allow", "kv-one", "--set", "10.0.0.1/8", "--yes"]);
     assert!(bad.code == 2, "{} {}", bad.code, bad.err);
     assert!(bad.err.contains("10.0.0.0/8"), "{} {}", bad.code, bad.err);
+    let last = m.try_cli(&["cluster", "allow", "kv-one", "--remove", "127.0.0.0/8", "--yes"]);
+    assert!(last.code == 2 && last.err.contains("--clear"), "{last:?}");
+    assert_eq!(m.cli(&["cluster", "show", "kv-one"])["allow_list"][0]["cidr"], "127.0.0.0/8");
     m.cli(&["cluster", "allow", "kv-one", "--clear", "--yes"]);
     assert_eq!(m.cli(&["cluster", "show", "kv-one"])["allow_list"], serde_json::json!([]));
 }

@@ -162,7 +162,7 @@ pub fn no_allow_list(facts: &ClusterFacts) -> Option<Gap> {
     if !facts.cluster.is_open_to_all() {
         return None;
     }
-    let detail = format!("the endpoint {} has no allow-list", facts.cluster.read_write);
+    let detail = format!("the endpoint {} admits every address", facts.cluster.read_write);
     Some(Gap::new(detail).advise_in(
         facts.project,
         ActionKind::ChangeAllowList.on(&facts.cluster.name).with_args("--set NETWORK"),

@@ -27,7 +27,7 @@ interface Props {
   onStale: () => void;
 }
 
-/** Shows the changes to the allow-list and applies them together. A user who would be locked out has to confirm that. */
+/** Shows the changes to the allow-list and applies them together. A user has to confirm being locked out, or opening the cluster. */
 export function ApplyDialog({ project, cluster, list, changed, tag, address, local, onAdd, onClose, onStale }: Props) {
   const [sure, setSure] = useState(false);
   const { data: plan, error } = useQuery(allowPlanQuery(project, cluster, list));
@@ -46,7 +46,9 @@ export function ApplyDialog({ project, cluster, list, changed, tag, address, loc
         </ul>
       </div>
     ) : null;
-  const blocked = error ? error.message : lockedOut && !sure ? 'The allow-list does not include your own IP address.' : undefined;
+  const opens = list.length === 0 && !local;
+  const risk = opens ? 'An empty list lets any IP address connect.' : lockedOut ? 'The allow-list does not include your own IP address.' : undefined;
+  const blocked = error ? error.message : sure ? undefined : risk;
   return (
     <ConfirmDialog
       opened
@@ -66,6 +68,7 @@ export function ApplyDialog({ project, cluster, list, changed, tag, address, loc
           The list will be empty. {local ? 'Only this server can connect' : `Any IP address can connect to ${cluster}`}.
         </Sentence>
       ) : null}
+      {opens ? <Checkbox label="Allow any IP address, including the removed ones" checked={sure} onChange={(e) => setSure(e.currentTarget.checked)} /> : null}
       {plan ? <PlanText plan={{ ...plan, warnings: list.length === 0 ? [] : plan.warnings }} steps={false} /> : null}
       {lockedOut ? (
         <>

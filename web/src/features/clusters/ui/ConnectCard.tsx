@@ -23,7 +23,7 @@ function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const open = useDialog();
   const { host } = c.endpoints.read_write;
   const listed = c.allow_list.length;
-  const { tone, text } = reachOf(host, listed);
+  const { tone, text } = reachOf(host, c.allow_list);
   return (
     <div className={classes.reach}>
       <Sentence tone={tone}>{text}.</Sentence>
