@@ -125,12 +125,23 @@ struct CountKind {
     noun: &'static str,
     /// Whether a count that a backup lacks is 0. Otherwise it is unknown, and not compared.
     missing_is_zero: bool,
+    /// A smaller total of the previous backup is not compared.
+    min_total: u64,
 }
 
+/// Rows are estimated from statistics, which lag behind and differ between nodes. For a handful of
+/// rows, they often say 0.
+const MIN_ESTIMATED_ROWS: u64 = 20;
+
 const COMPARED_COUNTS: [CountKind; 3] = [
-    CountKind { prefix: "keys.", noun: "keys", missing_is_zero: true },
-    CountKind { prefix: "tables.", noun: "tables", missing_is_zero: false },
-    CountKind { prefix: "live_rows.", noun: "rows", missing_is_zero: false },
+    CountKind { prefix: "keys.", noun: "keys", missing_is_zero: true, min_total: 1 },
+    CountKind { prefix: "tables.", noun: "tables", missing_is_zero: false, min_total: 1 },
+    CountKind {
+        prefix: "live_rows.",
+        noun: "rows",
+        missing_is_zero: false,
+        min_total: MIN_ESTIMATED_ROWS,
+    },
 ];
 
 /// Describes the first of [`COMPARED_COUNTS`] whose total has fallen to less than half.
@@ -138,7 +149,7 @@ fn count_drop_reason(
     metadata: &BackupMetadata,
     previous_metadata: &BackupMetadata,
 ) -> Option<String> {
-    COMPARED_COUNTS.iter().find_map(|CountKind { prefix, noun, missing_is_zero }| {
+    COMPARED_COUNTS.iter().find_map(|CountKind { prefix, noun, missing_is_zero, min_total }| {
         let current_counts = counts_with_prefix(metadata, prefix);
         let previous_counts = counts_with_prefix(previous_metadata, prefix);
         let mut total = 0u64;
@@ -155,7 +166,7 @@ fn count_drop_reason(
             .filter(|(name, _)| *missing_is_zero && !previous_counts.contains_key(*name))
             .map(|(_, n)| n);
         let total = total.saturating_add(moved_counts.sum());
-        let is_less_than_half = previous_total > 0 && total.saturating_mul(2) < previous_total;
+        let is_less_than_half = previous_total >= *min_total && total.saturating_mul(2) < previous_total;
         is_less_than_half.then(|| {
             format!("about {total} {noun}, less than half of the {previous_total} of the previous backup")
         })
@@ -371,6 +382,18 @@ mod tests {
             !has_dropped(&counted(&[], &[("keys.db1", 100)]), &quiet),
             "moved to another database"
         );
+    }
+
+    #[test]
+    fn only_the_estimate_of_a_few_rows_may_fall_to_zero() {
+        let is_suspicious = |name: &str, before: u64| {
+            let previous = backup(1, counted(&[], &[(name, before)]));
+            suspicion_reason(1, &counted(&[], &[(name, 0)]), Some(&previous)).is_some()
+        };
+        assert!(!is_suspicious("live_rows.shop.a", 2));
+        assert!(is_suspicious("live_rows.shop.a", 20));
+        assert!(is_suspicious("tables.shop", 1));
+        assert!(is_suspicious("keys.db0", 2));
     }
 
     #[test]
