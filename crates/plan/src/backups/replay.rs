@@ -154,12 +154,7 @@ pub fn describe_gap(
 /// replay was slow or could not run repeatedly. A first failure has none: the next backup that
 /// needs the same WAL is then in doubt.
 pub fn is_due(now: Time, newest_first: &[RestoreTestRecord]) -> bool {
-    let has_replayed = |test: &&RestoreTestRecord| {
-        test.is_about_wal || test.checks.iter().any(|check| check.name == REPLAY_CHECK)
-    };
-    // Tests with a date in the future were recorded with a wrong clock.
-    let replays: Vec<_> =
-        newest_first.iter().filter(|test| test.at <= now).filter(has_replayed).collect();
+    let replays = past_replays(now, newest_first);
     let Some((last, earlier)) = replays.split_first() else { return true };
     let has_failed = |test: &RestoreTestRecord| test.result == RestoreTestOutcome::Failed;
     let has_failed_before = earlier.first().is_some_and(|test| has_failed(test));
@@ -170,6 +165,38 @@ pub fn is_due(now: Time, newest_first: &[RestoreTestRecord]) -> bool {
     let days = not_done.count().clamp(1, MAX_RETRY_DAYS);
     let seconds = replays.iter().find_map(|test| test.seconds).unwrap_or_default();
     now.seconds_since(last.at) >= (days as f64 * DAY_SECONDS).max(PAUSE_FACTOR * seconds)
+}
+
+/// The restore tests that have replayed WAL, or were meant to.
+fn past_replays(now: Time, tests: &[RestoreTestRecord]) -> Vec<&RestoreTestRecord> {
+    let has_replayed = |test: &&RestoreTestRecord| {
+        test.is_about_wal || test.checks.iter().any(|check| check.name == REPLAY_CHECK)
+    };
+    // Tests with a date in the future were recorded with a wrong clock.
+    tests.iter().filter(|test| test.at <= now).filter(has_replayed).collect()
+}
+
+/// The text of the alert about replays that still could not run after a day. It ends with the next
+/// replay that runs, or when none is tried any more because there is no new WAL.
+pub fn describe_unchecked(
+    cluster: &ClusterName,
+    now: Time,
+    newest_first: &[RestoreTestRecord],
+) -> Option<Message> {
+    let replays = past_replays(now, newest_first);
+    let not_done = replays.iter().take_while(|test| test.result == RestoreTestOutcome::NotDone);
+    let first = not_done.last()?;
+    let last = replays.first()?;
+    let has_lasted = last.at.seconds_since(first.at) >= DAY_SECONDS;
+    let is_still_tried = now.seconds_since(last.at) < (MAX_RETRY_DAYS + 1) as f64 * DAY_SECONDS;
+    let why = last.reason.as_deref().unwrap_or("no reason was recorded");
+    let test = ActionKind::TestRestore.on(cluster);
+    let text = format!(
+        "the recovery window of cluster {cluster} is not proven, because no restore test could \
+         replay its WAL archive since {}: {why}. Remove the cause, and run {test}",
+        first.at
+    );
+    (has_lasted && is_still_tried).then(|| Message::new(text, [test]))
 }
 
 /// The backups that a restore would use for a recent moment that no replay has reached, oldest

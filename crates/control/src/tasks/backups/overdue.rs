@@ -24,7 +24,7 @@ use mainstay_model::{
     restore_test::RestoreTestOutcome,
     schedule::{Schedule, ScheduleRun},
 };
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store::{self as store, Paging, storages::StorageRow};
 use sqlx::AnyConnection;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -47,6 +47,7 @@ pub async fn all(app: &App) -> Result<()> {
     )
     .await?;
     conditions.extend(gaps);
+    add_unchecked_replays(app, &watched, &mut conditions).await?;
     conditions.extend(overdue::conditions_of_groups(
         &watched_groups(&mut *app.store.read().await?).await?,
         app.now(),
@@ -182,6 +183,31 @@ async fn add_wal_problems(
         );
     }
     Ok(gaps)
+}
+
+/// Adds an alert for each cluster whose WAL keeps being left unreplayed, unless all its restore
+/// tests are overdue anyway.
+async fn add_unchecked_replays(
+    app: &App,
+    watched: &[WatchedCluster],
+    conditions: &mut Vec<AlertCondition>,
+) -> Result<()> {
+    let kind = AlertKind::DrillOverdue;
+    let mut conn = app.store.read().await?;
+    for WatchedCluster { cluster, backups, .. } in watched {
+        let has_alert =
+            conditions.iter().any(|c| c.kind == kind && c.cluster.as_ref() == Some(&cluster.id));
+        // A cluster whose backups are unknown keeps the alerts that it has.
+        if cluster.pitr.is_none() || has_alert || backups.is_err() {
+            continue;
+        }
+        let tests =
+            store::restore_test_results::list(&mut conn, &cluster.id, &Paging::default()).await?;
+        if let Some(message) = replay::describe_unchecked(&cluster.name, app.now(), &tests.items) {
+            conditions.push(AlertCondition::for_cluster(cluster, kind, message));
+        }
+    }
+    Ok(())
 }
 
 /// The latest backups and restore tests of all clusters, read with one query each.

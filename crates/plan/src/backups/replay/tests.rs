@@ -155,24 +155,49 @@ fn new_wal_is_replayed_from_the_backup_that_a_restore_would_use() {
     }
 }
 
-#[test]
-fn replays_are_spaced() {
-    use RestoreTestOutcome::*;
-    let now = at(100 * DAY);
-    let ago = |hours: i64, result, seconds| RestoreTestRecord {
+/// A replay this many hours before day 100.
+fn ago(hours: i64, result: RestoreTestOutcome, seconds: Option<f64>) -> RestoreTestRecord {
+    RestoreTestRecord {
         id: RestoreTestId::new(),
         project: ProjectId::new(),
         cluster: ClusterId::new(),
         backup: BackupId::new(),
         storage: None,
         engine_version: "1".into(),
-        at: now.plus_seconds(-hours * 3600),
+        at: at(100 * DAY).plus_seconds(-hours * 3600),
         result,
         seconds,
         reason: None,
         checks: vec![],
         is_about_wal: true,
-    };
+    }
+}
+
+#[test]
+fn replays_that_keep_ending_unchecked_have_an_alert() {
+    use RestoreTestOutcome::*;
+    let cluster = base(100).cluster_name;
+    let unchecked = |hours| ago(hours, NotDone, None);
+    let without_wal = RestoreTestRecord { is_about_wal: false, ..ago(0, Passed, None) };
+    let table = [
+        ("once", vec![unchecked(30), ago(54, Passed, None)], false),
+        ("twice in an hour", vec![unchecked(0), unchecked(1)], false),
+        ("on two days", vec![unchecked(1), unchecked(25)], true),
+        ("only the backup has passed", vec![without_wal, unchecked(1), unchecked(25)], true),
+        ("a replay has passed", vec![ago(0, Passed, None), unchecked(1), unchecked(25)], false),
+        ("in the longest pause", vec![unchecked(7 * 24), unchecked(14 * 24)], true),
+        ("nothing is left to replay", vec![unchecked(9 * 24), unchecked(10 * 24)], false),
+    ];
+    for (case, history, expected) in table {
+        let alert = describe_unchecked(&cluster, at(100 * DAY), &history);
+        assert_eq!(alert.is_some(), expected, "{case}");
+    }
+}
+
+#[test]
+fn replays_are_spaced() {
+    use RestoreTestOutcome::*;
+    let now = at(100 * DAY);
     let without_wal = RestoreTestRecord { is_about_wal: false, ..ago(0, Passed, None) };
     let table = [
         ("the first", vec![without_wal], true),
