@@ -5,7 +5,7 @@ use crate::{
     ops::{self, listener::ClusterListener},
     plan::monitoring::metrics::RECENT_SECONDS,
     requests::{people::projects, storages},
-    services::{backups::histories, hosts, journal::StoreDatabase},
+    services::{backups::histories, hosts, journal::StoreDatabase, people::earlier_credentials},
 };
 use mainstay_model::Result;
 use mainstay_operations::{Journal, OperationRunner};
@@ -30,6 +30,7 @@ impl App {
         hosts::ensure_first(&app).await?;
         let mut tx = app.store.begin_write().await?;
         histories::infer_once(&mut tx).await?;
+        earlier_credentials::infer_once(&mut tx, app.now()).await?;
         store::commit(tx).await?;
         let an_hour_ago = app.now().micros().div_euclid(1_000_000) - RECENT_SECONDS;
         app.metrics

@@ -1,6 +1,8 @@
 //! Users, their sessions, and links that can be used once.
 
-use crate::{Error, LinkId, ProjectId, Result, Role, SessionId, Time, UserId, error::sanitize};
+use crate::{
+    Error, LinkId, ProjectId, Result, Role, SessionId, Time, TokenId, UserId, error::sanitize,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::net::IpAddr;
@@ -97,6 +99,13 @@ pub struct OneTimeLink {
     pub expires_at: Time,
     /// The name of whoever created the link.
     pub made_by: String,
+    /// The user who created the link, directly or through a token. The link works only while that
+    /// user could create it.
+    #[serde(default)]
+    pub creator: Option<UserId>,
+    /// The token with which the link was created. The link ends with it.
+    #[serde(default)]
+    pub token: Option<TokenId>,
 }
 
 /// Parses a user name. It must not contain `@`, so that it cannot be an e-mail address.

@@ -59,6 +59,18 @@ pub async fn without_project(conn: &mut AnyConnection) -> Result<Vec<OneTimeLink
     )
 }
 
+/// Returns all links that have not expired, oldest first.
+pub async fn list(conn: &mut AnyConnection, now: Time) -> Result<Vec<OneTimeLink>> {
+    let sql = "SELECT doc FROM links WHERE expires_at > $1 ORDER BY id";
+    doc::read_all(&Query::new(sql).bind(now.micros()).fetch_all(conn).await?)
+}
+
+/// Replaces the link's document. Its project, user and expiry must be unchanged.
+pub async fn update(conn: &mut AnyConnection, link: &OneTimeLink) -> Result<()> {
+    let sql = "UPDATE links SET doc = $2 WHERE id = $1";
+    Query::new(sql).bind(link.id.as_str()).bind(doc::write(link)?).execute(conn).await
+}
+
 /// Deletes the expired links, and returns their number.
 pub async fn forget_expired(conn: &mut AnyConnection, now: Time) -> Result<u64> {
     let delete = Query::new("DELETE FROM links WHERE expires_at <= $1").bind(now.micros());

@@ -23,7 +23,8 @@ pub struct TokenRow {
     pub expires_at: Option<Time>,
     pub last_used_at: Option<Time>,
     pub revoked_at: Option<Time>,
-    /// The user who created the token, if a user did. The token ends with that user.
+    /// The user who created the token, directly or through another token. The token works only
+    /// while that user has its role.
     pub made_by: Option<UserId>,
     /// If set, the token may only create, read and delete masked copies of one cluster. `role` then
     /// grants nothing: it is the role that the token's creator must keep, or the token is revoked.
@@ -120,25 +121,9 @@ pub async fn revoke(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result
     if affected_rows == 0 { Err(Error::not_found("token", id.as_str())) } else { Ok(()) }
 }
 
-/// Revokes the tokens that a user created in a project and that have a higher role than `role`.
-/// With `None`, it revokes all of them.
-pub async fn revoke_above(
-    conn: &mut AnyConnection,
-    project: &ProjectId,
-    made_by: &UserId,
-    role: Option<Role>,
-    now: Time,
-) -> Result<()> {
-    for token in list(conn).await? {
-        let exceeds_role = role.is_none_or(|r| token.role > r);
-        if token.made_by.as_ref() == Some(made_by)
-            && token.project.as_ref() == Some(project)
-            && exceeds_role
-        {
-            revoke(conn, &token.id, now).await?;
-        }
-    }
-    Ok(())
+pub async fn set_made_by(conn: &mut AnyConnection, id: &TokenId, made_by: &UserId) -> Result<()> {
+    let sql = "UPDATE tokens SET made_by = $2 WHERE id = $1";
+    Query::new(sql).bind(id.as_str()).bind(made_by.as_str()).execute(conn).await
 }
 
 pub async fn revoke_made_by(conn: &mut AnyConnection, made_by: &UserId, now: Time) -> Result<()> {

@@ -48,7 +48,9 @@ pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
     require_one_row(affected_rows, &user.id)
 }
 
+/// Sets the password, and deletes the links with which another one could be set.
 pub async fn set_password(conn: &mut AnyConnection, id: &UserId, password: &str) -> Result<()> {
+    Query::new("DELETE FROM links WHERE user_id = $1").bind(id.as_str()).execute(conn).await?;
     let update =
         Query::new("UPDATE users SET password = $2 WHERE id = $1").bind(id.as_str()).bind(password);
     require_one_row(update.execute_counted(conn).await?, id)

@@ -149,7 +149,7 @@ pub(crate) async fn token(
 ) -> Answer {
     caller.on("host", "token", "token");
     let invitation =
-        join::invite(&shared.app, &caller.actor.name, body.region.as_deref(), body.labels).await?;
+        join::invite(&shared.app, &caller.actor, body.region.as_deref(), body.labels).await?;
     let token = invitation.token.reveal();
     let server = invitation.address.to_string();
     let command = format!("mainstay agent join --server {server} --token {token}");

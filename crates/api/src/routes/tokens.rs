@@ -26,7 +26,7 @@ use mainstay_control::{
             tokens::{self, NewToken},
         },
     },
-    services::people::sso,
+    services::people::credentials,
 };
 use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
@@ -73,7 +73,7 @@ pub(crate) async fn create(
         ))
         .into());
     }
-    let made_by = sso::token_creator(&shared.app, &caller.actor).await?;
+    let made_by = credentials::creator(&mut *shared.app.store.read().await?, &caller.actor).await?;
     let (role, scope) = match (body.role, body.copies) {
         (Some(role), None) => (role, None),
         (

@@ -51,7 +51,7 @@ Example:
     },
     /// Change the role of a member
     #[command(
-        after_help = "A project must have at least one owner.\n\nExample:\n  mainstay member role ada@example.org admin"
+        after_help = "A lower role revokes the user's tokens and invitations that need a higher one. A project must have at least one owner.\n\nExample:\n  mainstay member role ada@example.org admin"
     )]
     Role {
         /// User name, e-mail address or ID
@@ -62,7 +62,8 @@ Example:
     },
     /// Remove a member from the project
     #[command(after_help = "\
-The user's tokens for the project are revoked. A user who is no longer a member of any project is signed out.
+The tokens and invitations that the user has created for the project are revoked, also those created through a token.
+A user who is no longer a member of any project is signed out.
 
 Example:
   mainstay member remove ada@example.org")]
@@ -105,7 +106,7 @@ pub enum UserVerb {
         #[arg(value_parser = ["on", "off"])]
         switch: String,
     },
-    /// Disable a user: the user is signed out, and the user's tokens stop working
+    /// Disable a user: the user is signed out, and the user's tokens and links are revoked
     #[command(after_help = "Example:\n  mainstay user disable ada")]
     Disable(UserArgs),
     /// Enable a disabled user

@@ -269,6 +269,7 @@ async fn join(cx: &StepContext<App>, state: &State) -> Result<()> {
         let invited = host_tokens::issue(
             app,
             &cx.requested_by,
+            None,
             state.region.clone(),
             state.labels.clone(),
             Some(state.host.clone()),

@@ -4,14 +4,14 @@
 //! host is an `Option`, `None` means the first host.
 
 use crate::{
-    App,
+    Actor, App,
     services::{
         hosts::{
             self,
             host_tokens::{self, Invitation, StoredHostToken, hash, load_unexpired, save_all},
         },
         nodes::leaders,
-        people::projects,
+        people::{credentials, projects},
     },
 };
 use mainstay_model::{
@@ -26,13 +26,15 @@ use std::{collections::BTreeMap, net::IpAddr};
 /// Issues a token with which one machine can join. The host gets this region and these labels.
 pub async fn invite(
     app: &App,
-    by: &str,
+    by: &Actor,
     region: Option<&str>,
     labels: BTreeMap<String, String>,
 ) -> Result<Invitation> {
+    let creator = credentials::creator(&mut *app.store.read().await?, by).await?;
     host_tokens::issue(
         app,
-        by,
+        &by.name,
+        creator,
         region.map(self::parse_region).transpose()?.flatten(),
         fleet::normalize_labels(labels)?,
         None,
@@ -77,6 +79,10 @@ pub async fn join(app: &App, request: JoinInstallation, from: IpAddr) -> Result<
         Error::forbidden(why).with_action(create)
     };
     let token = tokens.iter_mut().find(is_usable).ok_or_else(token_refused)?;
+    let rights = credentials::creator_rights(&mut tx, token.creator.as_ref(), app.now()).await?;
+    if !rights.administrator {
+        return Err(token_refused());
+    }
     token.used_by = Some(request.public_key.clone());
     let others = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.id != first.id);
     let mut host =

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     requests::people::{invalid_credentials_error, passwords, second_factors, sessions, tokens},
-    services::people::{projects, sso},
+    services::people::{credentials, projects, sso},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, LinkId, Result, Role, Secret, UserId,
@@ -44,7 +44,7 @@ pub struct LinkForm<'a> {
 }
 
 fn link_used_error() -> Error {
-    let why = "this link was already used or has expired; ask for a new one. The link for the first administrator is printed by \
+    let why = "this link was already used, was revoked or has expired; ask for a new one. The link for the first administrator is printed by \
                `mainstay up` on the host";
     Error::new(ErrorKind::NotFound, ErrorCode::LinkUsed, why)
 }
@@ -76,7 +76,21 @@ fn new_link(app: &App, kind: LinkKind, seconds: i64, made_by: &str) -> OneTimeLi
         created_at: now,
         expires_at: now.plus_seconds(seconds),
         made_by: made_by.into(),
+        creator: None,
+        token: None,
     }
+}
+
+/// Returns a link that ends with the actor's rights.
+async fn new_link_by(
+    app: &App,
+    kind: LinkKind,
+    seconds: i64,
+    actor: &Actor,
+) -> Result<OneTimeLink> {
+    let creator = credentials::creator(&mut *app.store.read().await?, actor).await?;
+    let token = actor.token.clone();
+    Ok(OneTimeLink { creator, token, ..new_link(app, kind, seconds, &actor.name) })
 }
 
 /// A link for the first administrator, if there is no user yet. It replaces the previous link.
@@ -114,7 +128,7 @@ pub async fn invite(
         project: Some(project.id.clone()),
         role: Some(role),
         email: Some(user::parse_email(email)?),
-        ..new_link(app, LinkKind::Invitation, days * 86_400, &actor.name)
+        ..new_link_by(app, LinkKind::Invitation, days * 86_400, actor).await?
     };
     let mut tx = app.store.begin_write().await?;
     // A new invitation replaces the previous one for the same address.
@@ -157,7 +171,7 @@ pub async fn create_password_link(
     let link = OneTimeLink {
         user: Some(user.id.clone()),
         email: Some(user.email.clone()),
-        ..new_link(app, LinkKind::Password, PASSWORD_LINK_SECONDS, &actor.name)
+        ..new_link_by(app, LinkKind::Password, PASSWORD_LINK_SECONDS, actor).await?
     };
     let mut tx = app.store.begin_write().await?;
     for old in store::links::without_project(&mut tx)
@@ -174,7 +188,7 @@ pub async fn create_password_link(
 
 pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
     let mut conn = app.store.read().await?;
-    let link = store::links::by_hash(&mut conn, &tokens::hash(token), app.now())
+    let link = credentials::working_link(&mut conn, &tokens::hash(token), app.now())
         .await?
         .ok_or_else(link_used_error)?;
     let project = match &link.project {
@@ -198,7 +212,7 @@ pub async fn accept_link(
     form: LinkForm<'_>,
 ) -> Result<(User, Option<(UserSession, Secret)>)> {
     let link =
-        store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now())
+        credentials::working_link(&mut *app.store.read().await?, &tokens::hash(token), app.now())
             .await?
             .ok_or_else(link_used_error)?;
     // The other links come from administrators, and are the way in if the identity provider fails.

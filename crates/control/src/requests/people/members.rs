@@ -1,6 +1,10 @@
 //! Members of a project. A project keeps at least one owner.
 
-use crate::{App, requests::people::sso_accounts};
+use crate::{
+    App,
+    requests::people::sso_accounts,
+    services::people::credentials::{self, Loss},
+};
 use mainstay_model::{
     ActionKind, Error, ErrorCode, ErrorKind, ProjectId, Result, Role, UserId,
     project::Project,
@@ -66,8 +70,7 @@ async fn require_other_owner(tx: &mut Tx, project: &Project, leaving: &Member) -
     Err(Error::new(ErrorKind::Conflict, ErrorCode::LastOwner, why))
 }
 
-/// Changes the member's role, and revokes the member's tokens for the project that have a higher
-/// one.
+/// Changes the member's role, and revokes the tokens and invitations that need a higher one.
 pub async fn set_member_role(
     app: &App,
     project: &Project,
@@ -80,20 +83,23 @@ pub async fn set_member_role(
         require_other_owner(&mut tx, project, &member).await?;
     }
     store::members::put(&mut tx, &project.id, &member.user.id, role, app.now()).await?;
-    store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, Some(role), app.now())
-        .await?;
+    if role < member.role {
+        let loss = Loss::Role { project: project.id.clone(), kept: Some(role) };
+        credentials::end(&mut tx, &member.user, &loss, app.now()).await?;
+    }
     store::commit(tx).await?;
     Ok(Member { role, ..member })
 }
 
-/// Removes the member, and revokes the user's tokens for the project. A user who is left without
-/// any project is signed out, unless that user is an administrator.
+/// Removes the member, and revokes the user's tokens and invitations for the project. A user who is
+/// left without any project is signed out, unless that user is an administrator.
 pub async fn remove_member(app: &App, project: &Project, named: &str) -> Result<Member> {
     let member = find_member(app, &project.id, named).await?;
     let mut tx = app.store.begin_write().await?;
     require_other_owner(&mut tx, project, &member).await?;
     store::members::remove(&mut tx, &project.id, &member.user.id).await?;
-    store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, None, app.now()).await?;
+    let loss = Loss::Role { project: project.id.clone(), kept: None };
+    credentials::end(&mut tx, &member.user, &loss, app.now()).await?;
     if !member.user.administrator
         && store::members::of_user(&mut tx, &member.user.id).await?.is_empty()
     {

@@ -8,7 +8,7 @@ use crate::{
         second_factors::{self, CodeKind},
         tokens,
     },
-    services::people::sso,
+    services::people::{credentials, sso},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, Role, Secret, SessionId, Time, UserId,
@@ -116,9 +116,8 @@ pub async fn authenticate(app: &App, secret: &str, client_ip: Option<IpAddr>) ->
     })
 }
 
-/// Whether an open stream or terminal of this actor may continue. A token must still be valid, and
-/// its creator enabled. A session must not have ended, and its user must still have the role
-/// `needed`.
+/// Whether an open stream or terminal of this actor may continue. A token must still work. A
+/// session must not have ended, and its user must still have the role `needed`.
 pub async fn is_still_authorized(
     app: &App,
     actor: &Actor,
@@ -127,16 +126,8 @@ pub async fn is_still_authorized(
 ) -> Result<bool> {
     let mut conn = app.store.read().await?;
     if let Some(token) = &actor.token {
-        let all = store::tokens::list(&mut conn).await?;
-        let Some(row) = all.iter().find(|row| &row.id == token && row.is_valid(app.now())) else {
-            return Ok(false);
-        };
-        let creator = match &row.made_by {
-            Some(person) => Some(store::users::get(&mut conn, person).await?),
-            None => None,
-        };
-        return Ok(creator.is_none_or(|user| user.disabled_at.is_none())
-            && sso::allows_token(&mut conn, row, app.now()).await?);
+        let Some(row) = credentials::find_token(&mut conn, token).await? else { return Ok(false) };
+        return credentials::token_works(&mut conn, &row, app.now()).await;
     }
     let Some(person) = &actor.signed_in else { return Ok(false) };
     let Some(session) = store::sessions::get(&mut conn, &person.session.id).await? else {

@@ -7,7 +7,7 @@ use crate::{
     App,
     app::SignedInUser,
     requests::people::{links, passwords::NO_PASSWORD, second_factors, sessions, tokens, users},
-    services::people::sso,
+    services::people::{credentials, sso},
 };
 use mainstay_identity::oidc::{self, Authorization, Identity};
 use mainstay_model::{
@@ -313,14 +313,14 @@ async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
 }
 
 async fn find_invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<OneTimeLink> {
-    let link = store::links::by_hash(conn, hash, app.now())
+    let link = credentials::working_link(conn, hash, app.now())
         .await?
         .filter(|link| link.kind == LinkKind::Invitation);
     link.ok_or_else(|| {
         Error::new(
             ErrorKind::NotFound,
             ErrorCode::LinkUsed,
-            "this invitation was already used or has expired; ask for a new one",
+            "this invitation was already used, was revoked or has expired; ask for a new one",
         )
     })
 }

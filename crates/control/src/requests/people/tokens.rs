@@ -1,9 +1,9 @@
 //! API tokens: shown once, kept as a hash.
 
-use crate::{Actor, App, services::people::sso};
+use crate::{Actor, App, services::people::credentials};
 use mainstay_model::{
-    Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, cluster_copy::CopyScope,
-    role::Role,
+    Error, ErrorCode, ErrorKind, Name, ProjectId, Result, Secret, TokenId, UserId,
+    cluster_copy::CopyScope, role::Role,
 };
 use mainstay_store as store;
 use mainstay_store::tokens::TokenRow;
@@ -33,7 +33,7 @@ pub struct NewToken {
     pub role: Role,
     pub project: Option<ProjectId>,
     pub expires_days: Option<i64>,
-    /// The user who created it, if any.
+    /// The user who created it, directly or through a token.
     pub made_by: Option<UserId>,
 }
 
@@ -113,7 +113,7 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
 pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> Result<Actor> {
     let refused = || {
         Error::new(
-            mainstay_model::ErrorKind::Unauthenticated,
+            ErrorKind::Unauthenticated,
             ErrorCode::Unauthenticated,
             "the token is unknown, revoked or expired",
         )
@@ -123,12 +123,11 @@ pub async fn authenticate(app: &App, token: &str, client_ip: Option<IpAddr>) -> 
     if row.revoked_at.is_some() || row.expires_at.is_some_and(|t| t <= app.now()) {
         return Err(refused());
     }
-    if let Some(person) = &row.made_by
-        && store::users::get(&mut conn, person).await?.disabled_at.is_some()
-    {
-        return Err(refused());
+    if !credentials::token_works(&mut conn, &row, app.now()).await? {
+        let why = "the token is suspended: its creator no longer has its role, or must sign in at \
+                   the identity provider again";
+        return Err(Error::new(ErrorKind::Unauthenticated, ErrorCode::Unauthenticated, why));
     }
-    sso::require_token_allowed(&mut conn, &row, app.now()).await?;
     Ok(Actor {
         name: format!("token:{}", row.name),
         token: Some(row.id),
@@ -147,8 +146,15 @@ pub async fn list(app: &App) -> Result<Vec<TokenRow>> {
     store::tokens::list(&mut *app.store.read().await?).await
 }
 
+/// Revokes the token, and the links that were created with it. The tokens that it has created stay
+/// with their creator, so that a token can create its own replacement.
 pub async fn revoke(app: &App, id: &TokenId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     store::tokens::revoke(&mut tx, id, app.now()).await?;
+    for link in store::links::list(&mut tx, app.now()).await? {
+        if link.token.as_ref() == Some(id) {
+            store::links::remove(&mut tx, &link.id).await?;
+        }
+    }
     store::commit(tx).await
 }

@@ -3,6 +3,7 @@
 use crate::{
     App,
     requests::people::{invalid_credentials_error, members, passwords},
+    services::people::credentials::{self, Loss},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result, SessionId, UserId,
@@ -17,6 +18,16 @@ use serde_json::{Map, Value};
 pub struct UserChange {
     pub administrator: Option<bool>,
     pub disabled: Option<bool>,
+}
+
+impl UserChange {
+    /// The rights that the user loses by this change, if any.
+    pub fn loss(&self, user: &User) -> Option<Loss> {
+        if self.disabled == Some(true) {
+            return Some(Loss::Everything);
+        }
+        (user.administrator && self.administrator == Some(false)).then_some(Loss::Administrator)
+    }
 }
 
 /// What users can change about themselves.
@@ -60,7 +71,8 @@ async fn require_other_administrator(tx: &mut Tx, leaving: &User) -> Result<()> 
     ))
 }
 
-/// Changes the user. Disabling ends the user's sessions, and fails for the only owner of a project.
+/// Changes the user, and revokes the tokens and links that need a lost right. Disabling ends the
+/// user's sessions, and fails for the only owner of a project.
 pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<User> {
     let mut tx = app.store.begin_write().await?;
     let before = store::users::get(&mut tx, id).await?;
@@ -82,19 +94,22 @@ pub async fn change_user(app: &App, id: &UserId, change: UserChange) -> Result<U
         members::require_not_sole_owner(&mut tx, id).await?;
         store::sessions::end_of_user(&mut tx, id, None).await?;
     }
+    if let Some(loss) = change.loss(&before) {
+        credentials::end(&mut tx, &before, &loss, app.now()).await?;
+    }
     store::users::update(&mut tx, &after).await?;
     store::commit(tx).await?;
     Ok(after)
 }
 
-/// Deletes the user with the memberships, sessions and secrets, and revokes the tokens that the
-/// user made. The audit log keeps the name.
+/// Deletes the user with the memberships, sessions and secrets, and revokes the user's tokens and
+/// links. The audit log keeps the name.
 pub async fn delete_user(app: &App, id: &UserId) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let user = store::users::get(&mut tx, id).await?;
     require_other_administrator(&mut tx, &user).await?;
     members::require_not_sole_owner(&mut tx, id).await?;
-    store::tokens::revoke_made_by(&mut tx, id, app.now()).await?;
+    credentials::end(&mut tx, &user, &Loss::Everything, app.now()).await?;
     store::secrets::delete_owner(&mut tx, id.as_str()).await?;
     store::users::delete(&mut tx, id).await?;
     store::commit(tx).await

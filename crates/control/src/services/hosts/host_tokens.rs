@@ -4,7 +4,7 @@ use crate::{
     App, app,
     services::hosts::{self, tunnels},
 };
-use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, Time, fleet::JoinToken};
+use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, Time, UserId, fleet::JoinToken};
 use mainstay_operations::Tx;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,9 @@ pub(crate) struct StoredHostToken {
     pub until: Time,
     /// Who asked for the token.
     pub by: String,
+    /// The administrator who asked for the token, which ends with that user's rights.
+    #[serde(default)]
+    pub creator: Option<UserId>,
     pub region: Option<String>,
     pub labels: BTreeMap<String, String>,
     /// The public key that used it. The same machine may ask again, as the reply may have been
@@ -44,6 +47,7 @@ pub struct Invitation {
 pub(crate) async fn issue(
     app: &App,
     by: &str,
+    creator: Option<UserId>,
     region: Option<String>,
     labels: BTreeMap<String, String>,
     host: Option<HostId>,
@@ -69,6 +73,7 @@ pub(crate) async fn issue(
         hash: hash(&token.secret),
         until,
         by: by.into(),
+        creator,
         region,
         labels,
         used_by: None,

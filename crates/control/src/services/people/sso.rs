@@ -4,17 +4,16 @@
 //! request, so that memberships given by hand stay apart, and so that they end by themselves when
 //! the provider no longer confirms the account.
 
-use crate::{Actor, App};
+use crate::App;
 use mainstay_drivers::egress::EgressPolicy;
 use mainstay_identity::oidc::{Identity, IdentityProvider};
 use mainstay_model::{
-    AuditEntry, Error, ErrorCode, ErrorKind, Result, Secret, Time, UserId,
+    AuditEntry, Error, ErrorCode, Result, Secret, Time,
     sso::{LinkedAccount, SsoSettings, UserRights},
     user::User,
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
-use mainstay_store::tokens::TokenRow;
 use serde_json::json;
 
 /// Why a person whose groups the provider does not list has no mapped role.
@@ -96,42 +95,6 @@ pub async fn rights_with(
         rights.grant(project, role);
     }
     Ok(rights)
-}
-
-/// A token of a linked account works only while its creator has the token's role. Other tokens do
-/// not depend on the provider.
-pub async fn allows_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<bool> {
-    let Some(creator) = &token.made_by else { return Ok(true) };
-    let Some(account) = store::sso::account(conn, creator).await? else { return Ok(true) };
-    let user = store::users::get(conn, creator).await?;
-    let rights = rights_with(conn, &user, Some(&account)).await?;
-    let has_role = match &token.project {
-        Some(project) if !token.is_administrator => rights.covers(project, token.role),
-        _ => rights.administrator,
-    };
-    Ok(has_role && account.is_confirmed(now))
-}
-
-pub async fn require_token_allowed(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<()> {
-    if allows_token(conn, token, now).await? {
-        return Ok(());
-    }
-    let why = "the token is suspended: its creator no longer has its role, or must sign in at the identity provider again";
-    Err(Error::new(ErrorKind::Unauthenticated, ErrorCode::Unauthenticated, why))
-}
-
-/// Returns the user on whose rights a new token of this actor depends. If the actor is itself a
-/// token of a linked account, that is its own creator; otherwise it could create tokens that
-/// outlast the creator's role. For any other token the result is `None`.
-pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
-    if let Some(person) = &actor.signed_in {
-        return Ok(Some(person.user_id().clone()));
-    }
-    let mut conn = app.store.read().await?;
-    let tokens = store::tokens::list(&mut conn).await?;
-    let own = tokens.into_iter().find(|token| Some(&token.id) == actor.token.as_ref());
-    let Some(creator) = own.and_then(|token| token.made_by) else { return Ok(None) };
-    Ok(store::sso::account(&mut conn, &creator).await?.map(|account| account.user))
 }
 
 /// Finds the account that is linked to this identity, by its subject or else by its object ID.

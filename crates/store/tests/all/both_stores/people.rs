@@ -171,6 +171,8 @@ pub(super) async fn session_queries(p: Place) {
         created_at: NOW,
         expires_at: NOW.plus_days(1),
         made_by: "user:Ada".into(),
+        creator: Some(ada.id.clone()),
+        token: None,
     };
     let reset = OneTimeLink {
         id: LinkId::new(),
