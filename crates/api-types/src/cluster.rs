@@ -322,9 +322,10 @@ pub struct CreateCluster {
     /// IP addresses and networks that can connect. Default: every address can connect.
     #[serde(default)]
     pub allow_list: Vec<AllowListEntry>,
-    /// Refuse clients that do not use TLS. Default: `false`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub require_tls: bool,
+    /// Refuse clients that do not use TLS. Default: `true` if the endpoint is at a network address,
+    /// and `false` on loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub require_tls: Option<bool>,
     /// Maintenance window of the cluster, and what happens in it. Default: `sun 03:00-05:00`, with
     /// patches if the engine has the capability `auto_upgrade`. The window `off` sets none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -109,8 +109,8 @@ pub struct ControlOptions {
     /// How long a machine may take to appear at its provider or to disappear there, and a host to
     /// answer. A boot may take twice as long.
     pub machine_timeout: Duration,
-    /// Whether new clusters get a first backup, point-in-time recovery and a maintenance window, and
-    /// the first off-site storage covers all clusters. Only tests turn it off.
+    /// Whether new clusters get a first backup, point-in-time recovery, a maintenance window and
+    /// required TLS, and the first off-site storage covers all clusters. Only tests turn it off.
     pub protects_by_default: bool,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest
     /// is deleted.

@@ -43,7 +43,7 @@ pub struct EngineInfo {
     /// `{ca}` stands for the certificate as a JSON string.
     pub tls_url: &'static str,
     /// A short URL template that encrypts without verifying the server, for engines whose `tls_url`
-    /// embeds the whole CA certificate.
+    /// embeds the whole CA certificate, or fails without `ca.pem`.
     pub unverified_tls_url: &'static str,
     /// The file extension of `backup download`: `tar.zst` for a data directory.
     pub download_extension: &'static str,

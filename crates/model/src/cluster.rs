@@ -356,6 +356,10 @@ pub struct ClusterSetup {
     /// Whether its endpoints refuse clients that use plain text.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub require_tls: bool,
+    /// Whether Mainstay has required TLS, and not a user. Such a user has not saved the CA
+    /// certificate, so the usual URL is one that needs no file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_tls_by_default: bool,
     /// The source and options if this cluster is a copy of another one, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyConfig>,
@@ -413,6 +417,7 @@ impl ClusterSetup {
             plan,
             replication,
             require_tls,
+            is_tls_by_default,
             attached,
             maintenance_window,
             storages,
@@ -425,11 +430,18 @@ impl ClusterSetup {
             plan,
             replication,
             require_tls,
+            is_tls_by_default,
             attached,
             maintenance_window,
             storages,
             ..ClusterSetup::default()
         }
+    }
+
+    /// Requires TLS although no user has asked for it.
+    pub fn require_tls_by_default(&mut self) {
+        self.is_tls_by_default |= !self.require_tls;
+        self.require_tls = true;
     }
 
     /// What was lost by the failover that has fenced this node, if one has.

@@ -26,7 +26,7 @@ var clusterAttributes = inProject(attributes{
 	"replicas":           {types.Int32Type, defaulted, "Number of nodes besides the first, in each shard."},
 	"settings":           {stringMap, normalized, "Engine parameters. Those that are not named are left alone."},
 	"allow_list":         {stringSet, defaulted | normalized, "Addresses and networks that can connect. Default: all. To open a cluster again, list 0.0.0.0/0 and ::/0."},
-	"require_tls":        {types.BoolType, defaulted, "Whether clients without TLS are refused."},
+	"require_tls":        {types.BoolType, defaulted, "Whether clients without TLS are refused. Default: true on a network address."},
 	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
 	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
 	"storages":           {stringSet, defaulted | normalized, "Names of the storages for backups and the WAL archive. Default: local and an off-site one."},

@@ -166,7 +166,8 @@ const ROWS: &[(&str, &str)] = &[
     (
         "moveEndpoint",
         "Moves the endpoint to the default address for new clusters: the address set with `up --endpoint-address`, or the loopback \
-         address. The address of the cluster changes and open connections are closed.",
+         address. The address of the cluster changes and open connections are closed. A move from loopback to a network address also \
+         requires TLS.",
     ),
     (
         "openTerminal",

@@ -194,9 +194,10 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
         false => dry_run.without(&[mainstay_control::ops::backups::first_backup::FIRST_BACKUP]),
     };
     let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
+    let requires_tls = protection::requires_tls(&shared.app, new.require_tls);
     let dry_run = backups
         .into_iter()
-        .chain(new.require_tls.then(|| "clients must use TLS".into()))
+        .chain(requires_tls.then(|| "clients must use TLS".into()))
         .fold(dry_run, DryRunPlan::also);
     let window = protection::window(&shared.app, &planned.engine, &new.maintenance_window).await?;
     let dry_run =
@@ -540,12 +541,12 @@ pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
     };
     let check =
         async |cluster: &Cluster| clusters::require_movable_endpoint(&on.shared.app, cluster);
-    on.run::<move_endpoint::MoveEndpoint, _, _>(
-        "the address of the endpoint will change and open connections will be closed",
-        check,
-        submit,
-    )
-    .await
+    let cluster = on.cluster().await?;
+    let tls = protection::move_requires_tls(&on.shared.app, &cluster)
+        .then_some("clients must use TLS at the new address");
+    let summary = "the address of the endpoint will change and open connections will be closed";
+    let answer = on.run::<move_endpoint::MoveEndpoint, _, _>(summary, check, submit).await?;
+    Ok(warned(answer, tls))
 }
 
 /// Rebuilds replicas from the primary. With `body.rewind`, a fenced former primary copies only what

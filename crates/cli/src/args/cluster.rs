@@ -96,7 +96,8 @@ Example:
     Rotate(ClusterArgs),
     /// Move the cluster's endpoint to the address set with `mainstay up --endpoint-address`
     #[command(after_help = "\
-Open connections are closed, and clients need the new address.
+Open connections are closed, and clients need the new address. After a move from loopback to a network address, they also
+need TLS; `mainstay cluster tls shop allow` admits plain text again.
 
 Example:
   mainstay cluster move-endpoint shop")]
@@ -349,9 +350,12 @@ pub struct Create {
     /// IP addresses and networks that may connect [default: all]
     #[arg(long, value_name = "CIDR,...")]
     pub allow: Vec<String>,
-    /// Refuse clients that do not use TLS
+    /// Refuse clients that do not use TLS [default: on a network address, but not on loopback]
     #[arg(long)]
     pub require_tls: bool,
+    /// Admit clients that do not use TLS
+    #[arg(long, conflicts_with = "require_tls")]
+    pub no_require_tls: bool,
     #[command(flatten)]
     pub maintenance: Box<super::maintenance::FirstWindow>,
     /// Storage for all backups and the WAL archive; may be repeated [default: local, and the

@@ -16,7 +16,7 @@ pub struct TestFlags {
     /// Directory whose files name the steps at which operations pause
     #[arg(long, hide = true, value_name = "DIR")]
     pub pause_dir: Option<PathBuf>,
-    /// Give clusters no first backup, PITR, window or off-site storage that a request does not name
+    /// Give clusters no first backup, PITR, window, off-site storage or required TLS by default
     #[arg(long, hide = true)]
     pub no_default_protection: bool,
     /// Background tasks that do not run, such as schedule,scrub

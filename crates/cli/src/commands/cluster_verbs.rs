@@ -203,7 +203,7 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
             .into_iter()
             .map(|cidr| AllowListEntry { cidr, note: String::new() })
             .collect(),
-        require_tls: args.require_tls,
+        require_tls: (args.require_tls || args.no_require_tls).then_some(args.require_tls),
         maintenance_window: args.maintenance.requested_change(),
         schedule: first_schedule(args.schedule),
         storages: (!args.storages.is_empty()).then(|| args.storages.concat()),

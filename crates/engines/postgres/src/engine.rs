@@ -95,6 +95,7 @@ impl Engine for Postgres {
             chunking: Chunking::Fixed(64 * 1024),
             url_scheme: "postgresql",
             tls_url: "postgresql://{}?sslmode=verify-full&sslrootcert=ca.pem",
+            unverified_tls_url: "postgresql://{}?sslmode=require",
             experimental: self.0.and_then(|edition| edition.experimental),
             // libpq would wait for minutes for a host that is switched off.
             multi_host_options: Some("?connect_timeout=3"),

@@ -61,7 +61,7 @@ impl Engine for Keycloak {
             }),
             tls_url: "https://{}",
             login_note: Some(
-                "`mainstay cluster rotate` replaces this password, and also removes the user's second factors",
+                "`mainstay cluster rotate` replaces this password, and also removes the user's second factors; with TLS, browsers need an https:// address in the setting hostname",
             ),
             public_url_setting: Some(server::HOSTNAME),
             modes: postgres.modes,

@@ -1,6 +1,9 @@
 //! Chooses the form of a cluster's connection URLs. They ask for TLS if the cluster requires it.
 
-use mainstay_model::{cluster::Cluster, extra_endpoint::ExtraEndpointProperties};
+use mainstay_model::{
+    cluster::{Cluster, ClusterSetup},
+    extra_endpoint::ExtraEndpointProperties,
+};
 use mainstay_rpc::verbs::EngineProperties;
 use serde_json::Value;
 use std::fmt::Display;
@@ -50,8 +53,7 @@ impl UrlForms {
         ca: Option<&str>,
     ) -> UrlForms {
         let unknown = || UrlForms { usual: UrlForm("://{}".into()), verified: None };
-        properties
-            .map_or_else(unknown, |properties| choose(properties, cluster.setup.require_tls, ca))
+        properties.map_or_else(unknown, |properties| choose(properties, &cluster.setup, ca))
     }
 
     /// The forms for the cluster's extra endpoint.
@@ -63,15 +65,21 @@ impl UrlForms {
     }
 }
 
-/// Builds the forms of an engine. If TLS `is_required`, the usual form is the verified one, or else
-/// the one that encrypts without verifying.
-fn choose(properties: &EngineProperties, is_required: bool, ca: Option<&str>) -> UrlForms {
+/// Builds the forms of an engine. If TLS is required, the usual form is the verified one, or else
+/// the one that encrypts without verifying. The latter comes first if TLS is only the default, and
+/// the verified form needs a file.
+fn choose(properties: &EngineProperties, setup: &ClusterSetup, ca: Option<&str>) -> UrlForms {
     let plain = UrlForm(format!("{}://{{}}", properties.url_scheme));
     let unverified =
         Some(UrlForm(properties.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
     let verified = verified_form(&properties.tls_url, ca);
-    let with_tls = verified.clone().or(unverified).filter(|_| is_required);
-    UrlForms { usual: with_tls.unwrap_or(plain), verified }
+    let needs_file = !properties.tls_url.contains(CA_PLACEHOLDER);
+    let with_tls = if setup.is_tls_by_default && needs_file {
+        unverified.or_else(|| verified.clone())
+    } else {
+        verified.clone().or(unverified)
+    };
+    UrlForms { usual: with_tls.filter(|_| setup.require_tls).unwrap_or(plain), verified }
 }
 
 /// Fills the CA certificate into the engine's template, as a percent-encoded JSON string. `None` if
@@ -114,16 +122,32 @@ mod tests {
     fn a_url_is_plain_only_where_that_works() {
         let by_file = properties("dbs://{}", "");
         let inline = properties("db://{}?ca={ca}", "db://{}?tls");
-        for (properties, is_required, ca, expected) in [
+        for (properties, require_tls, ca, expected) in [
             (&by_file, false, None, "db://h"),
             (&by_file, true, None, "dbs://h"),
             (&inline, false, Some("a"), "db://h"),
             (&inline, true, Some("a+\n"), "db://h?ca=%22a%2B%5Cn%22"),
             (&inline, true, None, "db://h?tls"),
         ] {
-            assert_eq!(choose(properties, is_required, ca).usual.with("h"), expected);
+            let setup = ClusterSetup { require_tls, ..ClusterSetup::default() };
+            assert_eq!(choose(properties, &setup, ca).usual.with("h"), expected);
         }
-        assert_eq!(choose(&properties("", ""), false, Some("a")).verified, None);
+        assert_eq!(choose(&properties("", ""), &ClusterSetup::default(), Some("a")).verified, None);
+    }
+
+    #[test]
+    fn a_url_needs_a_file_only_if_a_user_has_required_tls() {
+        let by_file = properties("db://{}?ca=file", "db://{}?tls");
+        let inline = properties("db://{}?ca={ca}", "db://{}?tls");
+        for (properties, is_chosen, expected) in [
+            (&by_file, true, "db://h?ca=file"),
+            (&by_file, false, "db://h?tls"),
+            (&inline, false, "db://h?ca=%22a%22"),
+        ] {
+            let mut setup = ClusterSetup { require_tls: is_chosen, ..ClusterSetup::default() };
+            setup.require_tls_by_default();
+            assert_eq!(choose(properties, &setup, Some("a")).usual.with("h"), expected);
+        }
     }
 
     #[test]

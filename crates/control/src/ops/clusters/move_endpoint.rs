@@ -31,6 +31,9 @@ pub struct State {
     pub extra_port: Option<u16>,
     #[serde(default)]
     pub extra_port_before: Option<u16>,
+    /// Whether the cluster begins to require TLS with this move.
+    #[serde(default)]
+    pub requires_tls: bool,
 }
 
 impl State {
@@ -43,6 +46,10 @@ impl State {
         (cluster.read_write, cluster.read_only) = before;
         cluster.setup.node_endpoints = self.nodes_before.clone();
         cluster.setup.extra_port = self.extra_port_before;
+        if self.requires_tls {
+            cluster.setup.require_tls = false;
+            cluster.setup.is_tls_by_default = false;
+        }
         Ok(())
     }
 }
@@ -96,6 +103,9 @@ impl Operation for MoveEndpoint {
                     .await
             }
             Db::Record => {
+                if state.requires_tls {
+                    cluster.setup.require_tls_by_default();
+                }
                 state.nodes_before = cluster.setup.node_endpoints.clone();
                 state.extra_port_before =
                     std::mem::replace(&mut cluster.setup.extra_port, state.extra_port);

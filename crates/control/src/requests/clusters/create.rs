@@ -58,7 +58,8 @@ pub struct NewCluster {
     pub locale: Option<String>,
     pub settings: BTreeMap<String, String>,
     pub allow_list: Vec<AllowEntry>,
-    pub require_tls: bool,
+    /// `None`: yes, if the endpoint is at a network address.
+    pub require_tls: Option<bool>,
     pub maintenance_window: WindowChange,
     /// Names or IDs. `None`: `local`, and an off-site storage if the project has one.
     pub storages: Option<Vec<String>>,
@@ -176,7 +177,7 @@ pub async fn plan_create(
             format!("project {} already has a cluster named {name}", project.name),
         ));
     }
-    if new.require_tls {
+    if protection::requires_tls(app, new.require_tls) {
         gateways::require_tls_support(app, &ClusterId::new()).await?;
     }
     protection::window(app, &entry.name, &new.maintenance_window).await?;
@@ -364,7 +365,8 @@ pub async fn submit_planned(
         false => first_backup::Progress::Skipped,
     };
     cluster.allow_list = new.allow_list;
-    cluster.setup.require_tls = new.require_tls;
+    cluster.setup.require_tls = protection::requires_tls(app, new.require_tls);
+    cluster.setup.is_tls_by_default = cluster.setup.require_tls && new.require_tls.is_none();
     cluster.setup.maintenance_window =
         protection::window(app, &cluster.engine, &new.maintenance_window).await?.map(Box::new);
     let shards = deployment.shards;

@@ -4,8 +4,8 @@
 use crate::{
     Actor, App,
     ops::clusters::move_endpoint,
-    requests::submit::submit,
-    services::clusters::{require_managed, require_not_deleted},
+    requests::{clusters::protection, submit::submit},
+    services::clusters::{gateways, require_managed, require_not_deleted},
 };
 use mainstay_model::{
     ActionKind, Error, ErrorCode, OperationId, Result,
@@ -26,6 +26,10 @@ pub fn has_current_endpoint_address(app: &App, cluster: &Cluster) -> bool {
 
 pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     require_movable_endpoint(app, cluster)?;
+    let requires_tls = protection::move_requires_tls(app, cluster);
+    if requires_tls {
+        gateways::require_tls_support(app, &cluster.id).await?;
+    }
     let state = move_endpoint::State {
         cluster: cluster.id.clone(),
         placing: Default::default(),
@@ -33,6 +37,7 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
         nodes_before: Default::default(),
         extra_port: None,
         extra_port_before: None,
+        requires_tls,
     };
     submit::<move_endpoint::MoveEndpoint>(app, by, cluster, &state).await
 }

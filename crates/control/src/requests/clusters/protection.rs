@@ -1,5 +1,6 @@
 //! The protection that a cluster gets if its request does not choose: a first backup, point-in-time
-//! recovery, and a weekly window with patches. A restored cluster gets that of its original.
+//! recovery, a weekly window with patches, and required TLS at a network address. A restored
+//! cluster gets that of its original.
 
 use crate::{
     App,
@@ -11,6 +12,24 @@ use crate::{
 };
 use mainstay_model::{Result, cluster::Cluster, maintenance::MaintenanceWindow, wal::PitrConfig};
 use mainstay_store as store;
+use std::net::IpAddr;
+
+/// The address of new endpoints, if other machines can reach it and so it has to be protected.
+fn exposed_address(app: &App) -> Option<IpAddr> {
+    let address = app.options.endpoint_address?;
+    (app.options.protects_by_default && !address.is_loopback()).then_some(address)
+}
+
+/// Whether a new cluster requires TLS.
+pub fn requires_tls(app: &App, chosen: Option<bool>) -> bool {
+    chosen.unwrap_or_else(|| exposed_address(app).is_some())
+}
+
+/// Whether a move of the endpoint begins to require TLS. A cluster that other machines reach
+/// already keeps its setting, as it may have clients without TLS.
+pub fn move_requires_tls(app: &App, cluster: &Cluster) -> bool {
+    exposed_address(app).is_some() && cluster.read_write.is_local() && !cluster.setup.require_tls
+}
 
 /// The request for point-in-time recovery of a cluster whose user has not chosen.
 pub(crate) async fn default_pitr(app: &App, cluster: &Cluster) -> Result<PitrRequest> {

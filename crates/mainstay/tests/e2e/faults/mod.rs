@@ -7,6 +7,7 @@ pub mod killed_at_each_step;
 pub mod killed_during_operations;
 mod killed_while_paused;
 pub mod local_failover;
+mod network_access;
 pub mod nodes;
 mod prometheus;
 mod remedies;

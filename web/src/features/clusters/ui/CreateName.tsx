@@ -35,6 +35,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
   const [failover, setFailover] = useState(true);
   const hasFailover = !['single', 'multi-primary', 'sharded'].includes(choice.mode);
   const [tlsChoice, setTlsChoice] = useState<boolean>();
+  // Without a choice, the server decides. This shows what it will do.
   const requireTls = tlsChoice ?? isReachable;
   const canUpgrade = choice.engine.capabilities.includes('auto_upgrade');
   const [windowChoice, setWindowChoice] = useState<WindowChoice>();
@@ -56,7 +57,7 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
       return;
     }
     act.mutate(
-      { key, body: { ...bodyOf(choice, name, failover, backupChoice), require_tls: requireTls, maintenance_window: windowBody(maintenance) } },
+      { key, body: { ...bodyOf(choice, name, failover, backupChoice), require_tls: tlsChoice, maintenance_window: windowBody(maintenance) } },
       { onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }) },
     );
   };

@@ -29,7 +29,7 @@ export function NetworkDialog({ project, cluster: c, onClose }: { project: strin
           </Stack>
         </li>
         <li>Under {access}, choose which addresses can connect. If the list is empty, all addresses are allowed.</li>
-        <li>Move the endpoint. Its address changes, and open connections are closed.</li>
+        <li>Move the endpoint. Its address changes, open connections are closed, and clients must use TLS.</li>
       </ol>
     </ConfirmDialog>
   );
