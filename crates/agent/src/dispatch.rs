@@ -374,6 +374,7 @@ table! {
     UpdateReplicationRights => update_replication_rights,
     ListDatabases => list_databases,
     CheckDatabase => check_database,
+    FingerprintDatabase => fingerprint_database,
     SetDatabase => set_database,
     ListReplicationSlots => list_replication_slots,
     EnableSlotFailover => enable_slot_failover,

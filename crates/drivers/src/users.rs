@@ -64,6 +64,11 @@ pub trait DatabaseManager: Send + Sync {
     fn check_name(&self, name: &str) -> Result<()>;
     /// Creates the database, owned by the cluster's user, unless it exists.
     async fn create(&self, node: &Node, name: &str) -> Result<()>;
+    /// Returns a text that changes when a client writes rows of the database. It may end the
+    /// database's sessions. `None` if the engine has no rows.
+    async fn fingerprint(&self, _node: &Node, _name: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
     /// Ends the database's sessions and drops it. Succeeds if it does not exist.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
 }

@@ -3,7 +3,10 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown},
+    node::{
+        heartbeat::{cancellable_with_heartbeat, with_heartbeat},
+        lifecycle::IfUnknown,
+    },
 };
 use mainstay_drivers::{
     engine::NodePlan,
@@ -15,9 +18,9 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{
     ApplyUser, CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DisconnectUser, Done,
-    DropReplicationSlot, EnableSlotFailover, EnforceUser, EnsureAccounts, ListDatabases,
-    ListReplicationSlots, ListSyncedSlots, NameSecondLogin, RefuseClients, SetDatabase,
-    UpdateReplicationRights,
+    DropReplicationSlot, EnableSlotFailover, EnforceUser, EnsureAccounts, FingerprintDatabase,
+    ListDatabases, ListReplicationSlots, ListSyncedSlots, NameSecondLogin, RefuseClients,
+    SetDatabase, UpdateReplicationRights,
 };
 
 impl Agent {
@@ -184,6 +187,16 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         self.databases(&plan)?.check_name(&name).map(|()| Done {})
+    }
+
+    pub(crate) async fn fingerprint_database(
+        &self,
+        FingerprintDatabase { plan, name }: FingerprintDatabase,
+        context: &CallContext,
+    ) -> Result<Option<String>> {
+        let node = self.running_node(&plan).await?;
+        let read = self.databases(&plan)?.fingerprint(&node, &name);
+        cancellable_with_heartbeat(&context.progress, "looking for writes", read).await
     }
 
     /// Creates the database if `wanted`, and otherwise deletes it.

@@ -52,7 +52,7 @@ pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDatabase>)
         ));
         // One operation both creates and deletes databases. The steps of a deletion are left out.
         return dry_run
-            .without(&["back_up", "delete"])
+            .without(&["fingerprint", "back_up", "delete"])
             .locking(cluster.id.as_str())
             .planned(shared)
             .await;
@@ -84,7 +84,7 @@ pub(crate) async fn delete(
             cluster.name
         ));
         let dry_run = match body.skip_backup {
-            true => dry_run.without(&["back_up"]).warning(vec![
+            true => dry_run.without(&["fingerprint", "back_up"]).warning(vec![
                 "no backup will be made: what was written since the last backup will be lost",
             ]),
             false => dry_run
@@ -93,7 +93,7 @@ pub(crate) async fn delete(
                     shared.app.options.final_backup_days
                 ))
                 .warning(Vec::from_iter(cluster.pitr.is_none().then_some(
-                    "what is written to the database during that backup may be missing from it",
+                    "if clients write to the database during that backup, it is deleted only if data loss is allowed",
                 ))),
         };
         let dry_run = dry_run.warning(

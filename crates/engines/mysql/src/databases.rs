@@ -8,7 +8,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
 use mainstay_engine_support::users::{is_mainstay_name, reserved};
-use mainstay_model::{db_user::Database, error::sanitize};
+use mainstay_model::{Error, ErrorCode, db_user::Database, error::sanitize};
 
 /// Follows a column with a database's name, and excludes the system databases.
 pub(super) const NOT_SYSTEM_DATABASE: &str =
@@ -81,6 +81,35 @@ impl DatabaseManager for MariaDb {
             .await?
             .run(&format!("creating database {}", sanitize(name)), &create)
             .await
+    }
+
+    /// Hashes the checksums of the tables, and then InnoDB's times of their last changes. The times
+    /// are whole seconds and can be forgotten, but show what is written while the tables are read.
+    async fn fingerprint(&self, node: &Node, name: &str) -> Result<Option<String>> {
+        const ACTION: &str = "looking for writes";
+        let mut session = statistics_session(node).await?.with_long_timeout();
+        let tables = format!(
+            "FROM information_schema.TABLES
+             WHERE TABLE_SCHEMA = {} AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
+             ORDER BY CAST(TABLE_NAME AS BINARY)",
+            literal(name)
+        );
+        let names = session.rows(ACTION, &format!("SELECT TABLE_NAME {tables}")).await?;
+        let names = Vec::from_iter(names.into_iter().flatten().flatten());
+        let mut values = vec![];
+        for table in names {
+            let query = format!("CHECKSUM TABLE {}.{}", ident(name), ident(&table));
+            let row = session.rows(ACTION, &query).await?.concat();
+            if row.contains(&None) {
+                let message = format!("table {} could not be read", sanitize(&table));
+                return Err(Error::failed(ErrorCode::EngineRefused, message));
+            }
+            values.extend(row);
+        }
+        let times = format!("SELECT TABLE_NAME, IF(ENGINE = 'InnoDB', UPDATE_TIME, NULL) {tables}");
+        values.extend(session.rows(ACTION, &times).await?.concat());
+        let text = Vec::from_iter(values.into_iter().flatten()).join(",");
+        session.scalar(ACTION, &format!("SELECT SHA2({}, 256)", literal(&text))).await.map(Some)
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {

@@ -5,7 +5,7 @@ use crate::{
     access::RESERVED_DATABASES,
     accounts::create_database_statement,
     cells::Cells,
-    connect::{connect_admin, ident, sql},
+    connect::{connect_admin, connect_admin_by_name, ident, sql},
     names::{self, Name},
     user_logins,
 };
@@ -62,6 +62,31 @@ impl DatabaseManager for Postgres {
             user_logins::ensure(&session, node, account).await?;
         }
         Ok(())
+    }
+
+    /// Hashes the counters of written rows. A session reports its writes late, but always before it
+    /// ends. A crash resets all counters, and their time of reset with them.
+    async fn fingerprint(&self, node: &Node, name: &str) -> Result<Option<String>> {
+        const ACTION: &str = "looking for writes";
+        // All sessions get the signal before the first one is awaited.
+        const END_SESSIONS: &str = "
+            SELECT pg_terminate_backend(unnest(pids), 60000)
+            FROM (
+                SELECT array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)) AS pids
+                FROM pg_stat_activity
+                WHERE datname = current_database() AND backend_type = 'client backend' AND usename <> session_user
+            ) ended";
+        const COUNTERS: &str = "
+            SELECT encode(sha256(textsend(concat(
+                (SELECT stats_reset FROM pg_stat_bgwriter),
+                string_agg(concat_ws(' ', relid, n_tup_ins, n_tup_upd, n_tup_del), ',' ORDER BY relid)
+            ))), 'hex')
+            FROM pg_stat_all_tables
+            WHERE schemaname !~ '^pg_' OR relname = 'pg_largeobject'";
+        let session = connect_admin_by_name(node, name).await?;
+        session.batch_execute(END_SESSIONS).await.map_err(sql(ACTION))?;
+        let hash: String = session.query_one_scalar(COUNTERS, &[]).await.map_err(sql(ACTION))?;
+        Ok(Some(hash))
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {

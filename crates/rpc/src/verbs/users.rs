@@ -33,6 +33,9 @@ verbs! {
     ListDatabases { plan: NodePlan } -> Vec<Database> where on plan.id;
     /// An error unless a new database can have this name.
     CheckDatabase { plan: NodePlan, name: String } -> Done where on plan.id;
+    /// Returns a text that changes when a client writes rows of the database, whose sessions it may
+    /// end. `None` if the engine has no rows.
+    FingerprintDatabase { plan: NodePlan, name: String } -> Option<String> where on plan.id;
     /// Creates the database if `wanted`, and otherwise drops it.
     SetDatabase { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
     /// Lists the node's replication slots for change data capture.

@@ -359,6 +359,7 @@ pub async fn create_database(
         skips_backup: false,
         until: None,
         allows_data_loss: false,
+        fingerprint: None,
     };
     submit::<SetDatabase>(app, by, cluster, &state).await
 }
@@ -380,6 +381,7 @@ pub async fn delete_database(
         skips_backup,
         until: None,
         allows_data_loss: by.allows_data_loss,
+        fingerprint: None,
     };
     if !skips_backup {
         state.guard_data(app).await?;

@@ -4,8 +4,10 @@ use super::{Shop, create_user};
 use crate::support::{
     CommandOutput, Credentials, Mainstay,
     clients::{assert_loss_refused, run_when_unlocked},
+    decode_output,
 };
 use mainstay_testkit::{saw, until};
+use std::process::Stdio;
 
 fn run(m: &Mainstay, command: &str) {
     run_when_unlocked(m, &Vec::from_iter(command.split(' ').chain(["--yes"])));
@@ -65,6 +67,37 @@ fn a_deleted_database_comes_back_by_the_advised_command() {
     // The WAL archive reaches that moment only after some seconds.
     until_done(m, &Vec::from_iter(advice.split(' ').chain(["--yes"])));
     assert_eq!(shop.sql_as(&other, "select n from t"), "7");
+}
+
+fn writes_stop_a_deletion(engine: &'static str) {
+    let Some(shop) = Shop::create(engine, &[]) else { return };
+    let m = &shop.m;
+    run(m, "database create shop other");
+    let other = Credentials { database: "other".into(), ..m.credentials("shop") };
+    shop.sql_as(&other, "create table t (n serial primary key, v int)");
+    shop.sql("create table t (n serial primary key, v int)");
+    let delete_while_writing_as = |login: &Credentials| {
+        let mut command = m.command(&["database", "delete", "shop", "other", "--yes"]);
+        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        while child.try_wait().unwrap().is_none() {
+            // The deletion may end this session.
+            shop.try_sql_as(login, "insert into t (v) values (1)");
+        }
+        decode_output(child.wait_with_output().unwrap())
+    };
+    let refused = delete_while_writing_as(&other);
+    assert!(refused.code != 0 && refused.err.contains("clients have written"), "{refused:?}");
+    assert_ne!(shop.sql_as(&other, "select count(*) from t"), "0");
+    // Writes to another database do not count.
+    let deleted = delete_while_writing_as(&m.credentials("shop"));
+    assert_eq!(deleted.code, 0, "{deleted:?}");
+    assert_ne!(shop.try_sql_as(&other, "select count(*) from t").code, 0);
+}
+
+mod writes_during_the_backup {
+    use super::{super::for_sql_engines, writes_stop_a_deletion};
+
+    for_sql_engines!(writes_stop_a_deletion);
 }
 
 /// Repeats the command until it succeeds, and returns its output.
