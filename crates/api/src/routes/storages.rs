@@ -20,13 +20,9 @@ use mainstay_control::{
         rekey_storage::RekeyStorage, repair_storage::RepairStorage,
         undelete_storage::UndeleteStorage,
     },
-    plan::storages::{
-        location::{is_offsite, is_remote},
-        read_budget::Reader,
-    },
+    plan::storages::{location::is_remote, read_budget::Reader},
     requests::{
         self,
-        clusters::storages::cover_with_first_offsite,
         storages::{Login, NewStorage, deleted, health, reads},
     },
     services,
@@ -262,17 +258,15 @@ pub(crate) async fn add(
     Body(body): Body<dto::AddStorage>,
 ) -> Answer {
     let covers_clusters = body.cover.unwrap_or(true);
-    let (row, _) = requests::storages::add(
-        &shared.app,
-        &caller.project.id,
-        chosen(&shared, &caller, body).await?,
-    )
-    .await?;
+    let new = chosen(&shared, &caller, body).await?;
+    let (row, covered_clusters) = if covers_clusters {
+        requests::storages::add_and_cover(&shared.app, &caller.project.id, new).await?
+    } else {
+        (requests::storages::add(&shared.app, &caller.project.id, new).await?.0, None)
+    };
     caller.on("storage", row.id.as_str(), row.name.as_str());
     let mut storage = views::storage(&row);
-    if covers_clusters {
-        storage.covered_clusters = cover_with_first_offsite(&shared.app, &row).await?;
-    }
+    storage.covered_clusters = covered_clusters;
     Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(storage))).into_response())
 }
 
@@ -374,11 +368,7 @@ pub(crate) async fn set(
         row
     };
     if let Some(offsite) = body.offsite {
-        let was_offsite = is_offsite(&row);
         row = requests::storages::set_offsite(&shared.app, &row, offsite).await?;
-        if !was_offsite {
-            cover_with_first_offsite(&shared.app, &row).await?;
-        }
     }
     if let Some(region) = new_region {
         row = requests::storages::set_region(&shared.app, &row, region).await?;

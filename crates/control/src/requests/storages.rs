@@ -21,7 +21,7 @@ use crate::{
     Actor, App,
     plan::storages::{comparison::has_recovered, location},
     services::{
-        backups::{damage, own_history, self_backup},
+        backups::{cover::cover_with_first_offsite, damage, own_history, self_backup},
         people::projects,
         storages::{self, CREDENTIALS_SECRET, LOCAL_STORAGE_NAME, comparison, undeletable},
     },
@@ -174,8 +174,38 @@ pub async fn add(
     add_with_purpose(app, project, new, StoragePurpose::NewBackups).await
 }
 
-/// Validates the storage, has the agent check it, and saves it with its credentials.
+/// Like [`add`], but the project's clusters use the storage too if it is the first off-site one.
+/// Returns their names then.
+pub async fn add_and_cover(
+    app: &App,
+    project: &ProjectId,
+    new: NewStorage,
+) -> Result<(StorageRow, Option<Vec<String>>)> {
+    let secret = new.secret.clone();
+    let (row, _) = check_new(app, project, new, StoragePurpose::NewBackups).await?;
+    let mut tx = app.store.begin_write().await?;
+    insert(app, &mut tx, &row, secret.as_ref()).await?;
+    let covered = cover_with_first_offsite(app, &mut tx, &row).await?;
+    store::commit(tx).await?;
+    Ok((row, covered))
+}
+
 async fn add_with_purpose(
+    app: &App,
+    project: &ProjectId,
+    new: NewStorage,
+    purpose: StoragePurpose,
+) -> Result<(StorageRow, StorageReport)> {
+    let secret = new.secret.clone();
+    let (row, report) = check_new(app, project, new, purpose).await?;
+    let mut tx = app.store.begin_write().await?;
+    insert(app, &mut tx, &row, secret.as_ref()).await?;
+    store::commit(tx).await?;
+    Ok((row, report))
+}
+
+/// Validates the storage, and has the agent check it. The returned row is not saved yet.
+async fn check_new(
     app: &App,
     project: &ProjectId,
     new: NewStorage,
@@ -204,20 +234,17 @@ async fn add_with_purpose(
     let report = app.agent.call(&CheckStorage { storage }).await?;
     require_healthy(&new.place, &report, purpose)?;
     let row = StorageRow { last_check: Some(health_check_of(app, &report)), ..row };
-    let mut tx = app.store.begin_write().await?;
-    store::storages::insert(&mut tx, &row).await?;
-    if let Some(secret) = &new.secret {
-        store::secrets::put(
-            &mut tx,
-            app.store.sealer(),
-            row.id.as_str(),
-            CREDENTIALS_SECRET,
-            secret,
-        )
-        .await?;
-    }
-    store::commit(tx).await?;
     Ok((row, report))
+}
+
+/// Saves a new storage with its credentials.
+async fn insert(app: &App, tx: &mut Tx, row: &StorageRow, secret: Option<&Secret>) -> Result<()> {
+    store::storages::insert(tx, row).await?;
+    if let Some(secret) = secret {
+        store::secrets::put(tx, app.store.sealer(), row.id.as_str(), CREDENTIALS_SECRET, secret)
+            .await?;
+    }
+    Ok(())
 }
 
 /// Refuses a taken name or place. Two storages in the same place would make one copy look like two.
@@ -400,14 +427,23 @@ pub async fn set_region(app: &App, row: &StorageRow, region: Option<String>) -> 
     change_row(app, row, |row| row.region = region).await
 }
 
-/// Records whether the storage survives the loss of this machine.
+/// Records whether the storage survives the loss of this machine. If that makes it the project's
+/// first off-site storage, the clusters use it too.
 pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<StorageRow> {
     validate_offsite(&location::location_of(row)?, Some(offsite))?;
     if offsite && row.name.as_str() == LOCAL_STORAGE_NAME {
         let why = "the storage \"local\" is in Mainstay's data directory, so it cannot be off-site; add another storage";
         return Err(Error::invalid("offsite", why));
     }
-    change_row(app, row, |row| row.offsite = Some(offsite)).await
+    let mut tx = app.store.begin_write().await?;
+    let mut row = store::storages::get(&mut tx, &row.id).await?;
+    let was_offsite = location::is_offsite(&row);
+    row.offsite = Some(offsite);
+    store::storages::update(&mut tx, &row).await?;
+    if !was_offsite {
+        cover_with_first_offsite(app, &mut tx, &row).await?;
+    }
+    store::commit(tx).await.map(|()| row)
 }
 
 async fn change_row(

@@ -9,6 +9,7 @@ pub mod cold;
 pub mod control_plane_key;
 pub mod copies;
 pub mod copy_queue;
+pub(crate) mod cover;
 pub mod damage;
 pub mod group_backups;
 pub mod groups;
