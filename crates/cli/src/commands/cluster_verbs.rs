@@ -215,14 +215,18 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
     if body.machines.is_some() {
         session.announce(&request, true).await?;
     }
-    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let Some(operation) = session.perform(request).await? else { return Ok(Exit::Done) };
+    let result = operation.result::<ClusterOutput>()?;
     let cluster = get(session, result.cluster.as_str()).await?;
     show_cluster(session, &cluster)?;
     note(format!(
         "automatic backups are enabled; to see the schedule: mainstay schedule show {}",
         args.name
     ));
-    if !args.no_first_backup && cluster.recoverability.to.is_none() {
+    // The server decides whether a cluster gets a first backup, unless the request does.
+    let has_tried_backup =
+        operation.steps.iter().any(|step| step.name == "first_backup" && step.status != "skipped");
+    if has_tried_backup && cluster.recoverability.to.is_none() {
         note(format!(
             "warning: the cluster has no backup yet, and Mainstay tries again; to see why: mainstay backup list {}",
             args.name

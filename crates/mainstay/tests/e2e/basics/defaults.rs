@@ -127,3 +127,12 @@ fn adding_the_first_offsite_storage_is_enough_to_survive_the_machine() {
         m.credentials("cache").redis(&["get", "written"]).out.trim() == "after the first backup"
     });
 }
+
+#[test]
+fn no_retry_is_promised_for_a_first_backup_that_was_not_asked_for() {
+    let m = Mainstay::start();
+    let output = m.try_cli(&["cluster", "create", "cache", "--engine", m.redis_engine()]);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert!(output.err.contains("next: mainstay cluster credentials"), "{output:?}");
+    assert!(!output.err.contains("tries again"), "{output:?}");
+}
