@@ -65,6 +65,12 @@ pub trait SettingsManager: Send + Sync {
         None
     }
 
+    /// How many bytes or milliseconds the server means by 1, if it counts this size or duration in
+    /// a larger unit.
+    fn own_unit(&self, _name: &str) -> Option<u64> {
+        None
+    }
+
     /// The resources that these settings need. Negligible needs are left out.
     fn resource_needs(
         &self,

@@ -158,6 +158,9 @@ pub struct ParameterCatalogue {
     pub parameters: Vec<Parameter>,
     /// Why a further name cannot be set, for those that the engine knows.
     pub refusals: BTreeMap<String, String>,
+    /// How many bytes or milliseconds the engine itself means by 1, for each size or duration that
+    /// it counts in a larger unit.
+    pub own_units: BTreeMap<String, u64>,
     /// Whether an application can have parameters of its own.
     pub accepts_custom: bool,
     /// How to set parameters that are not listed.

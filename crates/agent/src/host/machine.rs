@@ -134,9 +134,15 @@ impl Agent {
         _: &CallContext,
     ) -> Result<ParameterCatalogue> {
         let engine = self.engine(&verb.engine)?;
+        let parameters = engine.parameters(&verb.version);
+        let own_units = parameters
+            .iter()
+            .filter_map(|p| Some((p.name.clone(), engine.own_unit(&p.name)?)))
+            .collect();
         let mut catalogue = ParameterCatalogue {
-            parameters: engine.parameters(&verb.version),
+            parameters,
             refusals: BTreeMap::new(),
+            own_units,
             accepts_custom: engine.custom_parameter("app.name").is_some(),
             other_parameters: engine.info().other_parameters.map(Into::into),
         };

@@ -187,6 +187,10 @@ impl SettingsManager for Postgres {
         parameters::refusal(name)
     }
 
+    fn own_unit(&self, name: &str) -> Option<u64> {
+        parameters::own_unit(name)
+    }
+
     fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {
         parameters::validate(settings)
     }

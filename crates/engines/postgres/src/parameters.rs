@@ -81,6 +81,31 @@ pub(super) fn refusal(name: &str) -> Option<&'static str> {
     if is_reviewed { Some(OF_OTHER_VERSIONS) } else { find_refusal(refusals::ALL, name) }
 }
 
+/// The sizes and durations that the server counts neither in bytes nor in milliseconds, by the size
+/// of their unit.
+const OWN_UNITS: [(u64, &str); 4] = [
+    (
+        1 << 10,
+        "work_mem maintenance_work_mem temp_file_limit vacuum_buffer_usage_limit \
+         logical_decoding_work_mem gin_pending_list_limit max_stack_depth",
+    ),
+    (
+        8 << 10,
+        "shared_buffers temp_buffers wal_buffers effective_cache_size io_combine_limit \
+         min_parallel_index_scan_size min_parallel_table_scan_size commit_timestamp_buffers \
+         multixact_member_buffers multixact_offset_buffers notify_buffers serializable_buffers \
+         subtransaction_buffers transaction_buffers backend_flush_after bgwriter_flush_after \
+         checkpoint_flush_after wal_writer_flush_after",
+    ),
+    (1 << 20, "wal_keep_size max_slot_wal_keep_size min_wal_size max_wal_size"),
+    (1000, "checkpoint_timeout checkpoint_warning autovacuum_naptime authentication_timeout"),
+];
+
+pub(super) fn own_unit(name: &str) -> Option<u64> {
+    let has_name = |names: &str| names.split(' ').any(|listed| listed == name);
+    OWN_UNITS.iter().find(|(_, names)| has_name(names)).map(|(unit, _)| *unit)
+}
+
 /// Refuses a time zone with which a new server would not start. Offsets are refused too, as the
 /// server reads `+02:00` as west of Greenwich.
 pub(super) fn validate(settings: &BTreeMap<String, String>) -> Result<()> {
@@ -133,7 +158,7 @@ pub(super) fn config_lines(plan: &NodePlan) -> Vec<(&'static str, String)> {
 }
 
 /// Validates a value and writes it with a unit. The server reads a bare number in the parameter's
-/// own unit (blocks, kB or seconds), while users mean bytes and milliseconds.
+/// own unit (blocks, kB or seconds), while stored values are in bytes and milliseconds.
 fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Size { .. } => parse_size(value).map(format_size),

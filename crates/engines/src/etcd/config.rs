@@ -21,6 +21,7 @@ pub(super) const MEMBER_DIR: &str = "member";
 /// A file in the data directory of a node that has not joined yet, which lists the members.
 /// `prepare_start` passes the list on as a setting of the same name.
 pub(super) const INITIAL_CLUSTER: &str = "initial-cluster";
+pub(super) const RETENTION: &str = "auto-compaction-retention";
 pub(super) const QUOTA: &str = "quota-backend-bytes";
 /// etcd requires a port in the name of a Unix socket.
 pub(super) const CLIENT_SOCKET: &str = "client:0";
@@ -37,7 +38,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Duration, Integer, Size};
     vec![
         parameter(
-            "auto-compaction-retention",
+            RETENTION,
             Duration { min: 0, max: 30 * 86_400_000 },
             "1h",
             "How long old revisions of keys are kept. 0 keeps them until the database is full.",

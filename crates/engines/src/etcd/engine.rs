@@ -131,6 +131,11 @@ impl SettingsManager for Etcd {
         config::parameters()
     }
 
+    fn own_unit(&self, name: &str) -> Option<u64> {
+        const HOUR_MS: u64 = 3_600_000;
+        (name == config::RETENTION).then_some(HOUR_MS)
+    }
+
     async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         start_parameters::configure(&config::parameters(), node).await
     }

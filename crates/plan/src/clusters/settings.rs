@@ -36,6 +36,39 @@ pub fn normalize(
     settings.iter().map(normalize_setting).collect()
 }
 
+/// Fails for a number without a unit that may be meant in the engine's own unit, whereas Mainstay
+/// reads bytes and milliseconds. A value that is `stored` already can be repeated.
+pub fn require_units(
+    catalogue: &ParameterCatalogue,
+    stored: &BTreeMap<String, String>,
+    typed: &BTreeMap<String, String>,
+) -> Result<()> {
+    let ambiguity = |(name, value): (&String, &String)| {
+        let Parameter { name, kind, .. } = catalogue.find(name)?;
+        let unit = *catalogue.own_units.get(name)?;
+        let number = value.trim().parse::<u64>().ok().filter(|number| *number > 0)?;
+        let in_own_unit = number.saturating_mul(unit);
+        let (max, own, plain, noun) = match kind {
+            ParameterKind::Size { max, .. } => {
+                (*max, format_size(in_own_unit), format_size(number), "bytes")
+            }
+            ParameterKind::Duration { max, .. } => {
+                (*max, format_duration(in_own_unit), format_duration(number), "milliseconds")
+            }
+            _ => return None,
+        };
+        let is_clearly_plain = in_own_unit > max && number >= unit;
+        let is_stored = stored.get(name).is_some_and(|stored| stored == value.trim());
+        let message = format!(
+            "{name}={number} needs a unit: write {name}={own} for what the database itself means \
+             by that number, or {name}={plain} for {noun}"
+        );
+        (!is_clearly_plain && !is_stored)
+            .then(|| Error::invalid(&format!("settings.{name}"), message))
+    };
+    typed.iter().find_map(ambiguity).map_or(Ok(()), Err)
+}
+
 /// Fails if a parameter differs that can be set only when a cluster is created.
 pub fn require_changeable(
     parameters: &[Parameter],
@@ -358,6 +391,35 @@ mod tests {
                     .is_empty(),
                 "{clear:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_number_that_the_engine_would_read_differently_needs_a_unit() {
+        let own_units = [("work_mem".to_string(), 1024), ("timeout".to_string(), 1000)].into();
+        let catalogue = ParameterCatalogue { own_units, ..ParameterCatalogue::from(&engine()) };
+        let stored = BTreeMap::from([("work_mem".to_string(), "131072".to_string())]);
+        let check = |name: &str, value: &str| {
+            require_units(&catalogue, &stored, &[(name.to_string(), value.to_string())].into())
+        };
+        for (name, value, advice) in [
+            ("work_mem", "65536", "work_mem=64MB for"),
+            ("WORK_MEM", "4096", "work_mem=4MB for"),
+            ("timeout", "30", "timeout=30s for"),
+            ("timeout", "100", "timeout=100ms for"),
+        ] {
+            let message = check(name, value).unwrap_err().message;
+            assert!(message.contains(advice), "{message}");
+        }
+        for (name, value) in [
+            ("work_mem", "64MB"),
+            ("work_mem", "131072"),
+            ("work_mem", "268435456"),
+            ("timeout", "0"),
+            ("timeout", "30000"),
+            ("idle", "30"),
+        ] {
+            assert!(check(name, value).is_ok(), "{name}={value}");
         }
     }
 

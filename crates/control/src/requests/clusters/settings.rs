@@ -133,10 +133,9 @@ async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
 
 /// Returns the settings of a new cluster as they are stored, or the first error.
 pub async fn normalize(app: &App, release: (&str, &str), settings: &Settings) -> Result<Settings> {
-    plan::clusters::settings::normalize(
-        &engines::parameters(app, release, settings).await?,
-        settings,
-    )
+    let catalogue = engines::parameters(app, release, settings).await?;
+    plan::clusters::settings::require_units(&catalogue, &Settings::new(), settings)?;
+    plan::clusters::settings::normalize(&catalogue, settings)
 }
 
 /// Fails if a host would ignore these settings, or the one with the least memory does not have the
@@ -213,6 +212,7 @@ pub async fn plan_change(
     let mut settings = cluster.settings.clone();
     settings.retain(|name, _| !changes.contains_key(name));
     let typed = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    plan::clusters::settings::require_units(&catalogue, &cluster.settings, &typed)?;
     let new_values = plan::clusters::settings::normalize(&catalogue, &typed)?;
     settings.extend(new_values.clone());
     plan::clusters::settings::require_changeable(

@@ -1,6 +1,29 @@
 //! Tests settings that apply at once, and those that need a restart.
 
 use super::*;
+use mainstay_model::{
+    amount::{parse_duration, parse_size},
+    engine::ParameterKind,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_units_of_sizes_and_durations_are_those_of_the_server() {
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("units").await;
+    let session = client(&node).await;
+    for parameter in fixture.engine.parameters(&node.plan.version) {
+        let parse: fn(&str) -> Option<u64> = match parameter.kind {
+            ParameterKind::Size { .. } => parse_size,
+            ParameterKind::Duration { .. } => parse_duration,
+            _ => continue,
+        };
+        let query =
+            "SELECT regexp_replace(unit, '^(?=[a-zA-Z])', '1') FROM pg_settings WHERE name = $1";
+        let unit: String = session.query_one(query, &[&parameter.name]).await.unwrap().get(0);
+        let known = fixture.engine.own_unit(&parameter.name).unwrap_or(1);
+        assert_eq!(parse(&unit), Some(known), "{}", parameter.name);
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_are_taken_over_or_wait_for_a_restart() {
