@@ -302,6 +302,10 @@ pub struct Invitation {
     pub role: OpenEnum<Role>,
     /// Who created the invitation, such as `user:ada`.
     pub made_by: String,
+    /// Whether the invitation is refused for now: the identity provider does not confirm that its
+    /// creator is an owner, or the token that created it has ended.
+    #[serde(default)]
+    pub suspended: bool,
     /// When the invitation was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,

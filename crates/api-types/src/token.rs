@@ -34,9 +34,18 @@ pub struct Token {
     /// When the token was last used. `null` if the token was never used.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub last_used_at: Option<Time>,
-    /// When the token was revoked. `null` if it is valid.
+    /// When the token was revoked. `null` if it was not.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub revoked_at: Option<Time>,
+    /// The user who created the token, directly or through another token, such as `user:ada`. The
+    /// token ends with that user's role. It has the ID of a deleted user, and is `null` if the token
+    /// depends on no user.
+    #[serde(default)]
+    pub made_by: Option<String>,
+    /// Whether the token is refused for now, because the identity provider does not confirm its
+    /// creator or the role.
+    #[serde(default)]
+    pub suspended: bool,
 }
 
 /// A new API token.

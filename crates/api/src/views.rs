@@ -29,7 +29,7 @@ use mainstay_model::{
     restore::Restore,
 };
 use mainstay_operations::{ExecutionStatus, OperationView, operation::CANCELLED};
-use mainstay_store::{storages::StorageRow, tokens::TokenRow};
+use mainstay_store::storages::StorageRow;
 pub use message::*;
 use std::collections::BTreeMap;
 
@@ -349,36 +349,6 @@ fn location(place: &StorageLocation) -> String {
         StorageLocation::S3(p) => format!("s3:{}/{}/{}", p.endpoint, p.bucket, p.prefix),
         StorageLocation::Sftp(p) => format!("sftp://{}@{}:{}/{}", p.user, p.host, p.port, p.path),
         StorageLocation::Borg(p) => p.repository.clone(),
-    }
-}
-
-pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
-    dto::Token {
-        id: row.id.to_string(),
-        name: row.name,
-        role: row.role.into(),
-        copies: row.copies.map(|scope| dto::CopyLimits {
-            cluster: scope.source_name,
-            script: scope.script,
-            allow_no_changes: scope.allow_no_changes,
-            prefix: Some(scope.prefix),
-            plan: scope.plan,
-            latest: scope.latest,
-            max_expires: Some(mainstay_model::amount::format_duration(
-                scope.lifetime_seconds.unsigned_abs() * 1000,
-            )),
-            max_copies: Some(scope.max_copies),
-        }),
-        project_name: projects
-            .iter()
-            .find(|p| Some(&p.id) == row.project.as_ref())
-            .map(|p| p.name.to_string()),
-        project: row.project.map(|p| p.to_string()),
-        administrator: row.is_administrator,
-        created_at: row.created_at,
-        expires_at: row.expires_at,
-        last_used_at: row.last_used_at,
-        revoked_at: row.revoked_at,
     }
 }
 

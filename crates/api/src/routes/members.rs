@@ -17,6 +17,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::people::{self, sso_accounts},
+    services::people::credentials,
 };
 use mainstay_model::{Error, Project, ProjectId, Result, user::OneTimeLink};
 use mainstay_store::members::Member;
@@ -111,7 +112,7 @@ pub(crate) async fn remove(
 }
 
 /// Returns `None` for a link without an e-mail address or a role, which is not an invitation.
-fn invitation_view(link: OneTimeLink) -> Option<dto::Invitation> {
+fn invitation_view(link: OneTimeLink, suspended: bool) -> Option<dto::Invitation> {
     let email = link.email?;
     let role = link.role?;
     Some(dto::Invitation {
@@ -119,6 +120,7 @@ fn invitation_view(link: OneTimeLink) -> Option<dto::Invitation> {
         email,
         role: role.into(),
         made_by: link.made_by,
+        suspended,
         created_at: link.created_at,
         expires_at: link.expires_at,
     })
@@ -131,11 +133,13 @@ pub(crate) async fn invitations(
     query: Query,
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
-    let items = people::list_invitations(&shared.app, &project)
-        .await?
-        .into_iter()
-        .filter_map(invitation_view)
-        .collect();
+    let links = people::list_invitations(&shared.app, &project).await?;
+    let mut conn = shared.app.store.read().await?;
+    let mut items = Vec::new();
+    for link in links {
+        let works = credentials::link_works(&mut conn, &link, shared.app.now()).await?;
+        items.extend(invitation_view(link, !works));
+    }
     Ok(part(&query, items, |i: &dto::Invitation| &i.id)?.into_response())
 }
 

@@ -6,7 +6,6 @@ use crate::{
     problem::Answer,
     routes::answers::part,
     shared::ApiState,
-    views,
 };
 use axum::{
     Extension, Json,
@@ -22,13 +21,16 @@ use mainstay_control::{
             copy_tokens::{self, NewScope},
         },
         people::{
-            projects,
+            self, projects,
             tokens::{self, NewToken},
         },
     },
     services::people::credentials,
 };
-use mainstay_model::{ActionKind, Error, ErrorCode, ErrorKind, Role, TokenId};
+use mainstay_model::{
+    ActionKind, Error, ErrorCode, ErrorKind, Project, Role, TokenId, amount::format_duration,
+    user::User,
+};
 use mainstay_store::tokens::TokenRow;
 
 /// An owner sees and revokes the tokens of the own project, an administrator all tokens.
@@ -37,18 +39,55 @@ fn can_see(caller: &Caller, row: &TokenRow) -> bool {
         || (!row.is_administrator && row.project.as_ref() == Some(&caller.project.id))
 }
 
+fn view(row: TokenRow, suspended: bool, projects: &[Project], users: &[User]) -> dto::Token {
+    let project = projects.iter().find(|project| Some(&project.id) == row.project.as_ref());
+    let made_by = row.made_by.map(|id| {
+        let user = users.iter().find(|user| user.id == id);
+        format!("user:{}", user.map_or(id.as_str(), |user| user.name.as_str()))
+    });
+    dto::Token {
+        id: row.id.to_string(),
+        name: row.name,
+        role: row.role.into(),
+        copies: row.copies.map(|scope| dto::CopyLimits {
+            cluster: scope.source_name,
+            script: scope.script,
+            allow_no_changes: scope.allow_no_changes,
+            prefix: Some(scope.prefix),
+            plan: scope.plan,
+            latest: scope.latest,
+            max_expires: Some(format_duration(scope.lifetime_seconds.unsigned_abs() * 1000)),
+            max_copies: Some(scope.max_copies),
+        }),
+        project_name: project.map(|project| project.name.to_string()),
+        project: row.project.map(|id| id.to_string()),
+        administrator: row.is_administrator,
+        created_at: row.created_at,
+        expires_at: row.expires_at,
+        last_used_at: row.last_used_at,
+        revoked_at: row.revoked_at,
+        made_by,
+        suspended,
+    }
+}
+
 pub(crate) async fn list(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     query: Query,
 ) -> Answer {
-    let rows = tokens::list(&shared.app).await?;
+    let mut rows = tokens::list(&shared.app).await?;
+    rows.retain(|token| can_see(&caller, token));
     let projects = projects::list(&shared.app).await?;
-    let items = rows
-        .into_iter()
-        .filter(|token| can_see(&caller, token))
-        .map(|row| views::token(row, &projects))
-        .collect();
+    let users = people::list_users(&shared.app).await?;
+    let now = shared.app.now();
+    let mut conn = shared.app.store.read().await?;
+    let mut items = Vec::new();
+    for row in rows {
+        let works = credentials::token_works(&mut conn, &row, now).await?;
+        let suspended = row.is_valid(now) && !works;
+        items.push(view(row, suspended, &projects, &users));
+    }
     Ok(part(&query, items, |t: &dto::Token| &t.id)?.into_response())
 }
 

@@ -148,7 +148,7 @@ impl Row for Invitation {
             self.email.clone(),
             self.role.text(Role::as_str).into(),
             self.made_by.clone(),
-            local_time(self.expires_at),
+            if self.suspended { "suspended".into() } else { local_time(self.expires_at) },
         ]
     }
 }

@@ -130,10 +130,23 @@ fn project(token: &Token) -> String {
     token.project_name.as_deref().or(token.project.as_deref()).unwrap_or("all").into()
 }
 
+fn creator(token: &Token) -> String {
+    token.made_by.as_deref().unwrap_or("-").into()
+}
+
 impl Row for Token {
     const EMPTY_MESSAGE: &'static str = "no tokens";
-    const HEADER: &'static [&'static str] =
-        &["id", "name", "role", "project", "created", "expires", "last used", "revoked"];
+    const HEADER: &'static [&'static str] = &[
+        "id",
+        "name",
+        "role",
+        "project",
+        "created",
+        "created by",
+        "expires",
+        "last used",
+        "revoked",
+    ];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -141,9 +154,10 @@ impl Row for Token {
             if self.administrator { "administrator".into() } else { rights(self) },
             project(self),
             local_time(self.created_at),
+            creator(self),
             or_dash(self.expires_at, local_time),
             or_dash(self.last_used_at, local_time),
-            or_dash(self.revoked_at, local_time),
+            if self.suspended { "suspended".into() } else { or_dash(self.revoked_at, local_time) },
         ]
     }
 }
@@ -156,6 +170,7 @@ impl Show for Token {
             ("role", rights(self)),
             ("project", project(self)),
             ("administrator", yes_no(self.administrator)),
+            ("created by", creator(self)),
             ("expires", or_dash(self.expires_at, local_time)),
             ("revoked", or_dash(self.revoked_at, local_time)),
         ])

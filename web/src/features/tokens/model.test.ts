@@ -8,6 +8,7 @@ it('warns within the last week, and calls nothing good that opens nothing', () =
   expect(tokenLook({ expires_at: '2026-11-26T12:00:00Z' }, now).tone).toBe('warn');
   expect(tokenLook({ expires_at: '2026-11-30T12:00:00Z' }, now).tone).toBe('good');
   expect(tokenLook({ expires_at: '2026-11-19T12:00:00Z' }, now).word).toBe('Expired');
+  expect(tokenLook({ suspended: true }, now).word).toBe('Suspended');
   expect(tokenLook({ revoked_at: 'x' }, now).tone).toBe('idle');
 });
 

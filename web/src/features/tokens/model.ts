@@ -6,8 +6,9 @@ import { parse } from '~/shared/lib/time';
 const WEEK = 7 * 86_400_000;
 
 /** Whether it opens anything, and for how long. */
-export function tokenLook(t: Pick<Token, 'revoked_at' | 'expires_at'>, now: number): Look {
+export function tokenLook(t: Pick<Token, 'revoked_at' | 'expires_at' | 'suspended'>, now: number): Look {
   if (t.revoked_at) return { word: 'Revoked', tone: 'idle', icon: IconBan };
+  if (t.suspended) return { word: 'Suspended', tone: 'warn', icon: IconAlertTriangle };
   const end = parse(t.expires_at);
   if (end === undefined) return { word: 'Valid', tone: 'good', icon: IconCircleCheck };
   if (end <= now) return { word: 'Expired', tone: 'idle', icon: IconClock };

@@ -4,6 +4,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Token } from '~/api/schema';
+import { actorName } from '~/shared/lib/actor';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
@@ -86,8 +87,10 @@ function columns(): Column<Token>[] {
     { id: 'role', head: 'Role', cell: accessText },
     { id: 'project', head: 'Project', cell: (t) => t.project_name ?? 'all' },
     { id: 'created', head: 'Created', sort: (t) => parse(t.created_at), cell: (t) => <Time at={t.created_at} /> },
+    { id: 'by', head: 'Created by', cell: (t) => (t.made_by ? actorName(t.made_by) : 'No user') },
     { id: 'used', head: 'Last used', sort: (t) => parse(t.last_used_at), cell: (t) => <Time at={t.last_used_at} as="age" none="Never used" /> },
-    { id: 'expires', head: 'Expires', sort: (t) => parse(t.revoked_at ?? t.expires_at), cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : t.expires_at ? <Time at={t.expires_at} /> : 'Never') },
+    { id: 'expires', head: 'Expires', sort: (t) => parse(t.expires_at), cell: (t) => (t.expires_at ? <Time at={t.expires_at} /> : 'Never') },
+    { id: 'revoked', head: 'Revoked', sort: (t) => parse(t.revoked_at), cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : '') },
   ];
 }
 
