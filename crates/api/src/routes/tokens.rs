@@ -184,16 +184,17 @@ pub(crate) async fn revoke(
         Error::new(ErrorKind::NotFound, ErrorCode::NotFound, message).with_action(list)
     };
     let id = TokenId::parse(&id).ok_or_else(missing)?;
-    let row = tokens::list(&shared.app)
-        .await?
-        .into_iter()
-        .find(|token| token.id == id && can_see(&caller, token))
-        .ok_or_else(missing)?;
+    let all = tokens::list(&shared.app).await?;
+    let row = all.iter().find(|token| token.id == id && can_see(&caller, token));
+    let row = row.ok_or_else(missing)?;
     caller.on("token", row.id.as_str(), &row.name);
-    if row.is_administrator {
+    // The newest one is in the file `admin.token`, which the command line on the first host needs.
+    let newest = all.iter().rfind(|token| token.is_administrator && token.revoked_at.is_none());
+    if newest.is_some_and(|token| token.id == id) {
         return Err(Error::conflict(
             ErrorCode::LastAdmin,
-            "to revoke the administrator's token, delete the file admin.token and restart `mainstay up`",
+            "this is the administrator's current token; delete the file admin.token, restart \
+             `mainstay up` to get a new one, and then revoke this one",
         )
         .into());
     }
