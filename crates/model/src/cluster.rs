@@ -1,6 +1,10 @@
 //! A cluster: one database service that a user deploys. The desired state is stored here. The
 //! observed state is computed from the nodes, and never overwrites the desired state.
 
+mod client_access;
+
+pub use client_access::ClientAccess;
+
 use crate::{
     AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, StorageId, Time,
     cluster_copy::CopyVerification,

@@ -3,7 +3,7 @@
 //! A history is like a timeline of PostgreSQL: whatever replaces the data begins a new one. So the
 //! newest backup is not always that of the data that was in use.
 
-use crate::{Time, claim::LeadershipClaim};
+use crate::{Time, claim::LeadershipClaim, cluster::ClientAccess};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
@@ -124,7 +124,7 @@ impl Lineage {
     }
 }
 
-/// What a backup records about its history, and about the control plane that made it.
+/// What a backup records about its history, its cluster, and the control plane that made it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Provenance {
@@ -140,6 +140,9 @@ pub struct Provenance {
     /// In a safety backup, whether a restore made it. Releases before 0.5.0 did not record that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub precedes_restore: Option<bool>,
+    /// Which clients the cluster admitted. Releases before 0.5.0 did not record that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access: Option<ClientAccess>,
 }
 
 impl Provenance {

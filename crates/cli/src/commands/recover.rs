@@ -34,6 +34,12 @@ async fn recover_and_show(session: &Session, body: Recover) -> Outcome {
     result.emptied.iter().for_each(note);
     let cluster = cluster::get(session, result.cluster.as_str()).await?;
     session.show(&cluster)?;
+    if !cluster.allow_list.is_empty() {
+        note(format!(
+            "only the addresses in its allow-list can connect; to admit others: mainstay cluster allow {} --add NETWORK",
+            cluster.name
+        ));
+    }
     if is_read_only {
         note(READ_ONLY_NOTE);
     }

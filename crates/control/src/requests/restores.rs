@@ -317,9 +317,9 @@ async fn prepare_new(
         if let Some(name) = engines::public_url_setting(app, &cluster.engine).await? {
             cluster.settings.remove(&name);
         }
-        cluster.allow_list = origin.allow_list;
         cluster.setup = origin.setup.for_new_nodes();
     }
+    protection::restored_access(app, &planned.backup.cluster, None).await?.apply_to(&mut cluster);
     cluster
         .settings
         .extend(planned.backup.metadata.iter().flat_map(|facts| facts.fixed_settings.clone()));

@@ -3,9 +3,9 @@
 
 use crate::backups::pitr::Span;
 use mainstay_model::{
-    BackupId, Message, StorageId, Time,
+    ActionKind, BackupId, Message, StorageId, Time, allow_list,
     build::is_pinned,
-    cluster::{Cluster, ClusterMode},
+    cluster::{ClientAccess, Cluster, ClusterMode},
     node::WalPosition,
 };
 use serde::Serialize;
@@ -108,27 +108,42 @@ pub fn whole_second_warning(until: Time) -> Option<String> {
 }
 
 /// Adds what a new cluster inherits from the cluster that was backed up, if that is known.
-pub fn add_inherited_settings(plan: &mut RestorePlan, origin_name: &str, origin: Option<&Cluster>) {
+/// `access` is that of the new cluster.
+pub fn add_inherited_settings(
+    plan: &mut RestorePlan,
+    origin_name: &str,
+    origin: Option<&Cluster>,
+    access: &ClientAccess,
+) {
+    let has_same_list = origin.is_some_and(|origin| origin.allow_list == access.allow_list);
+    if !access.is_local && allow_list::is_open(&access.allow_list) {
+        plan.warn("any IP address can connect to the new cluster");
+    } else if !has_same_list && !access.allow_list.is_empty() {
+        let networks: Vec<String> =
+            access.allow_list.iter().map(|entry| entry.cidr.to_string()).collect();
+        let allow = ActionKind::ChangeAllowList.on(&plan.target).with_args("--add NETWORK");
+        let warning = format!(
+            "only {} can connect to the new cluster; admit other addresses with {allow}",
+            networks.join(", ")
+        );
+        plan.warn(Message::new(warning, [allow]));
+    }
+    let tls = if access.require_tls { "; it requires TLS" } else { "" };
     let Some(origin) = origin else {
         plan.warn(format!(
-            "only the data of {origin_name} is available here: the new cluster gets default settings, and \
-             any IP address can connect until you set an allow-list"
+            "only the data of {origin_name} is available here: the new cluster gets default settings{tls}"
         ));
         return;
     };
-    let tls = if origin.setup.require_tls { "; it requires TLS" } else { "" };
+    let list = if has_same_list { " and the allow-list" } else { "" };
     let replicas = if origin.mode == ClusterMode::Single {
         ""
     } else {
         "; it has no replicas until you add them"
     };
-    plan.notes.push(format!(
-        "the new cluster gets the settings and the allow-list of {origin_name}{tls}{replicas}"
-    ));
+    plan.notes
+        .push(format!("the new cluster gets the settings{list} of {origin_name}{tls}{replicas}"));
     plan.notes.push("it gets its own address and login, so applications need its URL".into());
-    if origin.is_open_to_all() {
-        plan.warn("any IP address can connect to the new cluster");
-    }
 }
 
 /// Says how a restored cluster is backed up. `origin` is the cluster that it is restored from.

@@ -10,7 +10,13 @@ use crate::{
     },
     services::{backups::cluster_storages, storages},
 };
-use mainstay_model::{Result, cluster::Cluster, maintenance::MaintenanceWindow, wal::PitrConfig};
+use mainstay_model::{
+    ClusterId, OptionalExtension, Result,
+    backup::BackupMetadata,
+    cluster::{ClientAccess, Cluster},
+    maintenance::MaintenanceWindow,
+    wal::PitrConfig,
+};
 use mainstay_store as store;
 use std::net::IpAddr;
 
@@ -29,6 +35,31 @@ pub fn requires_tls(app: &App, chosen: Option<bool>) -> bool {
 /// already keeps its setting, as it may have clients without TLS.
 pub fn move_requires_tls(app: &App, cluster: &Cluster) -> bool {
     exposed_address(app).is_some() && cluster.read_write.is_local() && !cluster.setup.require_tls
+}
+
+/// Which clients a cluster admits that is restored from a backup of `original`: no more than that
+/// one does. If it is lost, its newest backup counts and not the restored one, because an address
+/// may have been removed in between. `newest` is the newest backup in a storage that is recovered.
+pub(crate) async fn restored_access(
+    app: &App,
+    original: &ClusterId,
+    newest: Option<&BackupMetadata>,
+) -> Result<ClientAccess> {
+    let recorded = |metadata: &BackupMetadata| metadata.provenance.as_ref()?.access.clone();
+    let known = app.cluster(original).await.optional()?;
+    let access = match (known, newest) {
+        (Some(cluster), _) => ClientAccess::from_cluster(&cluster),
+        (None, Some(metadata)) => recorded(metadata),
+        (None, None) => {
+            let backups = app.cluster_backups(original).await?;
+            backups.iter().find_map(|backup| backup.metadata.as_ref()).and_then(recorded)
+        }
+    };
+    let access = access.unwrap_or(ClientAccess::LOCAL);
+    Ok(match exposed_address(app) {
+        Some(address) => access.moved_to(address),
+        None => access,
+    })
 }
 
 /// The request for point-in-time recovery of a cluster whose user has not chosen.

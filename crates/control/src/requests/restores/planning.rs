@@ -17,6 +17,7 @@ use crate::{
     },
     requests::{
         self,
+        clusters::protection,
         restores::{
             delta::Overwrite,
             kept_data,
@@ -488,11 +489,9 @@ async fn plan_new(
     plan.warn_all(source.emptied());
     plan.warn_all(restore::other_build_warning(&source.backup.engine_version, &version));
     let origin = app.cluster(&source.backup.cluster).await.optional()?;
-    restore::add_inherited_settings(
-        &mut plan,
-        source.backup.cluster_name.as_str(),
-        origin.as_ref(),
-    );
+    let access = protection::restored_access(app, &source.backup.cluster, None).await?;
+    let origin_name = source.backup.cluster_name.as_str();
+    restore::add_inherited_settings(&mut plan, origin_name, origin.as_ref(), &access);
     let expires_at = request.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds));
     let is_copy = request.is_copy || expires_at.is_some();
     plan.notes.push(restore::describe_protection(origin.as_ref(), is_copy));

@@ -18,7 +18,7 @@ use crate::{
             location,
         },
     },
-    requests::{self, backups::schedules, restores, storages::NewStorage},
+    requests::{self, backups::schedules, clusters::protection, restores, storages::NewStorage},
     services::{
         self, clusters,
         hosts::engines,
@@ -209,7 +209,14 @@ pub async fn recover(
         plan: None,
         warnings: vec![],
     };
+    let newest = discovered
+        .iter()
+        .filter(|edition| edition.cluster == repository.cluster)
+        .flat_map(|edition| &edition.backups)
+        .filter(|candidate| candidate.may_be_usable())
+        .max_by_key(|candidate| candidate.created_at);
     let source = Source {
+        newest: newest.map(|newest| &newest.facts),
         repository,
         backup: &backup.backup,
         metadata: &backup.facts,
@@ -225,6 +232,8 @@ struct Source<'a> {
     repository: &'a DiscoveredRepository,
     backup: &'a BackupId,
     metadata: &'a mainstay_model::backup::BackupMetadata,
+    /// The metadata of the cluster's newest backup, which may be another one.
+    newest: Option<&'a mainstay_model::backup::BackupMetadata>,
     /// Whether the user named the backup, so that no other one may be restored.
     exactly: bool,
     replays_wal: bool,
@@ -244,7 +253,10 @@ async fn submit(
     let mut cluster = clusters::new_cluster_record(app, project, &deployment);
     cluster.phase_reason = Some("being recovered from a backup storage".into());
     cluster.settings.extend(source.metadata.fixed_settings.clone());
-    crate::requests::clusters::protection::inherit(app, &mut cluster, None).await?;
+    protection::inherit(app, &mut cluster, None).await?;
+    let access =
+        protection::restored_access(app, &source.repository.cluster, source.newest).await?;
+    access.apply_to(&mut cluster);
     // The size is not known before the backup is chosen.
     let first_backup = crate::ops::backups::first_backup::Progress::after_restore(app, None);
     let nodes = clusters::new_node_records(app, &mut cluster, deployment.shards, 1, &[]).await?;

@@ -7,7 +7,7 @@ use crate::{
         clusters::{addresses, create_cluster, delete::purge},
         restores::{restore_new, undelete_cluster},
     },
-    requests::{self, restores},
+    requests::{self, clusters::protection, restores},
     services::{
         backups::{self, offsite},
         clusters,
@@ -164,6 +164,7 @@ pub async fn undelete(
     cluster.read_only = None;
     // The cluster is no copy any more: its backups are of data that was changed already.
     cluster.setup = deleted.setup.clone().for_new_nodes();
+    protection::restored_access(app, &deleted.id, None).await?.apply_to(&mut cluster);
     let nodes = clusters::new_node_records(app, &mut cluster, shards, nodes_per_shard, &[]).await?;
     let restore = Restore { until, ..restores::new_running_row(app, &backup.id, &cluster) };
     let create = create_cluster::State {

@@ -6,7 +6,7 @@ use crate::{plan::backups::histories, services::backups::own_history};
 use mainstay_model::{
     BackupId, ClusterId, OperationId, OptionalExtension, Result, Time,
     backup::{Backup, BackupKind},
-    cluster::Cluster,
+    cluster::{ClientAccess, Cluster},
     history::{HistoryCause, HistoryPoint, Lineage, Provenance},
     restore::{Restore, RestoreStatus},
 };
@@ -32,6 +32,10 @@ pub(crate) async fn provenance(conn: &mut Tx, cluster: &ClusterId) -> Result<Pro
 /// Like [`provenance`], with what only this backup records.
 pub(crate) async fn backup_provenance(conn: &mut Tx, backup: &Backup) -> Result<Provenance> {
     let mut provenance = provenance(conn, &backup.cluster).await?;
+    let mut cluster = store::clusters::get(conn, &backup.cluster).await?;
+    // The notes are free text, which would make the record of every backup large.
+    cluster.allow_list.iter_mut().for_each(|entry| entry.note.clear());
+    provenance.access = ClientAccess::from_cluster(&cluster);
     if backup.kind == BackupKind::PreRestore {
         let filter = RestoreFilter {
             target: Some(backup.cluster.clone()),

@@ -64,7 +64,7 @@ async fn change(tx: &mut Tx, change: impl FnOnce(&mut OwnHistory)) -> Result<()>
 pub(crate) async fn provenance(conn: &mut Tx) -> Result<Provenance> {
     let OwnHistory { lineage, overruled, is_attempt, .. } = OwnHistory::load(conn).await?;
     let claim = claims::read(conn).await?.unwrap_or_default().claim;
-    Ok(Provenance { lineage, claim, overruled, is_attempt, precedes_restore: None })
+    Ok(Provenance { lineage, claim, overruled, is_attempt, precedes_restore: None, access: None })
 }
 
 /// Begins a history in a database that comes from this backup. `passed_over` are the

@@ -144,13 +144,18 @@ pub async fn addresses(database: &Store) -> Result<Addresses> {
     Ok(Addresses { host, endpoints })
 }
 
-/// Moves all endpoints at the address `from` to `to`. They keep their ports.
+/// Moves all endpoints at the address `from` to `to`. They keep their ports, and require TLS if
+/// they leave loopback.
 pub async fn move_endpoints(database: &Store, from: IpAddr, to: IpAddr) -> Result<()> {
     let mut tx = database.begin_write().await?;
     for mut cluster in store::clusters::all_alive(&mut tx).await? {
+        let was_local = cluster.read_write.is_local();
         endpoint_hosts(&mut cluster)
             .filter(|host| host.parse() == Ok(from))
             .for_each(|host| *host = to.to_string());
+        if was_local && !cluster.read_write.is_local() {
+            cluster.setup.require_tls_by_default();
+        }
         store::clusters::update(&mut tx, &cluster).await?;
     }
     store::commit(tx).await
