@@ -14,13 +14,19 @@ pub struct AuditEntry {
     /// When the request was handled.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// Who sent the request: `user:NAME`, `token:NAME`, `system` for Mainstay itself, or
+    /// Who sent the request: `user:NAME`, `token:NAME`, `mainstay` for Mainstay itself, or
     /// `anonymous`.
     pub actor: String,
+    /// ID of that user or token. `null` for other actors, and in entries from before version 0.5.0.
+    #[serde(default)]
+    pub actor_id: Option<String>,
     /// What was requested: the operation ID of the API route, such as `createCluster`.
     pub action: String,
     /// ID of the project. `null` if the action belongs to no project.
     pub project: Option<String>,
+    /// Name of the project. `null` if the action belongs to no project.
+    #[serde(default)]
+    pub project_name: Option<String>,
     /// Type of the object, such as `cluster` or `backup`.
     pub object_kind: String,
     /// ID of the object. `null` if the action has no object.

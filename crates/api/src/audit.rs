@@ -2,13 +2,18 @@
 //! response is sent.
 
 use crate::{Endpoint, problem, shared};
-use axum::{extract::Request, response::Response};
+use axum::{
+    Extension,
+    extract::Request,
+    response::{IntoResponse, Response},
+};
 use mainstay_control::{
     Actor, App,
     requests::{clusters, hosts::disks, people::second_factors::CodeKind},
 };
 use mainstay_model::{
-    AuditEntry, AuditId, AuditResult, Error, ErrorKind, Result, error::sanitize, project::Project,
+    AuditEntry, AuditId, AuditResult, Error, ErrorCode, ErrorKind, Result, error::sanitize,
+    project::Project,
 };
 use serde_json::{Value, json};
 use std::{
@@ -32,6 +37,27 @@ pub struct StartedOperation {
     pub operation: String,
     /// Type and ID of the object that is created.
     pub made: Option<(&'static str, String)>,
+}
+
+/// Marks the successful response to a test or check that has failed.
+#[derive(Debug, Clone)]
+struct FailedCheck;
+
+/// Responds with the result of a test or check. The audit log records it as failed unless `is_ok`.
+pub(crate) fn check_response(is_ok: bool, body: impl IntoResponse) -> Response {
+    ((!is_ok).then_some(Extension(FailedCheck)), body).into_response()
+}
+
+/// Whether a sign-in had the right password, and now needs the second factor. This is a step of
+/// every such sign-in, and not a refusal.
+pub(crate) fn asks_for_second_factor(error: &Error) -> bool {
+    matches!(error.code, ErrorCode::CodeNeeded | ErrorCode::SecondFactorRequired)
+}
+
+/// Returns the ID of the user or token.
+pub(crate) fn actor_id(actor: &Actor) -> Option<String> {
+    let user = actor.signed_in.as_ref().map(|person| person.user.id.to_string());
+    user.or_else(|| actor.token.as_ref().map(ToString::to_string))
 }
 
 /// One request, as far as it was processed.
@@ -82,13 +108,23 @@ impl<'a> AuditedRequest<'a> {
 
 /// Result and details of a request.
 pub struct AuditOutcome {
+    action: String,
     result: AuditResult,
     detail: Value,
 }
 
 impl AuditOutcome {
     pub fn of(audited: &AuditedRequest<'_>, response: &Response) -> Self {
-        AuditOutcome { result: result(response), detail: detail(audited, response) }
+        let action = audited.endpoint.id.clone();
+        if action == "signIn" && problem::fault(response).is_some_and(asks_for_second_factor) {
+            let detail = json!({ "message": "the password is right; a second factor is needed" });
+            return AuditOutcome {
+                action: "checkPassword".into(),
+                result: AuditResult::Done,
+                detail,
+            };
+        }
+        AuditOutcome { action, result: result(response), detail: detail(audited, response) }
     }
 }
 
@@ -105,6 +141,11 @@ pub(crate) async fn write(
         Some(object) => (object.kind.to_string(), Some(object.id), Some(object.name)),
         None => (audited.kind.clone(), named.clone(), named),
     };
+    let actor_id = match &audited.actor {
+        Some(actor) => actor_id(actor),
+        // A user who signs in is also the object.
+        None => audited.became.get().and_then(|_| id.clone()),
+    };
     let entry = AuditEntry {
         id: AuditId::new(),
         at: app.now(),
@@ -114,7 +155,8 @@ pub(crate) async fn write(
             .map(|a| &a.name)
             .or(audited.became.get())
             .map_or("anonymous".into(), Clone::clone),
-        action: audited.endpoint.id.clone(),
+        actor_id,
+        action: outcome.action,
         project: audited.project.as_ref().map(|p| p.id.clone()),
         object_kind: kind,
         object_id: id,
@@ -228,6 +270,9 @@ fn detail(audited: &AuditedRequest<'_>, response: &Response) -> Value {
 }
 
 fn result(response: &Response) -> AuditResult {
+    if response.extensions().get::<FailedCheck>().is_some() {
+        return AuditResult::Failed;
+    }
     match response.status().as_u16() {
         // The connection was upgraded, such as to a WebSocket.
         101 | 200..=399 => AuditResult::Done,

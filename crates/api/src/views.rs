@@ -361,13 +361,16 @@ pub fn project(project: Project, recovery_key_exported: bool) -> dto::Project {
     }
 }
 
-pub fn audit(entry: AuditEntry) -> dto::AuditEntry {
+pub fn audit(entry: AuditEntry, projects: &[Project]) -> dto::AuditEntry {
+    let project = projects.iter().find(|project| Some(&project.id) == entry.project.as_ref());
     dto::AuditEntry {
         id: entry.id.to_string(),
         at: entry.at,
         actor: entry.actor,
+        actor_id: entry.actor_id,
         action: entry.action,
         project: entry.project.map(|p| p.to_string()),
+        project_name: project.map(|project| project.name.to_string()),
         object_kind: entry.object_kind,
         object_id: entry.object_id,
         object_name: entry.object_name,

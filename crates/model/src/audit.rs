@@ -47,6 +47,10 @@ pub struct AuditEntry {
     /// Who sent the request: `user:NAME`, `token:NAME`, `anonymous`, or `mainstay` for Mainstay
     /// itself.
     pub actor: String,
+    /// The ID of that user or token, as names can change and tokens can share one. Earlier releases
+    /// did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor_id: Option<String>,
     /// What was requested, usually the operation ID of the API route, such as `createCluster`.
     pub action: String,
     /// `None` if the action belongs to no project.
@@ -74,6 +78,7 @@ impl AuditEntry {
             id: AuditId::new(),
             at,
             actor: "mainstay".into(),
+            actor_id: None,
             action: action.into(),
             project: None,
             object_kind: String::new(),
@@ -138,6 +143,7 @@ mod tests {
             id: AuditId::new(),
             at: Time::default(),
             actor: "é".repeat(5_000),
+            actor_id: None,
             action: "cluster.delete".into(),
             project: None,
             object_kind: "cluster".into(),

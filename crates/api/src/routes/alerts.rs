@@ -72,7 +72,11 @@ pub(crate) async fn list(
 
 async fn find_alert(shared: &ApiState, caller: &Caller, id: &str) -> Result<Alert> {
     let alert = alerts::resolve(&shared.app, &caller.project.id, id).await?;
-    caller.on("alert", alert.id.as_str(), alert.condition.kind.as_str());
+    let name = format!("{} of {}", alert.condition.kind.as_str(), alert.condition.object_name);
+    match &alert.condition.cluster {
+        Some(cluster) => caller.on_part(cluster, "alert", alert.id.as_str(), &name),
+        None => caller.on("alert", alert.id.as_str(), &name),
+    }
     Ok(alert)
 }
 

@@ -10,6 +10,7 @@ use crate::{
 };
 use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
+use mainstay_control::requests::people::projects;
 use mainstay_store::audit;
 
 pub(crate) async fn list(
@@ -20,7 +21,8 @@ pub(crate) async fn list(
     let filter = audit_export::filter(&shared, &caller, &query).await?;
     let entries =
         audit::list(&mut *shared.app.store.read().await?, &filter, &query.paging()?).await?;
-    Ok(page(entries, views::audit).into_response())
+    let projects = projects::list(&shared.app).await?;
+    Ok(page(entries, |entry| views::audit(entry, &projects)).into_response())
 }
 
 pub(crate) async fn verify(State(shared): State<ApiState>) -> Answer {

@@ -8,7 +8,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
-use mainstay_control::{requests::clusters, services::storages};
+use mainstay_control::{
+    requests::{clusters, people::projects},
+    services::storages,
+};
 use mainstay_model::{AuditResult, Error, Result};
 use mainstay_store::{
     Paging,
@@ -82,12 +85,13 @@ async fn load_entries(
     query: &Query,
 ) -> Result<Vec<dto::AuditEntry>> {
     let filter = filter(shared, caller, query).await?;
+    let projects = projects::list(&shared.app).await?;
     let mut conn = shared.app.store.read().await?;
     let mut rows = Vec::new();
     let mut cursor = None;
     loop {
         let page = audit::list(&mut conn, &filter, &Paging::new(Some(500), cursor.take())?).await?;
-        rows.extend(page.items.into_iter().map(views::audit));
+        rows.extend(page.items.into_iter().map(|entry| views::audit(entry, &projects)));
         if rows.len() > MAX_ENTRIES {
             return Err(Error::invalid(
                 "since",
@@ -129,7 +133,8 @@ impl Format {
 
 fn to_csv(rows: &[dto::AuditEntry]) -> String {
     let mut output = String::from(
-        "at,actor,action,object_kind,object_name,object_id,result,from,detail,project,id\r\n",
+        "at,actor,action,object_kind,object_name,object_id,result,from,detail,project,id,\
+         project_name,actor_id\r\n",
     );
     for entry in rows {
         let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
@@ -138,6 +143,8 @@ fn to_csv(rows: &[dto::AuditEntry]) -> String {
         let id = or_empty(&entry.object_id);
         let from = or_empty(&entry.from);
         let project = or_empty(&entry.project);
+        let project_name = or_empty(&entry.project_name);
+        let actor_id = or_empty(&entry.actor_id);
         let cells = [
             &at,
             &entry.actor,
@@ -150,6 +157,8 @@ fn to_csv(rows: &[dto::AuditEntry]) -> String {
             &entry.detail,
             &project,
             &entry.id,
+            &project_name,
+            &actor_id,
         ];
         output.push_str(&cells.map(|text| csv_cell(text)).join(","));
         output.push_str("\r\n");

@@ -4,6 +4,7 @@
 //! come from. The first host runs the control plane.
 
 use crate::{
+    audit::check_response,
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
@@ -169,6 +170,7 @@ pub(crate) async fn verify(
         );
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).into());
     }
+    let mut is_intact = true;
     for (host, result) in builds::verify(&shared.app, &placement).await {
         let (state, details) = match result {
             Ok(differences) if differences.is_empty() => (dto::BuildState::Intact, differences),
@@ -177,6 +179,7 @@ pub(crate) async fn verify(
             }
             Err(reason) => (dto::BuildState::Unknown, vec![reason]),
         };
+        is_intact &= state == dto::BuildState::Intact;
         items.push(dto::BuildCheck {
             build: placement.build.spec(),
             host: host.name,
@@ -184,7 +187,7 @@ pub(crate) async fn verify(
             details,
         });
     }
-    Ok(Json(dto::BuildChecks { items }).into_response())
+    Ok(check_response(is_intact, Json(dto::BuildChecks { items })))
 }
 
 pub(crate) async fn remove(

@@ -19,7 +19,7 @@ use mainstay_control::{
     requests::people::{self, sso_accounts},
     services::people::credentials,
 };
-use mainstay_model::{Error, Project, ProjectId, Result, user::OneTimeLink};
+use mainstay_model::{Error, ProjectId, Result, user::OneTimeLink};
 use mainstay_store::members::Member;
 
 fn view(member: Member) -> dto::Member {
@@ -65,6 +65,13 @@ pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto:
         .ok_or_else(|| Error::not_found("member", id))
 }
 
+/// Finds a member of the request's project, and sets it as the object for the audit log.
+async fn found(shared: &ApiState, caller: &Caller, named: &str) -> Result<Member> {
+    let member = people::find_member(&shared.app, &caller.project.id, named).await?;
+    caller.on("user", member.user.id.as_str(), &member.user.name);
+    Ok(member)
+}
+
 pub(crate) async fn list(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -79,13 +86,13 @@ pub(crate) async fn list(
 pub(crate) async fn add(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Path(id): Path<String>,
     Body(body): Body<dto::AddMember>,
 ) -> Answer {
-    let project = seen(&shared, &caller, &id).await?;
+    let project = &caller.project;
     let user =
         people::find_user(&shared.app, &body.user).await.map_err(|e| e.with_field("user"))?;
-    let member = people::add_member(&shared.app, &project, &user, body.role).await?;
+    caller.on("user", user.id.as_str(), &user.name);
+    let member = people::add_member(&shared.app, project, &user, body.role).await?;
     Ok((StatusCode::CREATED, Json(one(&shared.app, &project.id, member.user.id.as_str()).await?))
         .into_response())
 }
@@ -93,21 +100,23 @@ pub(crate) async fn add(
 pub(crate) async fn set_role(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Path((id, user)): Path<(String, String)>,
+    Path((_, user)): Path<(String, String)>,
     Body(body): Body<dto::SetRole>,
 ) -> Answer {
-    let project = seen(&shared, &caller, &id).await?;
-    let member = people::set_member_role(&shared.app, &project, &user, body.role).await?;
-    Ok(Json(one(&shared.app, &project.id, member.user.id.as_str()).await?).into_response())
+    let project = &caller.project;
+    let member = found(&shared, &caller, &user).await?;
+    let id = member.user.id.as_str();
+    people::set_member_role(&shared.app, project, id, body.role).await?;
+    Ok(Json(one(&shared.app, &project.id, id).await?).into_response())
 }
 
 pub(crate) async fn remove(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Path((id, user)): Path<(String, String)>,
+    Path((_, user)): Path<(String, String)>,
 ) -> Answer {
-    let project = seen(&shared, &caller, &id).await?;
-    people::remove_member(&shared.app, &project, &user).await?;
+    let member = found(&shared, &caller, &user).await?;
+    people::remove_member(&shared.app, &caller.project, member.user.id.as_str()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -147,13 +156,13 @@ pub(crate) async fn invite(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    Path(id): Path<String>,
     Body(body): Body<dto::Invite>,
 ) -> Answer {
-    let project: Project = seen(&shared, &caller, &id).await?;
+    let project = &caller.project;
     let (link, secret) =
-        people::invite(&shared.app, &caller.actor, &project, &body.email, body.role, body.expires)
+        people::invite(&shared.app, &caller.actor, project, &body.email, body.role, body.expires)
             .await?;
+    caller.on("invitation", link.id.as_str(), link.email.as_deref().unwrap_or_default());
     Ok((
         StatusCode::CREATED,
         Json(made(&shared, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
@@ -164,9 +173,9 @@ pub(crate) async fn invite(
 pub(crate) async fn withdraw(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
-    Path((id, invitation)): Path<(String, String)>,
+    Path((_, invitation)): Path<(String, String)>,
 ) -> Answer {
-    let project = seen(&shared, &caller, &id).await?;
-    people::revoke_invitation(&shared.app, &project, &invitation).await?;
+    let link = people::revoke_invitation(&shared.app, &caller.project, &invitation).await?;
+    caller.on("invitation", link.id.as_str(), link.email.as_deref().unwrap_or_default());
     Ok(StatusCode::NO_CONTENT.into_response())
 }

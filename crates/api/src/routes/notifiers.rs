@@ -1,6 +1,7 @@
 //! The handlers for notification channels.
 
 use crate::{
+    audit::check_response,
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
@@ -231,5 +232,6 @@ pub(crate) async fn test(
         }
         Err(e) => return Err(e.into()),
     };
-    Ok(Json(dto::NotifierTest { notifier: row.name.to_string(), ok, said: reply }).into_response())
+    let test = dto::NotifierTest { notifier: row.name.to_string(), ok, said: reply };
+    Ok(check_response(ok, Json(test)))
 }

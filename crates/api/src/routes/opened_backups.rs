@@ -7,7 +7,10 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::answers::{DryRunPlan, accepted, warned},
+    routes::{
+        answers::{DryRunPlan, accepted, warned},
+        operations::set_audit_object,
+    },
     shared::ApiState,
 };
 use axum::{
@@ -79,7 +82,7 @@ pub(crate) async fn query(
 ) -> Answer {
     let opened =
         open::find_opened(&shared.app, &caller.project.id, &id, body.database.as_deref()).await?;
-    caller.on("operation", &id, "open_backup");
+    set_audit_object(&caller, &shared.app.runner.get(&opened.operation).await?);
     Ok(Json(dto::QueryResult { text: opened.query(&shared.app, body.query).await? })
         .into_response())
 }
@@ -95,7 +98,7 @@ pub(crate) async fn file(
     let format = query.word("as")?.unwrap_or(ExportFormat::Csv);
     let opened =
         open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
-    caller.on("operation", &id, "open_backup");
+    set_audit_object(&caller, &shared.app.runner.get(&opened.operation).await?);
     let chunks = opened.export(&shared.app, name.into(), format).await?;
     let extension = if format == ExportFormat::Csv { "csv" } else { "sql" };
     // The name of a table may have characters that a header or a file cannot have.

@@ -23,7 +23,7 @@ use axum::{
 };
 use futures::{Stream, StreamExt};
 use mainstay_api_types as dto;
-use mainstay_model::{ActionKind, Error, OperationId, OptionalExtension, Result};
+use mainstay_model::{ActionKind, ClusterId, Error, OperationId, OptionalExtension, Result};
 use mainstay_operations::{ExecutionStatus, OperationFilter, OperationView};
 use std::{convert::Infallible, time::Duration};
 
@@ -50,8 +50,20 @@ async fn find_operation(shared: &ApiState, caller: &Caller, id: &str) -> Result<
     if !is_in_project || is_hidden {
         return Err(missing());
     }
-    caller.on("operation", view.id.as_str(), &view.kind);
+    set_audit_object(caller, &view);
     Ok(redact_operation(&caller.actor, view))
+}
+
+/// Names the operation in the audit log, with the cluster or group that it works on.
+pub(crate) fn set_audit_object(caller: &Caller, view: &OperationView) {
+    let name = match &view.cluster {
+        Some(subject) => format!("{} of {subject}", view.kind),
+        None => view.kind.clone(),
+    };
+    match view.cluster_key.as_deref().and_then(ClusterId::parse) {
+        Some(cluster) => caller.on_part(&cluster, "operation", view.id.as_str(), &name),
+        None => caller.on("operation", view.id.as_str(), &name),
+    }
 }
 
 /// ETag of an operation: changes with its status and steps, not with its progress.

@@ -1,6 +1,7 @@
 //! The handlers for providers and their machines.
 
 use crate::{
+    audit::check_response,
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
@@ -179,7 +180,8 @@ pub(crate) async fn check(
         .into_iter()
         .map(call)
         .collect();
-    Ok(Json(dto::ProviderCheck { ok: calls.iter().all(|call| call.ok), calls }).into_response())
+    let ok = calls.iter().all(|call| call.ok);
+    Ok(check_response(ok, Json(dto::ProviderCheck { ok, calls })))
 }
 
 pub(crate) async fn regions(

@@ -58,7 +58,8 @@ pub(crate) async fn set_up_at_sign_in(
     Extension(visitor): Extension<Visitor>,
     Body(body): Body<dto::SetUpAtSignIn>,
 ) -> Answer {
-    if let Ok(user) = people::find_user(&shared.app, &body.user).await {
+    let named = people::find_user(&shared.app, &body.user).await.ok();
+    if let Some(user) = &named {
         visitor.on("user", user.id.as_str(), &user.name);
     }
     let enrolment = session::counting(
@@ -68,6 +69,9 @@ pub(crate) async fn set_up_at_sign_in(
         second_factors::set_up_at_sign_in(&shared.app, &body.user, &body.password),
     )
     .await?;
+    if let Some(user) = named {
+        let _ = visitor.became.set(format!("user:{}", user.name));
+    }
     Ok(setup_view(&enrolment))
 }
 

@@ -2,6 +2,7 @@
 //! administrator, and new passwords.
 
 use crate::{
+    audit,
     auth::{self, Visitor},
     body::Json as Body,
     cookies,
@@ -73,7 +74,8 @@ pub(crate) async fn sign_in(
     headers: HeaderMap,
     Body(body): Body<dto::SignIn>,
 ) -> Answer {
-    if let Ok(user) = people::find_user(&shared.app, &body.user).await {
+    let named = people::find_user(&shared.app, &body.user).await.ok();
+    if let Some(user) = &named {
         visitor.on("user", user.id.as_str(), &user.name);
     }
     let sign_in_result = people::sign_in(
@@ -84,7 +86,13 @@ pub(crate) async fn sign_in(
         visitor.peer,
         user_agent(&headers),
     );
-    let (sign_in_result, proof) = counting(&shared, &visitor, &body.user, sign_in_result).await?;
+    let sign_in_result = counting(&shared, &visitor, &body.user, sign_in_result).await;
+    if let (Err(fault), Some(user)) = (&sign_in_result, &named)
+        && audit::asks_for_second_factor(&fault.0)
+    {
+        let _ = visitor.became.set(format!("user:{}", user.name));
+    }
+    let (sign_in_result, proof) = sign_in_result?;
     let mut response = respond_signed_in(&shared, &visitor, StatusCode::OK, sign_in_result).await?;
     // The audit log records which kind of second factor was used.
     if let Some(proof) = proof {

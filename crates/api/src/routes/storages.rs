@@ -1,6 +1,7 @@
 //! The handlers for backup storages.
 
 use crate::{
+    audit::check_response,
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
@@ -486,5 +487,5 @@ pub(crate) async fn check(
         free_bytes: report.free_bytes,
         total_bytes: report.total_bytes,
     };
-    Ok(Json(response).into_response())
+    Ok(check_response(response.ok, Json(response)))
 }

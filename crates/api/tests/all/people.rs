@@ -502,7 +502,7 @@ async fn who_signed_in_and_who_did_not_is_in_the_audit() {
     };
     has("user:Ada", "acceptLink", "done", "Ada");
     has("anonymous", "signIn", "refused", "Ada");
-    has("user:Ada", "inviteMember", "done", "default");
+    has("user:Ada", "inviteMember", "done", "bob@db.example");
     let text = s.get("/audit").await.to_string();
     assert!(!text.contains("hunter2"), "{text}");
     assert!(!text.contains("msl_"), "{text}");

@@ -85,18 +85,24 @@ async fn export(
 impl Row for AuditEntry {
     const EMPTY_MESSAGE: &'static str = "no entries";
     const HEADER: &'static [&'static str] =
-        &["time", "actor", "from", "action", "object", "result", "detail"];
+        &["time", "actor", "from", "action", "project", "object", "result", "detail"];
     fn cells(&self) -> Vec<String> {
         let object = self
             .object_name
             .as_ref()
             .or(self.object_id.as_ref())
             .map_or(self.object_kind.clone(), |name| format!("{} {name}", self.object_kind));
+        // Tokens can share a name.
+        let actor = match &self.actor_id {
+            Some(id) if self.actor.starts_with("token:") => format!("{} ({id})", self.actor),
+            _ => self.actor.clone(),
+        };
         vec![
             local_time(self.at),
-            self.actor.clone(),
+            actor,
             self.from.clone().unwrap_or_else(|| "-".into()),
             self.action.clone(),
+            self.project_name.clone().unwrap_or_else(|| "-".into()),
             object,
             self.result.clone(),
             self.detail.clone(),

@@ -22,7 +22,7 @@ pub use links::{
     FIRST_LINK_SECONDS, LinkForm, LinkInfo, accept_link, create_password_link, ensure_first_link,
     invite, link_info, list_invitations, revoke_invitation,
 };
-pub use members::{add_member, list_members, remove_member, set_member_role};
+pub use members::{add_member, find_member, list_members, remove_member, set_member_role};
 pub use sessions::{
     SESSION_IDLE_SECONDS, authenticate, end_other_sessions, end_session, is_still_authorized,
     known_addresses, list_sessions, prune_sessions, sign_in, touch_session,

@@ -217,6 +217,7 @@ mod tests {
             id: AuditId::new(),
             at: at(70),
             actor: "mainstay".into(),
+            actor_id: None,
             action: "engineCrashed".into(),
             project: None,
             object_kind: "cluster".into(),

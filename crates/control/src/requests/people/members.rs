@@ -38,7 +38,7 @@ pub async fn add_member(app: &App, project: &Project, user: &User, role: Role) -
 /// Finds a member of the project by ID, name or e-mail address. Other users stay hidden. Fails for
 /// a user whose role comes only from a group of the identity provider, as it cannot be changed
 /// here.
-async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
+pub async fn find_member(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
     let all = list_members(app, project).await?;
     if let Some(member) = all.into_iter().find(|m| matches_user(&m.user, named)) {
         return Ok(member);

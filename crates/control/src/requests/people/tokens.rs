@@ -48,6 +48,10 @@ pub async fn create_with_scope(
     copies: Option<CopyScope>,
 ) -> Result<(TokenRow, Secret)> {
     let name = Name::parse(&new.name)?;
+    if name.as_str() == ADMINISTRATOR_TOKEN_NAME {
+        let why = "this name belongs to the token in the file admin.token; choose another name";
+        return Err(Error::invalid("name", why));
+    }
     if new.expires_days.is_some_and(|d| !(1..=3650).contains(&d)) {
         return Err(Error::invalid("expires", "a token can expire after 1 to 3650 days"));
     }

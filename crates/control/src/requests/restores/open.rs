@@ -117,7 +117,7 @@ pub async fn open(
 
 /// An opened backup, in one of its databases.
 pub struct OpenedDatabase {
-    operation: OperationId,
+    pub operation: OperationId,
     host: Option<HostId>,
     plan: NodePlan,
     label: String,

@@ -300,6 +300,7 @@ pub fn entry(project: Option<&ProjectId>, actor: &str, result: AuditResult) -> A
         id: AuditId::new(),
         at: NOW,
         actor: actor.into(),
+        actor_id: None,
         action: "cluster.delete".into(),
         project: project.cloned(),
         object_kind: "cluster".into(),

@@ -52,7 +52,7 @@ export function AuditList({ project, search, change, object, isWhole = false }: 
               rows={entries}
               ownFilters
               partial={query.hasNextPage}
-              columns={columns}
+              columns={isWhole ? withProject : columns}
               id={(e) => e.id}
               name={(e) => `${actionTitle(e.action)}, ${e.id}`}
               onOpen={show}
@@ -110,6 +110,8 @@ const columns: Column<AuditEntry>[] = [
     ),
   },
 ];
+
+const withProject: Column<AuditEntry>[] = [...columns.slice(0, 3), { id: 'project', head: 'Project', cell: (e) => e.project_name ?? '' }, ...columns.slice(3)];
 
 /** The filter bar. Its menus offer the users and actions that occur in the loaded entries. */
 function Filters({ entries, search, change, object }: Omit<Props, 'project'> & { entries: readonly AuditEntry[] }) {

@@ -33,7 +33,8 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
         facts={[
           ['Time', <Time key="w" at={e.at} />],
           ['Result', <Badge key="r" look={look} />],
-          ['User', actorName(e.actor)],
+          ['User', e.actor_id ? `${actorName(e.actor)}, ${e.actor_id}` : actorName(e.actor)],
+          ['Project', e.project_name ?? 'None'],
           ['Source', e.from ?? <Unknown key="f" why="Not recorded" />],
           ['Object', e.object_name ? `${localTimes(e.object_name)} (${objectKindTitle(e.object_kind)})` : objectKindTitle(e.object_kind)],
           ['Action', <span key="a" title={e.action}>{actionTitle(e.action)}</span>],
