@@ -8,13 +8,19 @@
 use crate::{Page, Paging, doc, error::error, query::Query, select::Select};
 use aws_lc_rs::digest::{Context, SHA256};
 use mainstay_model::{
-    AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time,
+    AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId,
+    audit::MAX_TEXT,
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 const LIST: &str = "audit";
 /// How many rows [`verify`] reads at once.
 const BATCH: i64 = 1_000;
+/// The fields of an entry's detail that name a part of its object, such as a database user.
+const NAMING_FIELDS: [&str; 5] = ["database", "name", "node", "slot", "user"];
+/// For how many clusters with the same name the entries about their parts are found, newest first.
+/// SQLite limits the depth of a condition.
+const MAX_NAMESAKES: i64 = 200;
 
 /// Selects entries by the object of the action.
 #[derive(Debug, Clone)]
@@ -22,12 +28,16 @@ pub enum ObjectFilter {
     Id(String),
     /// The cluster, and what belongs to it: its backups, schedules and restores.
     Cluster(ClusterId),
+    /// All objects that have or had this name, in upper or lower case, or this ID. The names are
+    /// those in the log, so deleted objects are found too.
+    Named(String),
 }
 
 /// The conditions of a list. A field that is `None` matches every row.
 #[derive(Debug, Clone, Default)]
 pub struct AuditFilter {
     pub project: Option<ProjectId>,
+    /// A name such as `user:ada`, or the ID of a user or token.
     pub actor: Option<String>,
     pub action: Option<String>,
     pub object_kind: Option<String>,
@@ -130,21 +140,13 @@ pub async fn list(
     filter: &AuditFilter,
     paging: &Paging,
 ) -> Result<Page<AuditEntry>> {
-    let (id, cluster) = match &filter.object {
-        Some(ObjectFilter::Id(id)) => (Some(column_text(id)), None),
-        // Only the document says which cluster an object belongs to.
-        Some(ObjectFilter::Cluster(id)) => {
-            (None, Some((id.to_string(), format!("%\"cluster\":\"{id}\"%"))))
-        }
-        None => (None, None),
-    };
+    let objects = object_conditions(conn, filter.object.as_ref()).await?;
     let select = Select::new("SELECT doc, seq FROM audit")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
-        .and_if("actor = ?", filter.actor.as_deref().map(column_text))?
+        .and_any(filter.actor.iter().map(|actor| actor_condition(actor)).collect())?
         .and_if("action = ?", filter.action.as_deref().map(column_text))?
         .and_if("object_kind = ?", filter.object_kind.as_deref().map(column_text))?
-        .and_if("object_id = ?", id)?
-        .and_if_both("(object_id = ? OR doc LIKE ?)", cluster)?
+        .and_any(objects)?
         .and_if("result = ?", filter.result.map(|r| r.as_str().to_string()))?
         // Only the document has the address. An IP address contains no wildcard of `LIKE`.
         .and_if("doc LIKE ?", filter.from.map(|ip| format!("%\"from\":\"{ip}\"%")))?
@@ -156,6 +158,63 @@ pub async fn list(
     let items = rows.iter().map(read).collect::<Result<Vec<(i64, AuditEntry)>>>()?;
     let page = Page::from_rows(items, paging, LIST, |(seq, _)| *seq);
     Ok(Page { items: page.items.into_iter().map(|(_, entry)| entry).collect(), next: page.next })
+}
+
+/// A condition with one `?`, and its value.
+type Condition = (&'static str, String);
+
+fn actor_condition(actor: &str) -> Condition {
+    if UserId::parse(actor).is_some() || TokenId::parse(actor).is_some() {
+        field_condition("actor_id", actor)
+    } else {
+        ("actor = ?", column_text(actor))
+    }
+}
+
+/// Returns the conditions of which an entry about the object meets at least one.
+async fn object_conditions(
+    conn: &mut AnyConnection,
+    object: Option<&ObjectFilter>,
+) -> Result<Vec<Condition>> {
+    let name = match object {
+        None => return Ok(vec![]),
+        Some(ObjectFilter::Id(id)) => return Ok(vec![("object_id = ?", column_text(id))]),
+        Some(ObjectFilter::Cluster(id)) => {
+            let parts = field_condition("cluster", id.as_str());
+            return Ok(vec![("object_id = ?", id.to_string()), parts]);
+        }
+        Some(ObjectFilter::Named(name)) => name,
+    };
+    let pattern = field_pattern("object_name", name);
+    let sql = "SELECT DISTINCT object_id FROM audit WHERE object_kind = 'cluster' \
+        AND object_id IS NOT NULL AND lower(doc) LIKE lower($1) ESCAPE '!' \
+        ORDER BY object_id DESC LIMIT $2";
+    let select = Query::new(sql).bind(pattern.as_str()).bind(MAX_NAMESAKES);
+    let clusters = select.fetch_texts(conn).await?;
+    let ever_named =
+        "object_id IN (SELECT object_id FROM audit WHERE lower(doc) LIKE lower(?) ESCAPE '!')";
+    let mut conditions = vec![
+        ("object_id = ?", column_text(name)),
+        (ever_named, pattern.clone()),
+        (NAME_CONDITION, pattern),
+    ];
+    conditions.extend(NAMING_FIELDS.map(|field| (NAME_CONDITION, field_pattern(field, name))));
+    conditions.extend(clusters.iter().map(|id| field_condition("cluster", id)));
+    Ok(conditions)
+}
+
+const NAME_CONDITION: &str = "lower(doc) LIKE lower(?) ESCAPE '!'";
+
+/// Matches the documents in which the field has this ID. No column has these fields.
+fn field_condition(field: &str, id: &str) -> Condition {
+    ("doc LIKE ? ESCAPE '!'", field_pattern(field, id))
+}
+
+/// Returns the pattern of `LIKE` for a field with this text, in which `!` is the escape character.
+fn field_pattern(field: &str, text: &str) -> String {
+    let text: String = text.chars().take(MAX_TEXT).collect();
+    let json = format!("\"{field}\":{}", serde_json::Value::String(text));
+    format!("%{}%", json.replace('!', "!!").replace('%', "!%").replace('_', "!_"))
 }
 
 /// Verifies the whole chain and returns the number of rows. An integrity error names the first row

@@ -82,6 +82,21 @@ impl Select {
         Ok(self)
     }
 
+    /// Adds the condition that one of the alternatives holds, unless there are none. Each has one
+    /// `?` for its value.
+    pub(crate) fn and_any(mut self, alternatives: Vec<(&'static str, String)>) -> Result<Self> {
+        let count = alternatives.len();
+        for (i, (condition, value)) in alternatives.into_iter().enumerate() {
+            if i == 0 {
+                self.push_condition("(");
+            }
+            self.push_sql(condition);
+            self.bind(value)?;
+            self.push_sql(if i + 1 == count { ")" } else { " OR " });
+        }
+        Ok(self)
+    }
+
     /// Adds the condition that skips the earlier pages. Its two `?` take the number and the ID of
     /// the cursor's key. The first page has no key, and gets no condition.
     pub(crate) fn after(

@@ -104,12 +104,9 @@ pub const THRESHOLDS_OF_CLUSTER: Query = &[(
     "Name or ID of a cluster. The cluster's thresholds override the project's thresholds.",
 )];
 pub const AUDIT_FILTERS: Query = &[
-    ("actor", "Only entries of this user or token, such as `user:ada` or `token:ci`."),
+    ("actor", "Only entries of this user or token, such as `user:ada` or `token:ci`, or its ID."),
     ("action", "Only entries with this action, such as `createCluster`."),
-    (
-        "object",
-        "Only entries about this object: its ID, or the name of a cluster or backup storage.",
-    ),
+    ("object", "Only entries about this object: its ID or its name, also a former one."),
     ("result", "Only entries with this result: `done`, `refused` or `failed`."),
     ("from", "Only requests from this IP address."),
     ("since", "Only entries at or after this time, such as `2026-11-30T12:00:00Z`."),

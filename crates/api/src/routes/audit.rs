@@ -18,7 +18,7 @@ pub(crate) async fn list(
     Extension(caller): Extension<Caller>,
     query: Query,
 ) -> Answer {
-    let filter = audit_export::filter(&shared, &caller, &query).await?;
+    let filter = audit_export::filter(&shared, &caller, &query)?;
     let entries =
         audit::list(&mut *shared.app.store.read().await?, &filter, &query.paging()?).await?;
     let projects = projects::list(&shared.app).await?;

@@ -8,38 +8,27 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
-use mainstay_control::{
-    requests::{clusters, people::projects},
-    services::storages,
-};
-use mainstay_model::{AuditResult, Error, Result};
+use mainstay_control::requests::people::projects;
+use mainstay_model::{AuditResult, ClusterId, Error, Result};
 use mainstay_store::{
     Paging,
     audit::{self, AuditFilter, ObjectFilter},
 };
 
 /// Builds the filter from the query parameters. The list of entries uses it too.
-pub(crate) async fn filter(
-    shared: &ApiState,
-    caller: &Caller,
-    query: &Query,
-) -> Result<AuditFilter> {
+pub(crate) fn filter(shared: &ApiState, caller: &Caller, query: &Query) -> Result<AuditFilter> {
     // An administrator also sees entries without a project.
     let project = if caller.actor.administrator && query.get("project").is_none() {
         None
     } else {
         Some(caller.project.id.clone())
     };
-    let object = match query.get("object") {
-        Some(name_or_id) => Some(object_filter(shared, caller, name_or_id).await),
-        None => None,
-    };
     let no_address = |_| Error::invalid("from", "expected an IP address such as 203.0.113.5");
     Ok(AuditFilter {
         project,
         actor: query.get("actor").map(String::from),
         action: query.get("action").map(String::from),
-        object,
+        object: query.get("object").map(object_filter),
         result: query.word::<AuditResult>("result")?,
         from: query.get("from").map(|t| t.parse().map_err(no_address)).transpose()?,
         since: query.time("since", shared.app.now())?,
@@ -48,17 +37,11 @@ pub(crate) async fn filter(
     })
 }
 
-/// Resolves the name of a cluster or storage to its ID. Entries have IDs, but users enter names. If
-/// there is no such object, the text is compared as it is.
-async fn object_filter(shared: &ApiState, caller: &Caller, name_or_id: &str) -> ObjectFilter {
-    if let Ok(cluster) = clusters::resolve(&shared.app, &caller.project.id, name_or_id).await {
-        return ObjectFilter::Cluster(cluster.id);
+fn object_filter(name_or_id: &str) -> ObjectFilter {
+    match ClusterId::parse(name_or_id) {
+        Some(id) => ObjectFilter::Cluster(id),
+        None => ObjectFilter::Named(name_or_id.trim().into()),
     }
-    ObjectFilter::Id(
-        storages::resolve(&shared.app, &caller.project.id, name_or_id)
-            .await
-            .map_or_else(|_| name_or_id.into(), |row| row.id.to_string()),
-    )
 }
 
 /// Maximum number of entries. Larger exports must be split with `since` and `until`.
@@ -84,7 +67,7 @@ async fn load_entries(
     caller: &Caller,
     query: &Query,
 ) -> Result<Vec<dto::AuditEntry>> {
-    let filter = filter(shared, caller, query).await?;
+    let filter = filter(shared, caller, query)?;
     let projects = projects::list(&shared.app).await?;
     let mut conn = shared.app.store.read().await?;
     let mut rows = Vec::new();

@@ -11,13 +11,13 @@ pub struct Audit {
 
 #[derive(Debug, Args)]
 pub struct AuditFilters {
-    /// Only actions by this user or token, such as user:Ada or token:nightly
+    /// Only actions by this user or token, such as user:Ada or token:nightly, or its ID
     #[arg(long)]
     pub actor: Option<String>,
     /// Only this action, such as deleteCluster
     #[arg(long)]
     pub action: Option<String>,
-    /// Only actions on this object: an ID, or the name of a cluster or storage
+    /// Only actions on this object: its ID or its name, also if it was deleted
     #[arg(long)]
     pub object: Option<String>,
     /// Only actions with this result

@@ -27,7 +27,16 @@ pub(super) async fn audit_queries(p: Place) {
     assert_eq!((head.rows, head.hash.len()), (3, 64));
     let none = audit::AuditFilter::default;
     let newest = [all[2].clone(), odd.clone(), all[0].clone()];
+    let named = |name: &str| audit::AuditFilter {
+        object: Some(audit::ObjectFilter::Named(name.into())),
+        ..none()
+    };
     let filters = [
+        (named("SHOP"), newest.to_vec()),
+        (named("cl_1"), vec![all[2].clone(), all[0].clone()]),
+        (named("sh_p"), vec![]),
+        (named("%"), vec![]),
+        (named("!\\\"\0"), vec![]),
         (none(), newest.to_vec()),
         (
             audit::AuditFilter { project: Some(project.clone()), ..none() },
