@@ -4,7 +4,7 @@ mod explain;
 mod indexes;
 mod mariadb_plan;
 mod mysql_plan;
-mod statement;
+pub(crate) mod statement;
 mod target;
 
 use crate::MariaDb;

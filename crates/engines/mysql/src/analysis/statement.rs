@@ -54,7 +54,7 @@ fn token_ranges(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-pub(super) fn tokens(text: &str) -> Vec<&str> {
+pub(crate) fn tokens(text: &str) -> Vec<&str> {
     token_ranges(text).into_iter().map(|range| &text[range]).collect()
 }
 

@@ -9,6 +9,7 @@ use super::{
     constraints::{inserted_violations, staged_violations},
     staged::StagedTable,
     table::LiveTable,
+    triggers::RESTORE_VARIABLE,
 };
 use crate::{
     MariaDb,
@@ -138,6 +139,7 @@ impl Comparison {
             table.fill(&mut backup, &mut cluster, target, progress).await?;
             if table.counts.missing > 0 {
                 problems.extend(table.column_problems());
+                problems.extend(table.trigger_problems());
                 notes.extend(table.notes());
                 let mut children = table.live.children(&mut cluster).await?;
                 children.retain(|child| !named.contains(child));
@@ -173,6 +175,7 @@ impl Comparison {
     /// Inserts the rows, and leaves the transaction open.
     async fn insert(&mut self, target: &Node, progress: &Progress) -> Result<()> {
         self.advance_sequences(target).await?;
+        self.cluster.run(ACTION, &format!("SET @{RESTORE_VARIABLE} = 1")).await?;
         self.cluster.run_all(ACTION, &INSERTING.map(String::from)).await?;
         for table in self.tables.iter_mut().filter(|table| table.counts.missing > 0) {
             progress

@@ -5,13 +5,13 @@
 //! [`constraints`] are checked here after all tables have their rows. The order of the tables, cycles
 //! and self-references therefore do not matter.
 //!
-//! Triggers cannot be turned off. The transaction is rolled back if one changes a restored row, or
-//! updates or deletes any row.
+//! No row is added if one of the [`triggers`] would change a restored row, or write any other.
 
 mod constraints;
 mod driver;
 mod staged;
 mod table;
+mod triggers;
 
 use crate::connect::{LOCK_WAIT_TIMEOUT, Session, server_error, sql_error};
 use mainstay_drivers::Result;

@@ -11,6 +11,7 @@ use super::{
     },
     ACTION, number, numbers, row_error,
     table::{Column, LiveTable, read_columns},
+    triggers,
 };
 use crate::connect::{Session, ident};
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
@@ -196,7 +197,7 @@ impl StagedTable {
         }
         let last = number(cluster, &format!("SELECT MAX(mainstay_row) FROM {}", self.name)).await?;
         let columns = column_list(self.written());
-        let changes_before = count_changes(cluster).await?;
+        let mut writes = triggers::count_writes(cluster).await?;
         let mut inserted = 0;
         for first in (1..=last).step_by(ROWS_PER_INSERT as usize) {
             let insert = format!(
@@ -206,13 +207,11 @@ impl StagedTable {
                 first + ROWS_PER_INSERT
             );
             inserted += cluster.try_execute(&insert).await.map_err(failed)?;
-        }
-        if !self.live.triggers.is_empty() && count_changes(cluster).await? != changes_before {
-            return Err(rows_do_not_fit(&[format!(
-                "a trigger of {} would update or delete live rows, so drop it until the rows are back ({})",
-                sanitize(&self.counts.name),
-                self.trigger_names()
-            )]));
+            writes += 1;
+            if !self.live.triggers.is_empty() && triggers::count_writes(cluster).await? != writes {
+                let problem = triggers::problem(&self.counts.name, &self.live.triggers);
+                return Err(rows_do_not_fit(&[problem]));
+            }
         }
         self.counts.missing = inserted;
         Ok(())
@@ -235,16 +234,17 @@ impl StagedTable {
         let changed = self.written().zip(counts).filter(|(_, rows)| *rows > 0);
         problems.extend(changed.map(|(column, rows)| changed_values(name, rows, &column.name)));
         if !problems.is_empty() && !self.live.triggers.is_empty() {
-            problems.push(format!(
-                "if a trigger is the cause, drop it until the rows are back ({})",
-                self.trigger_names()
-            ));
+            let advice = triggers::advice(&self.live.triggers);
+            problems.push(format!("if a trigger is the cause, {advice}"));
         }
         Ok(problems)
     }
 
-    fn trigger_names(&self) -> String {
-        Vec::from_iter(self.live.triggers.iter().map(|name| sanitize(name))).join(", ")
+    /// Returns a sentence for each trigger whose text shows that it would write.
+    pub fn trigger_problems(&self) -> Vec<String> {
+        let writing = self.live.triggers.iter().filter(|trigger| trigger.may_write());
+        let problem = |trigger| triggers::problem(&self.counts.name, std::slice::from_ref(trigger));
+        writing.map(problem).collect()
     }
 
     pub fn notes(&self) -> Vec<String> {
@@ -261,17 +261,11 @@ impl StagedTable {
         }
         if !self.live.triggers.is_empty() {
             notes.push(format!(
-                "the triggers of {} fire for each row, and may insert rows elsewhere ({})",
+                "the triggers of {} fire, and no row is added if one of them changes any data ({})",
                 sanitize(name),
-                self.trigger_names()
+                triggers::names(&self.live.triggers)
             ));
         }
         notes
     }
-}
-
-/// Returns the counters of the rows that this session has updated and deleted.
-async fn count_changes(cluster: &mut Session) -> Result<Vec<Option<String>>> {
-    let query = "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_update', 'Handler_delete')";
-    Ok(cluster.rows(ACTION, query).await?.concat())
 }

@@ -1,6 +1,10 @@
 //! Reads the definition of a live table, and refuses one that cannot get missing rows.
 
-use super::{super::qualified_name, ACTION};
+use super::{
+    super::qualified_name,
+    ACTION,
+    triggers::{self, Trigger},
+};
 use crate::connect::{Session, literal};
 use mainstay_drivers::Result;
 use mainstay_engine_support::tables::{
@@ -72,7 +76,7 @@ pub(super) struct LiveTable {
     pub unique_keys: Vec<Key>,
     pub foreign_keys: Vec<Key>,
     /// The triggers that an insert fires.
-    pub triggers: Vec<String>,
+    pub triggers: Vec<Trigger>,
 }
 
 /// Returns the rows of a query about one table, with NULL as an empty string. `{scope}` in the query
@@ -162,20 +166,13 @@ impl LiveTable {
         }
         let unique_keys = read_keys(session, table, UNIQUE_KEYS).await?;
         let key = unique_keys.iter().find(|key| !key.is_partial).ok_or_else(|| no_key(&name))?;
-        let triggers = format!(
-            "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS
-             WHERE EVENT_OBJECT_SCHEMA = {} AND EVENT_OBJECT_TABLE = {} AND EVENT_MANIPULATION LIKE '%INSERT%'",
-            literal(&table.schema),
-            literal(&table.name)
-        );
-        let triggers = session.rows(ACTION, &triggers).await?;
         Ok(LiveTable {
             table: table.clone(),
             columns: read_columns(session, table).await?,
             key: key.clone(),
             unique_keys,
             foreign_keys: read_keys(session, table, FOREIGN_KEYS).await?,
-            triggers: triggers.into_iter().flatten().flatten().collect(),
+            triggers: triggers::read(session, table).await?,
         })
     }
 

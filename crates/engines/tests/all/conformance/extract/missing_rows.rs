@@ -113,13 +113,22 @@ impl Shop<'_> {
         if is_postgres {
             return;
         }
+        const REPEATS: &str = "would repeat its writes";
+        self.run(&[
+            "CREATE TABLE lasting (n int) ENGINE = MEMORY",
+            "CREATE FUNCTION note() RETURNS int DETERMINISTIC BEGIN INSERT INTO log VALUES (1); RETURN 1; END",
+        ])
+        .await;
         for (trigger, words) in [
             ("BEFORE INSERT ON orders FOR EACH ROW SET NEW.price = 0", "column price of"),
-            ("AFTER INSERT ON orders FOR EACH ROW UPDATE customers SET mail = id", "live rows"),
+            ("AFTER INSERT ON orders FOR EACH ROW UPDATE customers SET mail = id", REPEATS),
+            ("AFTER INSERT ON orders FOR EACH ROW INSERT INTO lasting VALUES (1)", REPEATS),
+            ("AFTER INSERT ON orders FOR EACH ROW SET @noted = note()", REPEATS),
         ] {
             let create = format!("CREATE TRIGGER meddle {trigger}");
             self.assert_refused(&create, &BOTH, words, "DROP TRIGGER meddle").await;
         }
+        assert_eq!(self.query("SELECT count(*) FROM lasting").await, "0");
         let memory = "CREATE TABLE plain (n int PRIMARY KEY) ENGINE = MEMORY";
         self.assert_refused(memory, &["plain"], "no transactions", NOTHING).await;
     }
@@ -140,7 +149,7 @@ async fn deleted_rows_come_back_and_live_rows_stay() {
             "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES (1); RETURN new; END';
              CREATE TRIGGER tell AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION tell()"
         } else {
-            "CREATE TRIGGER tell AFTER INSERT ON orders FOR EACH ROW INSERT INTO log VALUES (1)"
+            "CREATE TRIGGER tell AFTER INSERT ON orders FOR EACH ROW IF @mainstay_restore IS NULL THEN INSERT INTO log VALUES (1); END IF"
         };
         run(fixture, &node, &[trigger]).await;
         let content = query(fixture, &node, CONTENT).await;
@@ -179,7 +188,7 @@ async fn deleted_rows_come_back_and_live_rows_stay() {
         assert!(shop.add(&BOTH, true).await.unwrap().is_empty());
         shop.run(&["INSERT INTO customers (mail) VALUES ('next')"]).await;
         let rest = "SELECT (SELECT mail FROM customers WHERE id = 1), min(fresh), max(id), (SELECT count(*) FROM log) FROM customers";
-        assert_eq!(shop.query(rest).await, if is_postgres { "new\t7\t4\t0" } else { "new\t7\t4\t60" });
+        assert_eq!(shop.query(rest).await, "new\t7\t4\t0");
 
         let beside = ExtractSpec { rename: Some("earlier".into()), ..extract_spec("orders", "mainstay_s") };
         let copied = shop.opened.extract(&beside).await;

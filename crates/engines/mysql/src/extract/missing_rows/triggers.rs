@@ -1,0 +1,102 @@
+//! Keeps triggers from repeating what they did when the rows were first inserted.
+//!
+//! The server cannot turn triggers off. One that has a writing statement is refused before it fires,
+//! as a rollback would leave its rows in tables without transactions. What its text does not show,
+//! such as the writes of a function, is found by the session's counters.
+
+use super::ACTION;
+use crate::{
+    analysis::statement::tokens,
+    config::first_two_values,
+    connect::{Session, literal},
+};
+use mainstay_drivers::Result;
+use mainstay_engine_support::{analysis::tokens::is_any, tables::Table};
+use mainstay_model::{Error, error::sanitize};
+
+/// The user variable that is set while rows are restored, so that a trigger can skip its work.
+pub(super) const RESTORE_VARIABLE: &str = "mainstay_restore";
+
+/// A trigger that an insert fires.
+pub(super) struct Trigger {
+    name: String,
+    body: String,
+}
+
+impl Trigger {
+    /// Whether its body has a statement that can write, and does not look at [`RESTORE_VARIABLE`].
+    pub fn may_write(&self) -> bool {
+        let mut words = vec![""];
+        words.extend(tokens(&self.body));
+        words.push("");
+        // The same words are in `FOR UPDATE`, `NEW.delete` and the function `REPLACE(…)`.
+        let is_statement = |three: &[&str]| {
+            is_any(three[1], &["INSERT", "REPLACE", "UPDATE", "DELETE", "CALL"])
+                && !is_any(three[0], &["FOR", ".", "@"])
+                && three[2] != "("
+        };
+        words.windows(3).any(is_statement)
+            && !words.iter().any(|word| word.eq_ignore_ascii_case(RESTORE_VARIABLE))
+    }
+}
+
+pub(super) async fn read(session: &mut Session, table: &Table<()>) -> Result<Vec<Trigger>> {
+    let query = format!(
+        "SELECT TRIGGER_NAME, ACTION_STATEMENT FROM information_schema.TRIGGERS
+         WHERE EVENT_OBJECT_SCHEMA = {} AND EVENT_OBJECT_TABLE = {} AND EVENT_MANIPULATION LIKE '%INSERT%'",
+        literal(&table.schema),
+        literal(&table.name)
+    );
+    let rows = session.rows(ACTION, &query).await?;
+    let pairs = rows.into_iter().filter_map(first_two_values);
+    Ok(pairs.map(|(name, body)| Trigger { name, body }).collect())
+}
+
+pub(super) fn names(triggers: &[Trigger]) -> String {
+    Vec::from_iter(triggers.iter().map(|trigger| sanitize(&trigger.name))).join(", ")
+}
+
+/// Says how to keep these triggers from acting on restored rows.
+pub(super) fn advice(triggers: &[Trigger]) -> String {
+    format!(
+        "enclose its body in IF @{RESTORE_VARIABLE} IS NULL THEN … END IF, or drop it until the rows are back ({})",
+        names(triggers)
+    )
+}
+
+/// Describes that one of these triggers of `table` writes.
+pub(super) fn problem(table: &str, triggers: &[Trigger]) -> String {
+    format!("a trigger of {} would repeat its writes, so {}", sanitize(table), advice(triggers))
+}
+
+/// Returns the sum of the inserting statements of this session, with those of triggers, and of the
+/// rows that it has updated and deleted. `Handler_write` would also count the rows that MySQL puts
+/// into the temporary table of a query.
+pub(super) async fn count_writes(session: &mut Session) -> Result<u64> {
+    const COUNTERS: &str = "
+        SHOW SESSION STATUS WHERE Variable_name IN (
+            'Com_insert', 'Com_insert_select', 'Com_replace', 'Com_replace_select', 'Handler_update', 'Handler_delete'
+        )";
+    let rows = session.rows(ACTION, COUNTERS).await?;
+    let pairs = rows.into_iter().filter_map(first_two_values);
+    pairs.map(|(_, count)| count.parse::<u64>().map_err(Error::internal)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_statements_count_as_writes() {
+        for (body, may_write) in [
+            ("insert into log values (1)", true),
+            ("BEGIN IF NEW.n > 1 THEN CALL note(NEW.n); END IF; END", true),
+            ("IF @mainstay_restore IS NULL THEN UPDATE stock SET n = n - 1; END IF", false),
+            ("SET NEW.name = REPLACE(NEW.name, 'delete it', NEW.update) /* INSERT it */", false),
+            ("SELECT n INTO @n FROM stock FOR UPDATE", false),
+        ] {
+            let trigger = Trigger { name: "t".into(), body: body.into() };
+            assert_eq!(trigger.may_write(), may_write, "{body}");
+        }
+    }
+}
