@@ -1,9 +1,24 @@
 //! Database users and databases.
 
-pub use mainstay_model::db_user::{Database, DbAccess, ReplicationSlot};
+pub use mainstay_model::db_user::{Database, ReplicationSlot};
 use mainstay_model::{Time, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+/// What a database user may do: `read-only` (read all data), `consume` (receive messages; in
+/// RabbitMQ, which has no `read-only`, that removes them and includes purging queues), `read-write`
+/// (also change rows or keys), `owner` (also create and drop tables) or `replication` (read all
+/// data, and follow its changes).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = DbAccess)]
+pub enum AccessLevel {
+    ReadOnly,
+    Consume,
+    ReadWrite,
+    Owner,
+    Replication,
+}
 
 /// A database user that Mainstay manages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -11,8 +26,8 @@ pub struct DbUser {
     /// Name of the user.
     pub name: String,
     /// What the user may do. With `keeps_grants`, it is always `owner`, as the user may do as much.
-    #[schema(value_type = DbAccess)]
-    pub access: OpenEnum<DbAccess>,
+    #[schema(value_type = AccessLevel)]
+    pub access: OpenEnum<AccessLevel>,
     /// Databases that the user is limited to; in RabbitMQ, virtual hosts. Empty means all.
     pub databases: Vec<String>,
     /// What the user is limited to: patterns of keys and channels in Redis and Valkey, such as
@@ -57,7 +72,7 @@ pub struct CreateDbUser {
     /// Name of the user.
     pub name: String,
     /// What the user may do.
-    pub access: DbAccess,
+    pub access: AccessLevel,
     /// Databases to limit the user to, in SQL engines and ClickHouse; virtual hosts in RabbitMQ.
     /// Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -88,7 +103,7 @@ pub struct PatchDbUser {
     /// What the user may do. If the user has `keeps_grants`, Mainstay manages its privileges from
     /// then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub access: Option<DbAccess>,
+    pub access: Option<AccessLevel>,
     /// Databases to limit the user to, in SQL engines and ClickHouse; virtual hosts in RabbitMQ.
     /// Empty means all.
     #[serde(default, skip_serializing_if = "Option::is_none")]

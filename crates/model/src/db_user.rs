@@ -17,7 +17,7 @@ const MAX_OVERLAP_SECONDS: u32 = 30 * 86_400;
 /// What a database user may do: `read-only` (read all data), `read-write` (also change rows or
 /// keys), `owner` (also create and drop tables) or `replication` (read all data, and follow its
 /// changes).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DbAccess {
     ReadOnly,
@@ -85,6 +85,10 @@ pub struct DbUser {
     /// Whether an owner may also read the binary log, as tools for online schema changes do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub binary_log: bool,
+    /// Whether the access `ReadOnly` was given under the name `consume`. A broker whose readers can
+    /// remove messages accepts it only so. The privileges are the same, also on an older host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_consumer: bool,
 }
 
 impl DbUser {
@@ -104,6 +108,7 @@ impl DbUser {
             keeps_grants: false,
             default_database: None,
             binary_log: false,
+            is_consumer: false,
         }
     }
 
@@ -117,7 +122,7 @@ impl DbUser {
     /// then on, and only an owner keeps its access to the binary log.
     pub fn with_access(self, access: DbAccess) -> DbUser {
         let binary_log = self.binary_log && access == DbAccess::Owner;
-        DbUser { access, keeps_grants: false, binary_log, ..self }
+        DbUser { access, keeps_grants: false, binary_log, is_consumer: false, ..self }
     }
 
     /// Whether the user's access level applies, and is `access`.
@@ -136,6 +141,10 @@ impl DbUser {
         check_name("name", &self.name)?;
         if self.keeps_grants && !(self.databases.is_empty() && self.keys.is_empty()) {
             let message = "an imported user keeps its own grants; to limit it, also set its access";
+            return Err(Error::invalid("access", message));
+        }
+        if self.is_consumer && category != EngineCategory::Messaging {
+            let message = "only message brokers have the access consume; choose read-only";
             return Err(Error::invalid("access", message));
         }
         if self.binary_log && !self.has_access(DbAccess::Owner) {

@@ -15,7 +15,7 @@ const importedAccess = "imported"
 var databaseUserAttributes = inProject(attributes{
 	"cluster_id":           {types.StringType, required | replaces, "ID of the cluster."},
 	"name":                 {types.StringType, required | replaces, "Name of the user."},
-	"access":               {types.StringType, required, "One of read-only, read-write, owner and replication. A user that came with a migration and keeps its own grants has the access imported."},
+	"access":               {types.StringType, required, "One of read-only, read-write, owner and replication. RabbitMQ has consume in place of read-only. A user that came with a migration and keeps its own grants has the access imported."},
 	"databases":            {stringSet, defaulted, "Databases, or virtual hosts of RabbitMQ, that the user is limited to. If empty, it can use all."},
 	"keys":                 {stringSet, defaulted, "Patterns or prefixes of the keys, topics or indices that the user is limited to. If empty, it can use all."},
 	"connection_limit":     {types.Int32Type, defaulted, "Most connections to each node. 0 means no limit."},

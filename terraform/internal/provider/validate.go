@@ -31,7 +31,7 @@ func (t *storage) validate() error {
 }
 
 func (u *databaseUser) validate() error {
-	return errors.Join(u.InCluster.validate(), oneOf("access", u.Access, "read-only", "read-write", "owner", "replication"))
+	return errors.Join(u.InCluster.validate(), oneOf("access", u.Access, "read-only", "consume", "read-write", "owner", "replication"))
 }
 
 // validate refuses only numbers that no clock shows. The server decides which spellings it accepts.

@@ -20,7 +20,12 @@ use mainstay_control::{
     ops::clusters::set_db_user::{self, Change, SetDbUser},
     requests::clusters::{self, db_users},
 };
-use mainstay_model::{amount::format_duration, cluster::Cluster, db_user::DbUser, error::sanitize};
+use mainstay_model::{
+    amount::format_duration,
+    cluster::Cluster,
+    db_user::{DbAccess, DbUser},
+    error::sanitize,
+};
 
 /// The cluster and the name of the user in the path.
 type Named = Path<(String, String)>;
@@ -36,9 +41,26 @@ pub(crate) async fn list(
     Ok(part(&query, users, |user| &user.name)?.into_response())
 }
 
+fn with_level(user: DbUser, level: dto::AccessLevel) -> DbUser {
+    let access = match level {
+        dto::AccessLevel::ReadOnly | dto::AccessLevel::Consume => DbAccess::ReadOnly,
+        dto::AccessLevel::ReadWrite => DbAccess::ReadWrite,
+        dto::AccessLevel::Owner => DbAccess::Owner,
+        dto::AccessLevel::Replication => DbAccess::Replication,
+    };
+    DbUser { is_consumer: level == dto::AccessLevel::Consume, ..user.with_access(access) }
+}
+
 fn view(user: DbUser) -> dto::DbUser {
-    // Released clients know only the four levels, so an imported user has the highest that it may reach.
-    let access = if user.keeps_grants { dto::DbAccess::Owner } else { user.access };
+    let access = match user.access {
+        // Released clients know only the levels, so an imported user has the highest that it may reach.
+        _ if user.keeps_grants => dto::AccessLevel::Owner,
+        DbAccess::ReadOnly if user.is_consumer => dto::AccessLevel::Consume,
+        DbAccess::ReadOnly => dto::AccessLevel::ReadOnly,
+        DbAccess::ReadWrite => dto::AccessLevel::ReadWrite,
+        DbAccess::Owner => dto::AccessLevel::Owner,
+        DbAccess::Replication => dto::AccessLevel::Replication,
+    };
     dto::DbUser {
         name: user.name,
         access: access.into(),
@@ -68,11 +90,12 @@ pub(crate) async fn show_credentials(
 
 pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
+    let reader = DbUser::new(body.name, DbAccess::ReadOnly, on.shared.app.now());
     let user = DbUser {
         databases: body.databases,
         keys: body.keys,
         binary_log: body.binary_log.unwrap_or(false),
-        ..DbUser::new(body.name, body.access, on.shared.app.now())
+        ..with_level(reader, body.access)
     };
     let state = db_users::plan_create(
         &on.shared.app,
@@ -91,7 +114,7 @@ pub(crate) async fn set(
     let cluster = on.cluster().await?;
     let patch = move |mut user: DbUser| {
         if let Some(access) = body.access {
-            user = user.with_access(access);
+            user = with_level(user, access);
         }
         user.binary_log = body.binary_log.unwrap_or(user.binary_log);
         user.databases = body.databases.unwrap_or(user.databases);
@@ -203,7 +226,7 @@ async fn submit_or_plan(
 
 /// Describes the change to the user, as the end of a sentence.
 fn describe_change(state: &set_db_user::State) -> String {
-    let access = state.user.access.as_str();
+    let access = if state.user.is_consumer { "consume" } else { state.user.access.as_str() };
     match (state.change, &state.overlap) {
         (Change::Create, _) => format!("will be created with {access} access"),
         (Change::Set, _) if state.disconnects => {

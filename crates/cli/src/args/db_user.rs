@@ -5,7 +5,7 @@ use clap::{
     ArgGroup, Args, Subcommand,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-use mainstay_api_types::DbAccess;
+use mainstay_api_types::AccessLevel;
 use mainstay_model::amount;
 
 /// The names that other engines have for `--database` and for `--keys`.
@@ -62,6 +62,7 @@ pub enum UserVerb {
     #[command(after_help = "\
 Access, which also covers tables and schemas that are created later:
   read-only     read all data
+  consume       in place of read-only in RabbitMQ: receive messages, which removes them, and purge queues
   read-write    also insert, change and delete rows, keys or documents, and send messages
   owner         also create, alter and drop tables, topics, queues or indices; with --database in PostgreSQL, only its own tables
   replication   read all data and follow its changes (change data capture); the first one needs a restart of PostgreSQL
@@ -131,8 +132,8 @@ pub struct Create {
     #[command(flatten)]
     pub target: DbUserArgs,
     /// What the user may do
-    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(parse_access))]
-    pub access: DbAccess,
+    #[arg(long, value_parser = PossibleValuesParser::new(ACCESS_LEVELS).try_map(parse_access))]
+    pub access: AccessLevel,
     /// For an owner in MariaDB and MySQL: also let it read the binary log of all databases, as
     /// gh-ost needs
     #[arg(long)]
@@ -183,8 +184,8 @@ pub struct Set {
     #[command(flatten)]
     pub target: DbUserArgs,
     /// What the user may do
-    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(parse_access))]
-    pub access: Option<DbAccess>,
+    #[arg(long, value_parser = PossibleValuesParser::new(ACCESS_LEVELS).try_map(parse_access))]
+    pub access: Option<AccessLevel>,
     /// For an owner in MariaDB and MySQL: also let it read the binary log of all databases
     #[arg(long)]
     pub binary_log: bool,
@@ -249,8 +250,10 @@ fn parse_overlap_seconds(text: &str) -> Result<u32, String> {
     u32::try_from(super::parse_duration(text)?.as_secs()).map_err(|e| e.to_string())
 }
 
+const ACCESS_LEVELS: [&str; 5] = ["read-only", "consume", "read-write", "owner", "replication"];
+
 /// Parses an access level by its name in the API's JSON, in upper or lower case.
-fn parse_access(name: String) -> Result<DbAccess, serde_json::Error> {
+fn parse_access(name: String) -> Result<AccessLevel, serde_json::Error> {
     serde_json::from_value(name.to_ascii_lowercase().into())
 }
 

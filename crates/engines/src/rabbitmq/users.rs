@@ -13,7 +13,11 @@ use mainstay_engine_support::{
         is_mainstay_name, reserved, unmanaged_user_exists, validate_changed_scope, validate_scope,
     },
 };
-use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
+use mainstay_model::{
+    Error, ErrorCode,
+    db_user::{DbAccess, DbUser},
+    error::sanitize,
+};
 
 #[async_trait]
 impl UserManager for RabbitMq {
@@ -28,6 +32,7 @@ impl UserManager for RabbitMq {
             return Err(reserved(name));
         }
         validate_supported_options(user)?;
+        refuse_read_only(user)?;
         validate_scope(user, &DatabaseManager::list(self, node).await?)?;
         if user_exists(node, name).await? { Err(unmanaged_user_exists(name)) } else { Ok(()) }
     }
@@ -39,6 +44,10 @@ impl UserManager for RabbitMq {
         after: &DbUser,
     ) -> Result<Vec<String>> {
         validate_supported_options(after)?;
+        // A user that an earlier release has created as read-only can still be changed.
+        if !is_read_only(before) {
+            refuse_read_only(after)?;
+        }
         validate_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
         Ok(vec![])
     }
@@ -90,9 +99,23 @@ async fn user_exists(node: &Node, name: &str) -> Result<bool> {
     Ok(logins::find(&users, name).is_some())
 }
 
+fn is_read_only(user: &DbUser) -> bool {
+    user.has_access(DbAccess::ReadOnly) && !user.is_consumer
+}
+
+/// RabbitMQ has one permission for consuming and purging, so no user can only read.
+fn refuse_read_only(user: &DbUser) -> Result<()> {
+    if is_read_only(user) {
+        let message = "RabbitMQ has no read-only users: whoever can read a queue can also remove \
+                       and purge its messages; to allow that, choose the access consume";
+        return Err(Error::invalid("access", message));
+    }
+    Ok(())
+}
+
 fn validate_supported_options(user: &DbUser) -> Result<()> {
     if user.is_replication_user() {
-        let message = "RabbitMQ has no replication users; choose read-only, read-write or owner";
+        let message = "RabbitMQ has no replication users; choose consume, read-write or owner";
         return Err(Error::invalid("access", message));
     }
     if user.has_statement_timeout() {

@@ -4,7 +4,7 @@ import { isUnreadable } from '~/shared/lib/amounts';
 import { engineBytes } from '~/shared/lib/bytes';
 import type { Scope } from './scopes';
 
-const accessTitles: EnumTable<DbAccess, string> = { 'read-only': 'Read-only', 'read-write': 'Read-write', owner: 'Owner', replication: 'Replication' };
+const accessTitles: EnumTable<DbAccess, string> = { 'read-only': 'Read-only', consume: 'Consume', 'read-write': 'Read-write', owner: 'Owner', replication: 'Replication' };
 
 export const accessTitle = (access: string): string => wordOf(accessTitles, access);
 

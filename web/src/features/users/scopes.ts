@@ -42,7 +42,7 @@ const scopes = new Map<string, Scope>(
       field: 'databases',
       things: 'virtual hosts',
       input: { label: 'Virtual hosts', placeholder: 'billing' },
-      levels: { 'read-only': 'Consumes messages, which removes them from their queue.', 'read-write': 'Also publishes messages.', owner: 'Also creates and deletes queues and exchanges.' },
+      levels: { consume: 'Receives messages, which removes them from their queue, and can purge queues.', 'read-write': 'Also publishes messages.', owner: 'Also creates and deletes queues and exchanges.' },
       hasLimits: false,
     },
     clickhouse: {

@@ -294,6 +294,7 @@ fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
         statement_timeout_ms,
         keeps_grants,
         binary_log,
+        is_consumer,
         ..
     } = wanted;
     DbAccount {
@@ -305,6 +306,7 @@ fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
             statement_timeout_ms,
             keeps_grants,
             binary_log,
+            is_consumer,
             ..before.user
         },
         ..before

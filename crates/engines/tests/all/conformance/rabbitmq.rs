@@ -242,13 +242,16 @@ async fn users_keep_to_their_virtual_hosts_also_after_a_restore() {
             account("admin", DbAccess::Owner, &[]),
             account("follower", DbAccess::Replication, &[]),
             account("lost", DbAccess::Owner, &["absent"]),
+            account("analyst", DbAccess::ReadOnly, &[]),
         ] {
             expect_error(users.check_new(&node, &bad.user).await, &bad.user.name);
         }
+        let mut consumer = account("reader", DbAccess::ReadOnly, &[]);
+        consumer.user.is_consumer = true;
         for new in [
             account("owner", DbAccess::Owner, &["shop"]),
             account("writer", DbAccess::ReadWrite, &["shop"]),
-            account("reader", DbAccess::ReadOnly, &[]),
+            consumer,
             account("deleted", DbAccess::Owner, &[]),
             account("disabled", DbAccess::Owner, &[]),
             account("limited", DbAccess::Owner, &[]),

@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { newKey } from '~/api/client';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
-import { emptyForm, formFault, requestOf } from '../model';
+import { emptyForm, formFault, requestOf, type UserForm } from '../model';
 import { useCreateUser, type Place } from '../queries';
 import type { Scope } from '../scopes';
 import { CredentialsDialog } from './CredentialsDialog';
@@ -10,7 +10,7 @@ import { plain, UserFields } from './UserFields';
 
 export function CreateUserDialog({ project, cluster, scope, onClose }: Place & { scope: Scope; onClose: () => void }) {
   const [name, setName] = useState('');
-  const [form, setForm] = useState(emptyForm);
+  const [form, setForm] = useState<UserForm>(scope.levels.consume ? { ...emptyForm, access: 'consume' } : emptyForm);
   const [key] = useState(newKey);
   const act = useCreateUser(project, cluster, key);
   if (act.data) return <CredentialsDialog project={project} cluster={cluster} user={act.variables.name} after={act.data.id} onClose={onClose} />;

@@ -367,7 +367,8 @@ fn a_broker_is_imported_and_survives_the_loss_of_the_machine() {
         let content = std::fs::read(file).unwrap_or_default();
         assert!(!String::from_utf8_lossy(&content).contains(PASSWORD), "{}", file.display());
     }
-    m.cli(&["db-user", "create", "jobs", "reader", "--access", "read-only", "--database", "shop"]);
+    m.cli(&["db-user", "create", "jobs", "reader", "--access", "consume", "--database", "shop"]);
+    assert!(m.cli(&["db-user", "list", "jobs"]).to_string().contains(r#""access":"consume""#));
     assert_content_and_rights(&m);
 
     m.cli(&["backup", "create", "jobs", "--stop-nodes", "--yes"]);
