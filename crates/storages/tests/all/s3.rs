@@ -141,10 +141,11 @@ async fn a_bad_day_of_the_server_is_sat_out() {
     let storages = OpenStorages::new().with_timeout(Duration::from_secs(30));
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
     let count = AtomicUsize::new(0);
-    server.set_faults(move |_| match count.fetch_add(1, Ordering::SeqCst) % 6 {
+    server.set_faults(move |_| match count.fetch_add(1, Ordering::SeqCst) % 8 {
         1 => Fault::Reply(503, "<Error><Code>SlowDown</Code></Error>"),
         3 => Fault::LoseReply,
         5 => Fault::Reply(500, ""),
+        7 => Fault::Reply(400, "<Error><Code>ClientDisconnect</Code></Error>"),
         _ => Fault::None,
     });
     let stored = storage.put(&label(), source(), &no_progress()).await.unwrap();

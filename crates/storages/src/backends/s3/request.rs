@@ -174,7 +174,12 @@ pub fn retry_reason(request: &BucketRequest, reply: &Reply) -> Option<String> {
         408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
         400 | 409 => matches!(
             reply.code().as_str(),
-            "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT_CODE
+            "RequestTimeout"
+                | "IncompleteBody"
+                | "ClientDisconnect"
+                | "SlowDown"
+                | "OperationAborted"
+                | CONFLICT_CODE
         ),
         // A slow operation sends its status before it is done, so its error comes in the body of a
         // 200.
