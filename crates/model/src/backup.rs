@@ -164,6 +164,8 @@ impl Check {
 
 /// The name of the check that compares the size of a backup with that of the previous one.
 pub const SIZE_CHECK: &str = "plausible";
+/// The name of the check that fails if a backup lacks a part of the data.
+pub const COMPLETE_CHECK: &str = "complete";
 /// The name of the optional check that warns if this host's collations differ from those that the
 /// restored indexes were built with.
 pub const COLLATIONS_CHECK: &str = "collations";
@@ -337,6 +339,10 @@ pub struct BackupMetadata {
     /// Tables and indexes that were already damaged on the node's disk when the backup read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<DamagedTable>,
+    /// Describes the data that the server could not reach, so that the backup lacks it. Such a
+    /// backup can be restored, but never counts as good.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
     /// Whether the node's data came from a rewind that was not verified yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unverified: bool,
@@ -561,6 +567,10 @@ impl Backup {
     /// takes time, and starts over if it is interrupted.
     pub fn data_as_of(&self) -> Time {
         self.metadata.as_ref().and_then(|facts| facts.as_of).unwrap_or(self.created_at)
+    }
+    /// Whether it lacks [data that the server could not reach](BackupMetadata::missing).
+    pub fn is_incomplete(&self) -> bool {
+        self.metadata.as_ref().is_some_and(|metadata| !metadata.missing.is_empty())
     }
     /// The number of shards in the backup. `None` if the cluster had no shards.
     pub fn shard_count(&self) -> Option<u32> {

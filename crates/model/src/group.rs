@@ -118,6 +118,7 @@ fn part_problem(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
     };
     let why = || part.error.clone().unwrap_or_else(|| "it is not complete".into());
     match part.status {
+        _ if part.is_incomplete() => Some((GroupBackupStatus::Failed, why())),
         BackupStatus::Completed => None,
         BackupStatus::Partial if part.is_restorable() => Some((GroupBackupStatus::Partial, why())),
         BackupStatus::Deleting => Some((GroupBackupStatus::Failed, "it is being deleted".into())),

@@ -16,7 +16,7 @@ use mainstay_api_types::{
 };
 use mainstay_model::{
     BackupId,
-    backup::{BackupKind, BackupStatus, Verification},
+    backup::{BackupKind, BackupStatus, COMPLETE_CHECK, Verification},
     open_enum::OpenEnum,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -115,6 +115,10 @@ async fn create(session: &Session, args: Create) -> Outcome {
     let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
     let backup = get(session, result.backup.as_str()).await?;
     session.show(&backup)?;
+    if let Some(check) = backup.checks.iter().find(|c| c.name == COMPLETE_CHECK && c.failed()) {
+        let message = format!("backup {} is incomplete: {}", backup.id, check.detail);
+        return Err(Failure::new(Exit::Failed, message));
+    }
     if backup.status != BackupStatus::Completed {
         let reason = backup.error.clone().unwrap_or_else(|| describe_failed_copies(&backup));
         let message = format!(

@@ -25,7 +25,7 @@ use mainstay_engine_support::{
     remove_dir,
     staged::{SERVER_STALL_TIMEOUT, StagingDirectory, run_while_dir_grows},
 };
-use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize, node::NodeRole};
 use parking_lot::{Mutex, MutexGuard};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -197,7 +197,7 @@ fn require_complete_snapshot(dir: &Path, snapshot: &Value) -> Result<()> {
     let metadata_file = format!("snap-{}.dat", text(&snapshot["uuid"]));
     let items = checksummed_source::list_tree(dir)?;
     let file_count = items.keys().filter(|path| path.ends_with(&metadata_file)).count() as u64;
-    if Some(file_count) == snapshot["shards"]["total"].as_u64().map(|shards| shards + 1)
+    if Some(file_count) == snapshot["shards"]["successful"].as_u64().map(|shards| shards + 1)
         && items.contains_key(Path::new("index.latest"))
     {
         return Ok(());
@@ -273,20 +273,23 @@ pub(super) async fn count_documents(api: &Api) -> Result<BTreeMap<String, IndexC
     Ok(stats["indices"].as_object().into_iter().flatten().filter_map(count_index).collect())
 }
 
-/// Refreshes all indices, so that counts include every write that has completed.
-pub(super) async fn refresh(api: &Api) -> Result<()> {
+/// Refreshes the indices, so that counts include every write that has completed. Returns those that
+/// it has left out.
+pub(super) async fn refresh(api: &Api) -> Result<BTreeSet<String>> {
     // The server would wait a minute for the shards of these indices.
     let shards = Shards::read(api).await?;
-    let skipped = shards.indices_never_assigned().into_iter().take(MAX_SKIPPED);
+    let unassigned = shards.indices_with_unassigned_primaries();
+    let skipped: BTreeSet<String> =
+        unassigned.into_iter().take(MAX_SKIPPED).map(String::from).collect();
     let exclusions: Vec<String> =
-        skipped.map(|name| format!("-{}", percent_encode(name))).collect();
+        skipped.iter().map(|name| format!("-{}", percent_encode(name))).collect();
     let indices =
         if exclusions.is_empty() { String::new() } else { format!("/*,{}", exclusions.join(",")) };
     let path = format!("{indices}/_refresh?expand_wildcards=open,hidden&ignore_unavailable=true");
     api.with_timeout(SERVER_STALL_TIMEOUT)
         .call("counting documents", Method::POST, &path, None)
-        .await
-        .map(drop)
+        .await?;
+    Ok(skipped)
 }
 
 /// Takes a snapshot, and returns its files with the document count of each index.
@@ -312,19 +315,10 @@ async fn capture_unblocked(
 ) -> Result<Box<dyn SnapshotSource>> {
     let api = admin_api(node)?;
     let as_of = Some(jiff::Timestamp::now().into());
-    let shards = Shards::read(&api).await?;
-    if shards.indices_with_unassigned_primaries() != shards.indices_never_assigned()
-        && let Some(reason) = shards.describe_missing()
-    {
-        return Err(Error::conflict(
-            ErrorCode::ShardsMissing,
-            format!("a backup would not be complete: {reason}"),
-        ));
-    }
     remove_leftovers(node).await?;
     unregister_leftovers(&api).await?;
     let before = count_documents(&api).await?;
-    refresh(&api).await?;
+    let unrefreshed = refresh(&api).await?;
     // A token is valid only for minutes, so a new client is needed after each slow step.
     let api = admin_api(node)?;
     let counts = count_documents(&api).await?;
@@ -339,7 +333,7 @@ async fn capture_unblocked(
     }
     let api = admin_api(node)?;
     unregister(&api, &repository.name, snapshot.is_err()).await;
-    let snapshot = snapshot?;
+    let (snapshot, missing) = snapshot?;
     let after = count_documents(&api).await?;
     let mut metadata = BackupMetadata {
         engine: super::NAME.into(),
@@ -347,6 +341,7 @@ async fn capture_unblocked(
         node: node.plan.name.clone(),
         role: Some(NodeRole::Primary),
         as_of,
+        missing,
         ..BackupMetadata::default()
     };
     for (index, index_counts) in elements(&snapshot["indices"])
@@ -358,7 +353,7 @@ async fn capture_unblocked(
             .get(index)
             .zip(after.get(index))
             .is_some_and(|(before, after)| before.local_checkpoint == after.max_seq_no);
-        if is_unchanged {
+        if is_unchanged && !unrefreshed.contains(index) {
             metadata.exact.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
         }
     }
@@ -369,13 +364,12 @@ async fn capture_unblocked(
 }
 
 /// Builds the request for a snapshot of all indices and data streams. It leaves out the indices of
-/// the server and its plugins, and those that never had a shard, which would fail the snapshot.
-async fn snapshot_request(api: &Api) -> Result<Value> {
+/// the server and its plugins, and those that never had a shard.
+async fn snapshot_request(api: &Api, shards: &Shards) -> Result<Value> {
     const ACTION: &str = "listing the indices";
     let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
     let state =
         get(api, ACTION, "/_cluster/state/metadata?filter_path=metadata.indices.*.system").await?;
-    let shards = Shards::read(api).await?;
     let never_assigned = shards.indices_never_assigned();
     let is_wanted = |entry: &&Value| {
         let name = text(&entry["name"]);
@@ -395,19 +389,23 @@ async fn snapshot_request(api: &Api) -> Result<Value> {
     } else {
         wanted.iter().map(|entry| text(&entry["name"])).collect()
     };
-    Ok(json!({ "indices": names, "include_global_state": true }))
+    // Only a partial snapshot can skip shards. Any other keeps clients from deleting its indices.
+    let is_partial = !shards.indices_with_unassigned_primaries().is_empty();
+    Ok(json!({ "indices": names, "include_global_state": true, "partial": is_partial }))
 }
 
-/// Registers the repository, takes the snapshot, and returns the server's report of it. It gives up
-/// when neither the repository's directory nor the snapshot's status shows progress.
+/// Registers the repository, takes the snapshot, and returns the server's report of it with a
+/// description of the data that it lacks. It gives up when neither the repository's directory nor
+/// the snapshot's status shows progress.
 async fn take_snapshot(
     node: &Node,
     api: &Api,
     repository: &Repository,
     progress: &Progress,
-) -> Result<Value> {
+) -> Result<(Value, Vec<String>)> {
     const ACTION: &str = "making a snapshot";
-    let request = snapshot_request(api).await?;
+    let shards = Shards::read(api).await?;
+    let request = snapshot_request(api, &shards).await?;
     let name = &repository.name;
     // Verification checks that all nodes see the same files, which nodes on other hosts do not.
     let register_path = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
@@ -422,7 +420,7 @@ async fn take_snapshot(
     let path = format!("/_snapshot/{name}/{SNAPSHOT_NAME}?wait_for_completion=true");
     let mut pending = pin!(slow_api.call(ACTION, Method::PUT, &path, Some(&request)));
     let mut last_status = Value::Null;
-    let mut snapshot = loop {
+    let snapshot = loop {
         match run_while_dir_grows(async { Ok((&mut pending).await) }, &repository.dir, progress)
             .await
         {
@@ -441,19 +439,21 @@ async fn take_snapshot(
             Err(e) => return Err(e),
         }
     };
-    if snapshot["state"] != "SUCCESS" || snapshot["shards"]["failed"] != 0 {
-        let reason = snapshot["failures"][0]["reason"].take();
-        return Err(Error::failed(
-            ErrorCode::SnapshotFailed,
-            format!(
-                "the snapshot of {} is {}: {}",
-                api.name,
-                text(&snapshot["state"]),
-                text(&reason)
-            ),
-        ));
+    let state = text(&snapshot["state"]);
+    let failed = |failure: &Value| {
+        let reason = text(&failure["reason"]);
+        let message = format!("the snapshot of {} is {state}: {reason}", api.name);
+        Error::failed(ErrorCode::SnapshotFailed, message)
+    };
+    let failures = &snapshot["failures"];
+    let is_explained = snapshot["shards"]["failed"] == elements(failures).count();
+    if !["SUCCESS", "PARTIAL"].contains(&state) || !is_explained {
+        return Err(failed(&failures[0]));
     }
-    Ok(snapshot)
+    let indices = shards.indices_missing_in(failures).map_err(failed)?;
+    let missing: Vec<String> =
+        indices.iter().map(|index| format!("shards of the index {}", sanitize(index))).collect();
+    Ok((snapshot, missing))
 }
 
 #[cfg(test)]

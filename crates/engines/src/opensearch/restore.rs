@@ -17,7 +17,7 @@ use crate::http::{elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountManager, Backups, Node},
+    engine::{AccountManager, Backups, Node, TargetCluster},
     progress::Progress,
     storage::SnapshotSource,
 };
@@ -43,6 +43,15 @@ const ACTION: &str = "restoring the snapshot";
 
 #[async_trait]
 impl Backups for OpenSearch {
+    fn check_restore_target(
+        &self,
+        metadata: &BackupMetadata,
+        _target: &TargetCluster<'_>,
+    ) -> Result<Vec<String>> {
+        let warning = |missing: &String| format!("the backup lacks {missing}; they will be empty");
+        Ok(metadata.missing.iter().map(warning).collect())
+    }
+
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         capture(node, progress).await
     }
@@ -147,7 +156,7 @@ impl Backups for OpenSearch {
                 .into(),
             "# Indices that were closed come back open.".into(),
             format!(
-                "curl -X POST http://localhost:9200{REPOSITORY_PATH}/{SNAPSHOT_NAME}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
+                "curl -X POST http://localhost:9200{REPOSITORY_PATH}/{SNAPSHOT_NAME}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\",\"partial\":true}}'"
             ),
         ]
     }
@@ -179,17 +188,23 @@ async fn restore_snapshot(node: &Node) -> Result<Value> {
     let path = format!("{REPOSITORY_PATH}/{SNAPSHOT_NAME}/_restore?wait_for_completion=true");
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and
     // reports success. Allocation filters name the source's nodes, and would leave an index
-    // unassigned.
-    let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
+    // unassigned. With `partial`, the shards that the snapshot has skipped are created empty.
+    let request = json!({ "indices": "*", "partial": true, "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
     let result = run_while_dir_grows(
         slow_api.call(ACTION, Method::POST, &path, Some(&request)),
         &node.paths.data,
         &Progress::default(),
     )
     .await?;
-    if result["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
+    let skipped_shards = snapshot["shards"]["failed"].as_u64().unwrap_or(0);
+    if result["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > skipped_shards {
         let message = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
         return Err(Error::failed(ErrorCode::RestoreFailed, message));
+    }
+    if skipped_shards > 0 {
+        // The restore does not wait for the empty shards.
+        let path = "/_cluster/health?wait_for_no_initializing_shards=true&timeout=5m";
+        get(&admin_api(node)?.with_timeout(SERVER_STALL_TIMEOUT), ACTION, path).await?;
     }
     let restored: BTreeSet<&str> = elements(&result["snapshot"]["indices"]).map(text).collect();
     let missing: BTreeSet<&str> = elements(&snapshot["indices"])

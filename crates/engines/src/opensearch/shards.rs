@@ -26,6 +26,13 @@ fn is_active(copy: &Value) -> bool {
     ["STARTED", "RELOCATING"].contains(&text(&copy["state"]))
 }
 
+/// Whether the shard was never placed on a node, so that nothing was written to it. The documents
+/// of a clone are still in its source then.
+fn was_never_assigned(primary: &Value) -> bool {
+    primary["state"] == "UNASSIGNED"
+        && ["EMPTY_STORE", "LOCAL_SHARDS"].contains(&text(&primary["recovery_source"]["type"]))
+}
+
 impl Shards {
     pub async fn read(api: &Api) -> Result<Shards> {
         let path =
@@ -82,11 +89,33 @@ impl Shards {
     pub fn indices_never_assigned(&self) -> BTreeSet<&str> {
         let mut indices = self.indices_with_unassigned_primaries();
         for copy in self.primaries() {
-            if copy["state"] != "UNASSIGNED" || copy["recovery_source"]["type"] != "EMPTY_STORE" {
+            if !was_never_assigned(copy) {
                 indices.remove(text(&copy["index"]));
             }
         }
         indices
+    }
+
+    /// Returns the indices whose documents a snapshot with these `failures` lacks, or the first
+    /// failure of a shard that a node had.
+    pub fn indices_missing_in<'a>(
+        &self,
+        failures: &'a Value,
+    ) -> std::result::Result<BTreeSet<&'a str>, &'a Value> {
+        let mut indices = BTreeSet::new();
+        for failure in elements(failures) {
+            let is_same = |copy: &&Value| {
+                copy["index"] == failure["index"] && copy["shard"] == failure["shard_id"]
+            };
+            match self.primaries().find(is_same) {
+                Some(copy) if was_never_assigned(copy) => {}
+                Some(copy) if copy["state"] == "UNASSIGNED" => {
+                    indices.insert(text(&failure["index"]));
+                }
+                _ => return Err(failure),
+            }
+        }
+        Ok(indices)
     }
 
     /// Describes the indices that lack a shard, and what to do about them.
@@ -185,6 +214,24 @@ mod tests {
             replica["unassigned_info"]["reason"] = "INDEX_CREATED".into();
         }
         assert_eq!(table.indices_with_one_copy(), BTreeSet::from(["copying", "single", "waiting"]));
+    }
+
+    #[test]
+    fn only_a_shard_that_had_data_is_missing_in_a_snapshot() {
+        let mut table = shards(&[
+            ("empty", &[("UNASSIGNED", "deciders_no")]),
+            ("lost", &[("UNASSIGNED", "no_valid_shard_copy")]),
+            ("served", &[("STARTED", "1")]),
+        ]);
+        for (index, source) in [("empty", "EMPTY_STORE"), ("lost", "EXISTING_STORE")] {
+            let primary = &mut table.0["routing_table"]["indices"][index]["shards"]["0"][0];
+            primary["shard"] = 0.into();
+            primary["recovery_source"] = json!({ "type": source });
+        }
+        let failure = |index: &str| json!({ "index": index, "shard_id": 0 });
+        let unassigned = json!([failure("empty"), failure("lost")]);
+        assert_eq!(table.indices_missing_in(&unassigned), Ok(BTreeSet::from(["lost"])));
+        assert!(table.indices_missing_in(&json!([failure("served")])).is_err());
     }
 
     #[test]

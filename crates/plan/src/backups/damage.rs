@@ -1,5 +1,6 @@
-//! Describes what a complete backup lacks: pages that were already damaged on the node's disk, and
-//! the contents of unlogged and `MEMORY` tables and of unlogged sequences.
+//! Describes what a completed backup lacks: pages that were already damaged on the node's disk,
+//! data that the server could not reach, and the contents of unlogged and `MEMORY` tables and of
+//! unlogged sequences.
 
 use mainstay_model::backup::{Backup, BackupMetadata, DamagedTable, UnloggedTable};
 
@@ -25,6 +26,14 @@ pub fn describe_damage(metadata: &BackupMetadata) -> Option<String> {
             metadata.node,
             format_list(tables, describe_damaged_table)
         )
+    })
+}
+
+/// Lists the data that the server could not reach.
+pub fn describe_missing(metadata: &BackupMetadata) -> Option<String> {
+    let missing = &metadata.missing;
+    (!missing.is_empty()).then(|| {
+        format!("it lacks data that no running node had: {}", format_list(missing, String::clone))
     })
 }
 
@@ -216,6 +225,23 @@ mod tests {
         assert!(is_damaged(&doubtful(metadata.clone())));
         assert!(!test_schedule::needs_clearing_test(&doubtful(metadata)));
         assert!(test_schedule::needs_clearing_test(&doubtful(BackupMetadata::default())));
+    }
+
+    #[test]
+    fn an_incomplete_backup_stays_suspicious() {
+        use crate::backups::{suspicious, test_schedule};
+        use mainstay_model::{StorageId, backup::Verification};
+        use mainstay_testkit::backups;
+        let missing = vec!["shards of the index logs".to_string()];
+        let metadata = BackupMetadata { missing, ..BackupMetadata::default() };
+        let reason = suspicious::suspicion_reason(1, &metadata, None).unwrap();
+        assert!(reason.contains("index logs"), "{reason}");
+        let backup = Backup {
+            verification: Verification::Suspicious,
+            copies: vec![backups::good_copy(&StorageId::new())],
+            ..backups::backup(1, metadata)
+        };
+        assert!(!test_schedule::needs_clearing_test(&backup));
     }
 
     #[test]

@@ -155,8 +155,10 @@ fn cluster_conditions(
     let overdue = cluster_overdue_message(watched, intervals, now);
     let mut problems = vec![(AlertKind::BackupOverdue, overdue.map(Message::from))];
     if let Some(summary) = summary {
+        let failed = failed_backup_message(cluster, summary)
+            .or_else(|| incomplete_backup_message(cluster, summary));
         problems.extend([
-            (AlertKind::BackupFailed, failed_backup_message(cluster, summary)),
+            (AlertKind::BackupFailed, failed),
             (AlertKind::DrillFailed, failed_restore_test_message(cluster, summary)),
             (AlertKind::DrillOverdue, overdue_restore_test_message(cluster, summary, now)),
             (AlertKind::DataDamaged, damaged_data_message(cluster, summary).map(Message::from)),
@@ -350,6 +352,19 @@ fn failed_backup_message(cluster: &Cluster, summary: &BackupSummary) -> Option<M
         format!("the newest backup of cluster {} ({}) failed: {why}", cluster.name, backup.id);
     (!matches!(why, "cancelled" | "abandoned"))
         .then(|| Message::quoting(sentence, &backup.error_actions))
+}
+
+/// Returns a message if the newest backup that can be restored lacks a part of the data.
+fn incomplete_backup_message(cluster: &Cluster, summary: &BackupSummary) -> Option<Message> {
+    let backup = summary.doubtful.as_ref()?;
+    let why = damage::describe_missing(backup.metadata.as_ref()?)?;
+    let back_up = ActionKind::BackUp.on(&cluster.name);
+    let sentence = format!(
+        "the newest backup of cluster {} ({}) is incomplete: {why}. Start the nodes that are \
+         down, or delete what is lost, and run {back_up}",
+        cluster.name, backup.id
+    );
+    Some(Message::new(sentence, [back_up]))
 }
 
 /// Returns a message if the clock is earlier than the end of the last good backup, as no backup is

@@ -8,7 +8,10 @@
 //! A *history* is like a timeline of PostgreSQL: whatever replaces the data begins a new one. A
 //! *lineage* lists a cluster's histories, and the *live* one is the history in use.
 
-use crate::backups::histories::{self, Descent};
+use crate::backups::{
+    damage,
+    histories::{self, Descent},
+};
 use mainstay_drivers::{
     storage::{CONTROL_PLANE_KIND, DiscoveredBackup, WAL_KIND},
     test_results::{TEST_RESULTS_KIND, TestVerdict},
@@ -20,14 +23,18 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-/// Returns why a new backup is suspicious: it was read from unverified data, is less than half as
-/// large as `previous`, was made by another version, or has less than half as many keys, tables or
-/// rows. `previous` is the [`baseline`], or else the backup of the [`source_restore`].
+/// Returns why a new backup is suspicious: it is incomplete, was read from unverified data, is less
+/// than half as large as `previous`, was made by another version, or has less than half as many
+/// keys, tables or rows. `previous` is the [`baseline`], or else the backup of the
+/// [`source_restore`].
 pub fn suspicion_reason(
     data_bytes: u64,
     metadata: &BackupMetadata,
     previous: Option<&Backup>,
 ) -> Option<String> {
+    if !metadata.missing.is_empty() {
+        return damage::describe_missing(metadata);
+    }
     if metadata.is_unverified {
         return Some(unverified_reason(metadata));
     }
@@ -198,6 +205,7 @@ pub fn find_suspicious(backups: &[DiscoveredBackup]) -> BTreeMap<BackupId, Strin
                 .or_else(|| count_drop_reason(&backup.facts, &previous.facts))
         };
         let doubt = match &backup.tested {
+            _ if !backup.facts.missing.is_empty() => damage::describe_missing(&backup.facts),
             Some(TestVerdict::Passed) => None,
             Some(TestVerdict::Damaged(why) | TestVerdict::Doubtful(why)) => Some(why.clone()),
             None if backup.facts.is_unverified => Some(unverified_reason(&backup.facts)),

@@ -35,9 +35,12 @@ pub fn choose_backup(now: Time, newest_first: &[Backup], rules: Rules) -> Option
 }
 
 /// Whether the backup is suspicious, and a restore test can clear it. A backup with damaged pages
-/// cannot pass.
+/// cannot pass, and an incomplete one stays so.
 pub fn needs_clearing_test(backup: &Backup) -> bool {
-    backup.is_restorable() && backup.verification == Verification::Suspicious && !is_damaged(backup)
+    backup.is_restorable()
+        && backup.verification == Verification::Suspicious
+        && !is_damaged(backup)
+        && !backup.is_incomplete()
 }
 
 /// Why a restore test is due: a suspicious backup, no test yet, the last one is too long ago or

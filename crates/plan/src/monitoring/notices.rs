@@ -63,6 +63,7 @@ pub fn backup_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft>
                 .unwrap_or_default();
             let (title, until) = match is_damaged(backup) {
                 true => ("the backup contains damaged data", ""),
+                false if backup.is_incomplete() => ("the backup is incomplete", ""),
                 false => ("the backup looks suspicious", " until a restore test passes"),
             };
             let text = format!(

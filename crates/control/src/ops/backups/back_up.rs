@@ -538,6 +538,12 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
                 false,
                 damage,
             ));
+        } else if let Some(missing) = damage::describe_missing(&stored.facts) {
+            backup.checks.push(mainstay_model::backup::Check::new(
+                mainstay_model::backup::COMPLETE_CHECK,
+                false,
+                missing,
+            ));
         } else if let Some(reason) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
             cx.app.signals.restore_test_ended.notify_one();

@@ -6,6 +6,7 @@ use crate::{
         backups::{back_up, back_up_with_stop::BackUpWithStop},
         submit,
     },
+    plan::backups::damage::describe_missing,
     services::{
         backups::{
             DEFAULT_RETENTION_DAYS, cluster_storages, cold::ColdCapture, copies, copy_queue, get,
@@ -258,6 +259,12 @@ async fn run_child(
     let state = back_up::State { cold, ..back_up::State::new(cluster, &id, from) };
     submit::child::<back_up::BackUp>(cx, key, &state).await?;
     let backup = get(&cx.app, &id).await?;
+    // The operation may rely on this backup to replace or delete the data.
+    if let Some(why) = backup.metadata.as_ref().and_then(describe_missing) {
+        let message = format!("backup {id} is incomplete: {why}");
+        return Err(Error::conflict(ErrorCode::ShardsMissing, message)
+            .with_hint("start the nodes that are down, or delete what is lost"));
+    }
     // A queued off-site copy may have begun already. It was not requested, so it is optional too.
     let is_optional =
         |storage: &StorageId| optional.contains(storage) || !requested.contains(storage);

@@ -274,7 +274,8 @@ pub(crate) async fn record_good_restore(
     };
     fail_other_copies(tx, &mut backup, storage).await?;
     backup.restore_test = None;
-    backup.verification = if backup.checks.iter().any(|c| c.name == SIZE_CHECK && c.failed()) {
+    let is_small = backup.checks.iter().any(|c| c.name == SIZE_CHECK && c.failed());
+    backup.verification = if is_small || backup.is_incomplete() {
         Verification::Suspicious
     } else {
         Verification::Verified
@@ -542,7 +543,9 @@ async fn record_passed(cx: &StepContext<App>, tx: &mut Tx, state: &State) -> Res
     }
     backup.restore_test =
         Some(Outcome { at: cx.app.now(), ok: true, seconds: state.seconds.unwrap_or(0.0) });
-    backup.verification = Verification::Drilled;
+    // A test proves only the data that the backup has.
+    backup.verification =
+        if backup.is_incomplete() { Verification::Suspicious } else { Verification::Drilled };
     put_checks(&mut backup, state);
     back_up::update_status_from_copies(&mut backup);
     backups::update(tx, &backup).await

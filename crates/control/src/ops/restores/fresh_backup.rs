@@ -168,7 +168,9 @@ async fn require_backup(
     let ended = follow(cx, operation).await?;
     let backup = backups::get(&cx.app, backup).await?;
     let problem = match ended.status {
-        ExecutionStatus::Succeeded => backup.metadata.as_ref().and_then(damage::describe_damage),
+        ExecutionStatus::Succeeded => backup.metadata.as_ref().and_then(|metadata| {
+            damage::describe_damage(metadata).or_else(|| damage::describe_missing(metadata))
+        }),
         _ => Some(format!(
             "its backup did not complete: {}",
             backup.error.as_ref().unwrap_or(&ended.sentence)

@@ -254,8 +254,11 @@ fn restore_verification(backup: &mut Backup) {
             .checks
             .iter()
             .any(|c| c.failed() && [SIZE_CHECK, "base"].contains(&c.name.as_str()));
-        backup.verification =
-            if is_doubted { Verification::Suspicious } else { Verification::Verified };
+        backup.verification = if is_doubted || backup.is_incomplete() {
+            Verification::Suspicious
+        } else {
+            Verification::Verified
+        };
     }
 }
 

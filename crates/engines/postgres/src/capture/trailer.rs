@@ -217,6 +217,7 @@ impl BackupTrailer {
             node: node.plan.name.clone(),
             role: Some(backup_start.role),
             damaged: self.damaged.clone(),
+            missing: vec![],
             is_unverified: is_unverified(&node.paths.data),
             unlogged: self.survey_after.unlogged.clone(),
             memory_tables: vec![],

@@ -59,6 +59,12 @@ fn opensearch_backs_up_whatever_indices_a_client_makes() {
     put("/blocked/_settings", r#"{"index.blocks.metadata": true}"#);
     let nowhere = r#"{"settings": {"index.routing.allocation.require._name": "none"}}"#;
     put("/nowhere?wait_for_active_shards=0", nowhere);
+    // One node takes only the first of these shards.
+    let half = r#"{"settings": {"number_of_shards": 2, "index.routing.allocation.total_shards_per_node": 1}}"#;
+    put("/half?wait_for_active_shards=0", half);
+    let write_half =
+        |id: &u32| shop.http("PUT", &format!("/half/_doc/{id}?timeout=1s"), "{}").is_some();
+    let id = (1..20).find(write_half).expect("one shard takes writes");
 
     run_when_unlocked(&m, &["backup", "create", "shop"]);
     m.cli(&["restore", "run", "latest", "--from-cluster", "shop", "--new", "copy"]);
@@ -67,6 +73,7 @@ fn opensearch_backs_up_whatever_indices_a_client_makes() {
         let path = format!("/{index}/_source/1");
         until(index, || copy.http("GET", &path, "").is_some_and(|source| source["n"] == 1));
     }
+    until("half", || copy.http("GET", &format!("/half/_source/{id}"), "").is_some());
     for client in [&shop, &copy] {
         assert_eq!(client.http("GET", "/blocked/_settings", ""), None, "it is still blocked");
         assert_eq!(client.http("GET", &format!("/{}/_count", closed[0]), ""), None, "it is closed");

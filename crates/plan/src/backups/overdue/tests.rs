@@ -126,6 +126,15 @@ fn damaged_data_is_told_of_until_a_backup_without_it() {
 }
 
 #[test]
+fn an_incomplete_backup_has_an_alert() {
+    let missing = vec!["shards of the index logs".to_string()];
+    let metadata = Some(BackupMetadata { missing, ..BackupMetadata::default() });
+    let doubtful = Some(Backup { metadata, ..backup(BackupStatus::Completed, &[]) });
+    let summary = BackupSummary { doubtful, ..good(1) };
+    assert_eq!(kinds(&[watched(hours_ago(1), vec![], summary)]), [AlertKind::BackupFailed]);
+}
+
+#[test]
 fn a_backup_from_the_future_is_named_with_the_clock() {
     let finished = |minutes: i64| BackupSummary {
         last_finished: Some((BackupId::new(), now().plus_seconds(60 * minutes))),
