@@ -1,7 +1,10 @@
 //! Builds the statements that set the privileges inside one database. None of them reads a user's
 //! table or runs a user's function.
 
-use super::members::{LARGE_OBJECT_WRITER_ROLE, READ_DATA_ROLE};
+use super::{
+    members::{LARGE_OBJECT_WRITER_ROLE, PG_READ_ALL_DATA, READ_DATA_ROLE},
+    revocations::with_revocations,
+};
 use crate::connect::literal;
 
 /// The kinds of users that the cluster has, which decide the privileges in each database.
@@ -18,27 +21,73 @@ pub(super) struct RequiredPrivileges {
 /// caller's next commit flushes the asynchronous commits of this session.
 const SESSION_SETTINGS: &str = "SET lock_timeout = '5s'; SET synchronous_commit = off";
 
-/// Selects a `GRANT` for each schema `n` and relation `c` that meets a condition and lacks its
-/// grant.
-const MISSING_GRANTS: &str = "
-SELECT format('GRANT USAGE ON SCHEMA %s TO {reads}', n.oid::regnamespace) FROM pg_namespace n
- WHERE {schemas} AND n.nspname !~ '^pg_' AND NOT has_schema_privilege(to_regrole('{reads}')::oid, n.oid, 'USAGE')
+/// Selects a `GRANT` for each schema `n` and relation `c` that meets a condition, and has neither
+/// its grant nor the [mark of a revocation](super::revocations). A schema gets its grant even if
+/// `PUBLIC` may use it, so that only a `REVOKE` leaves it without one. The schemas in which a
+/// restored table waits for its privileges get none.
+const UNDECIDED: &str = "
+SELECT format('GRANT USAGE ON SCHEMA %s TO {grantee}', n.oid::regnamespace) FROM pg_namespace n
+ WHERE {schemas} AND n.nspname !~ '^(pg_|mainstay_nd_|information_schema$)' AND NOT {is_schema_granted} AND NOT {is_schema_marked}
 UNION ALL
-SELECT format('GRANT SELECT ON %s TO {reads}', c.oid::regclass) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+SELECT format('GRANT SELECT ON %s TO {grantee}', c.oid::regclass) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE {relations} AND c.oid >= 16384 AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND n.nspname !~ '^pg_'
-   AND NOT coalesce(c.relacl @> makeaclitem(to_regrole('{reads}'), c.relowner, 'SELECT', false), false)";
+   AND NOT {is_granted} AND NOT {is_marked}";
 
-/// The body of the event trigger that grants reads on new objects. Default privileges would cover
-/// only the objects of roles that exist. A failure here must not fail the user's statement.
-const ON_CREATE: &str = "
-DECLARE relations oid[]; schemas oid[]; statement text; BEGIN
-    SELECT array_agg(objid) FILTER (WHERE classid = 'pg_class'::regclass), array_agg(objid) FILTER (WHERE classid = 'pg_namespace'::regclass)
-      INTO relations, schemas FROM pg_event_trigger_ddl_commands();
-    IF tg_tag = 'REVOKE' THEN schemas := ARRAY(SELECT oid FROM pg_namespace); END IF;
-    FOR statement IN {missing} LOOP EXECUTE statement; END LOOP;
-EXCEPTION WHEN OTHERS THEN
-    RAISE WARNING 'the members of {reads} cannot read this yet: %', SQLERRM;
+/// Selects the statement that revokes the partitions and other descendants of revoked tables, as
+/// they have the same rows. `{parents}` and `{children}` are conditions on `c`.
+const DESCENDANTS: &str = "
+WITH RECURSIVE below (id) AS (
+    SELECT inhrelid FROM pg_inherits JOIN pg_class c ON c.oid = inhparent WHERE {parents} AND {is_revoked}
+    UNION
+    SELECT inhrelid FROM pg_inherits JOIN below ON inhparent = id)
+SELECT format({revoke}, string_agg(c.oid::regclass::text, ', ')) FROM below JOIN pg_class c ON c.oid = id
+ WHERE {children} AND c.relpersistence <> 't' HAVING count(*) > 0";
+
+/// A descendant that has the mark was revoked before, so its owner has granted it again on purpose.
+const IS_UNMARKED: &str = "NOT {is_marked}";
+
+/// The body of the event trigger. It grants reads on new objects, as default privileges would cover
+/// only the objects of roles that exist. A failure of that must not fail the user's statement.
+///
+/// After a `REVOKE`, it marks what has lost its grant, and a failure undoes the `REVOKE`. The server
+/// does not name the objects, so they are recognised by their new rows in the catalogue.
+const ON_COMMAND: &str = "
+DECLARE relations oid[]; schemas oid[]; parents oid[]; statement text; BEGIN
+    IF tg_tag = 'REVOKE' THEN
+        IF NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() WHERE object_type IN ('TABLE', 'SEQUENCE', 'SCHEMA')) THEN RETURN; END IF;
+        relations := ARRAY(SELECT oid FROM pg_class WHERE relacl IS NOT NULL AND age(xmin) <= 0);
+        schemas := ARRAY(SELECT oid FROM pg_namespace WHERE nspacl IS NOT NULL AND age(xmin) <= 0);
+        FOR statement IN {marks} LOOP EXECUTE statement; END LOOP;
+        FOR statement IN {granted_descendants} LOOP EXECUTE statement; END LOOP;
+        {warn}
+        RETURN;
+    END IF;
+    BEGIN
+        SELECT array_agg(objid) FILTER (WHERE classid = 'pg_class'::regclass), array_agg(objid) FILTER (WHERE classid = 'pg_namespace'::regclass)
+          INTO relations, schemas FROM pg_event_trigger_ddl_commands();
+        parents := relations || ARRAY(SELECT inhparent FROM pg_inherits WHERE inhrelid = ANY (relations));
+        FOR statement IN {new_descendants} LOOP EXECUTE statement; END LOOP;
+        FOR statement IN {grants} LOOP EXECUTE statement; END LOOP;
+    EXCEPTION WHEN OTHERS THEN
+        RAISE WARNING 'the members of {reads} cannot read this yet: %', SQLERRM;
+    END;
 END";
+
+/// PostgreSQL silently ignores a `REVOKE` of a column whose whole table is granted, and one from a
+/// user that reads through a role. Only the statement's text shows these, so it gets a warning.
+const WARN_IF_STILL_READ: &str = r#"
+FOR statement IN
+    SELECT c.oid::regclass::text
+      FROM regexp_match(current_query(), '^\s*revoke\s+(?:select|all)\M[^;]*\son\s([^;]*)\sfrom\s([^;]*);?\s*$', 'i') part,
+           pg_class c
+     WHERE c.relname = ANY (regexp_split_to_array(part[1] || ' ' || lower(part[1]), '[\s,."]+')::name[]) AND {is_granted}
+       AND EXISTS (SELECT FROM pg_roles r
+                    WHERE r.rolname = ANY (regexp_split_to_array(part[2] || ' ' || lower(part[2]), '[\s,"]+')::name[])
+                      AND r.oid <> c.relowner AND NOT r.rolsuper AND pg_has_role(r.oid, '{reads}', 'USAGE'))
+LOOP
+    RAISE WARNING 'the members of {reads} still read all of %', statement USING HINT = format(
+        'Run REVOKE SELECT ON %s FROM {reads}, and then grant the table or its columns to those who need them.', statement);
+END LOOP;"#;
 
 /// Installs the event trigger. As members of a built-in extension, function and trigger are in no
 /// dump, and `pg_upgrade` leaves them out.
@@ -59,11 +108,11 @@ BEGIN
     END IF;
 END";
 
-/// Runs each missing grant in its own transaction, as the server has room for only a few thousand
-/// locks.
-const GRANT_ALL: &str = "
+/// Runs each statement of a query in its own transaction, as the server has room for only a few
+/// thousand locks.
+const RUN_EACH: &str = "
 DECLARE statement text; BEGIN
-    FOR statement IN {missing} LOOP
+    FOR statement IN {statements} LOOP
         BEGIN EXECUTE statement; EXCEPTION WHEN undefined_table OR invalid_schema_name THEN NULL; END;
         COMMIT;
     END LOOP;
@@ -85,12 +134,29 @@ DECLARE found regprocedure; BEGIN
     END LOOP;
 END";
 
-/// Fills in [`MISSING_GRANTS`]. `schemas` is an SQL condition on `n`, and `relations` one on `c`.
-fn missing_grants_query(schemas: &str, relations: &str) -> String {
-    MISSING_GRANTS
+/// Returns a query for the statements that grant the [`UNDECIDED`] objects to a role. `schemas` is
+/// an SQL condition on `n`, and `relations` one on `c`.
+fn grants_query(grantee: &str, schemas: &str, relations: &str) -> String {
+    UNDECIDED
+        .replace("{grantee}", grantee)
         .replace("{schemas}", schemas)
         .replace("{relations}", relations)
-        .replace("{reads}", READ_DATA_ROLE)
+}
+
+fn descendants_query(parents: &str, children: &str) -> String {
+    DESCENDANTS.replace("{parents}", parents).replace("{children}", children)
+}
+
+fn trigger_body() -> String {
+    let schemas = "n.oid = ANY (schemas)";
+    let relations = "c.oid = ANY (relations)";
+    let body = ON_COMMAND
+        .replace("{marks}", &grants_query(PG_READ_ALL_DATA, schemas, relations))
+        .replace("{granted_descendants}", &descendants_query(relations, "NOT {is_revoked}"))
+        .replace("{warn}", WARN_IF_STILL_READ)
+        .replace("{new_descendants}", &descendants_query("c.oid = ANY (parents)", IS_UNMARKED))
+        .replace("{grants}", &grants_query(READ_DATA_ROLE, schemas, relations));
+    with_revocations(&body)
 }
 
 /// Returns the statements, each to be sent separately. The trigger comes before the grants, so that
@@ -103,12 +169,11 @@ pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
             .replace("{writers}", LARGE_OBJECT_WRITER_ROLE),
     ];
     if wanted.has_readers {
-        let for_new_objects =
-            missing_grants_query("n.oid = ANY (schemas)", "c.oid = ANY (relations)");
-        let body =
-            ON_CREATE.replace("{missing}", &for_new_objects).replace("{reads}", READ_DATA_ROLE);
-        blocks.push(INSTALL.replace("{body}", &literal(&body)));
-        blocks.push(GRANT_ALL.replace("{missing}", &missing_grants_query("true", "true")));
+        blocks.push(INSTALL.replace("{body}", &literal(&trigger_body())));
+        let descendants = descendants_query("true", IS_UNMARKED);
+        for query in [descendants, grants_query(READ_DATA_ROLE, "true", "true")] {
+            blocks.push(with_revocations(&RUN_EACH.replace("{statements}", &query)));
+        }
     }
     let blocks = blocks.iter().map(|block| format!("DO {}", literal(block)));
     [SESSION_SETTINGS.to_string()].into_iter().chain(blocks).collect()

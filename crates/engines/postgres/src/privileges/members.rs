@@ -79,9 +79,11 @@ BEGIN
     END LOOP;
 END";
 
+/// The role also counts as used while it has grants in a database, as a `REVOKE` must be noticed.
 const IN_USE: &str = "
 SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
-                WHERE m.roleid = '{reads}'::regrole AND (r.rolname <> {owner} OR {inherits})),
+                WHERE m.roleid = '{reads}'::regrole AND (r.rolname <> {owner} OR {inherits}))
+       OR EXISTS (SELECT FROM pg_shdepend WHERE (refclassid, refobjid) = ('pg_authid'::regclass, '{reads}'::regrole) AND dbid <> 0),
        EXISTS (SELECT FROM pg_auth_members WHERE roleid = '{read_only}'::regrole)";
 
 /// Revokes the memberships one at a time, as revoking one also revokes those that its member has

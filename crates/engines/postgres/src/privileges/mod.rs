@@ -1,11 +1,12 @@
 //! Maintains users' privileges in every database, including databases that are created later.
 //!
 //! `pg_read_all_data` can also read all password verifiers, so only replication users have it.
-//! Other users are members of [`READ_DATA_ROLE`], which is granted access to each table. If
-//! Mainstay's roles have no members, nothing is added to the databases.
+//! Other users are members of [`READ_DATA_ROLE`], which is granted access to each table until its
+//! owner revokes that. If Mainstay's roles have no members, nothing is added to the databases.
 
 mod database;
 mod members;
+mod revocations;
 
 use crate::{
     cells::Cells,
@@ -18,6 +19,7 @@ pub(crate) use members::{
     LARGE_OBJECT_WRITER_ROLE, PG_READ_ALL_DATA, READ_DATA_ROLE, READ_ONLY_MARKER_ROLE,
     create_roles_sql,
 };
+pub(crate) use revocations::with_revocations;
 
 const ACTION: &str = "updating the privileges of the users";
 

@@ -144,3 +144,41 @@ async fn a_second_login_has_the_rights_of_its_user() {
         DENIED
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoke_lasts() {
+    const TABLES: &str = "
+        CREATE TABLE customer (id int, email text); CREATE TABLE orders (); CREATE VIEW mails AS SELECT email FROM customer;
+        CREATE TABLE logins (n int) PARTITION BY LIST (n); CREATE TABLE first PARTITION OF logins FOR VALUES IN (1);
+        CREATE SCHEMA hr; CREATE TABLE hr.wages ()";
+    const REVOKES: &str = "
+        REVOKE SELECT ON customer, logins FROM mainstay_read_all_data;
+        GRANT SELECT (id) ON customer TO mainstay_read_all_data;
+        REVOKE ALL ON mails FROM mainstay_read_all_data, pg_read_all_data;
+        REVOKE USAGE ON SCHEMA hr FROM mainstay_read_all_data;
+        REVOKE ALL ON orders FROM PUBLIC; REVOKE ALL ON SCHEMA public FROM PUBLIC";
+    const LATER: &str = "
+        ALTER TABLE customer ADD phone text; CREATE OR REPLACE VIEW mails AS SELECT email, phone FROM customer;
+        CREATE TABLE second PARTITION OF logins FOR VALUES IN (2); CREATE TABLE late ()";
+    let fixture = postgres_fixture().await;
+    let mut node = migration::newest_primary(&fixture, "postgres", "shop").await.unwrap();
+    let users = fixture.engine.capabilities().users.unwrap();
+    let owner = client(&node).await;
+    owner.batch_execute(TABLES).await.unwrap();
+    plan_user(&mut node, "read-only", &[]);
+    users.apply(&node, "analyst").await.unwrap();
+    assert_eq!(run_as(&node, "analyst", "SELECT FROM customer, first, hr.wages").await, Ok(()));
+
+    owner.batch_execute(REVOKES).await.unwrap();
+    owner.batch_execute(LATER).await.unwrap();
+    // A restore and a promotion set up the accounts again.
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    fixture.engine.capabilities().maintenance.unwrap().maintain(&node).await.unwrap();
+    for table in ["customer", "mails", "logins", "first", "second", "hr.wages"] {
+        assert_eq!(run_as(&node, "analyst", &format!("TABLE {table}")).await, DENIED, "{table}");
+    }
+    assert_eq!(run_as(&node, "analyst", "SELECT id FROM customer, orders, late").await, Ok(()));
+
+    owner.batch_execute("GRANT SELECT ON customer TO mainstay_read_all_data").await.unwrap();
+    assert_eq!(run_as(&node, "analyst", "TABLE customer").await, Ok(()));
+}

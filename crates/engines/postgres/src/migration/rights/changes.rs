@@ -8,7 +8,10 @@ use super::{
     super::login,
     snapshot::{DATABASE, DefaultPrivilege, Grant, Objects, PUBLIC, Rights, is_internal},
 };
-use crate::{connect::ident, privileges::PG_READ_ALL_DATA};
+use crate::{
+    connect::ident,
+    privileges::{PG_READ_ALL_DATA, READ_DATA_ROLE},
+};
 use mainstay_drivers::engine::Node;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,11 +117,20 @@ impl Comparison<'_> {
         }
         let is_deferred = |grant: &Grant| self.is_locked && grant.privilege == "CONNECT";
         let mut differences = vec![];
-        for grant in had.difference(&needed).filter(|grant| !self.is_mainstays(grant)) {
+        let is_revoked = wanted.is_revoked_from_readers();
+        let is_excess = |grant: &&Grant| {
+            !self.is_mainstays(grant) || is_revoked && grant.grantee == READ_DATA_ROLE
+        };
+        for grant in had.difference(&needed).filter(is_excess) {
             differences.push((Step::Revoke, false, grant.clone()));
         }
         for grant in needed.difference(&had) {
-            let step = if is_deferred(grant) { Step::Opening } else { Step::Grant };
+            let step = match grant {
+                // Without its mark, Mainstay's maintenance would grant a revoked table again.
+                _ if grant.is_mark() => Step::Owner,
+                _ if is_deferred(grant) => Step::Opening,
+                _ => Step::Grant,
+            };
             differences.push((step, true, grant.clone()));
         }
         // The owner keeps all privileges until the end, as the migration reads and writes with

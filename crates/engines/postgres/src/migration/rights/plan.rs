@@ -328,9 +328,18 @@ impl Plan {
 
     fn map_objects(&self, objects: &Objects) -> Objects {
         let owner = if objects.kind == DATABASE { self.user() } else { self.owner(&objects.owner) };
+        // What a cluster of Mainstay has revoked from its readers stays revoked. Elsewhere, the
+        // same grant means nothing, and must not become a mark.
+        let is_revoked = self.source.roles.contains_key(READ_DATA_ROLE)
+            && !objects.in_extension
+            && objects.is_revoked_from_readers();
         let mut grants = BTreeSet::new();
         for grant in &objects.grants {
             let grantee = match self.grantee(&grant.grantee) {
+                _ if is_revoked && (grant.is_mark() || grant.grantee == READ_DATA_ROLE) => {
+                    grant.grantee.as_str()
+                }
+                _ if grant.is_mark() => continue,
                 _ if grant.grantee == objects.owner && objects.kind != DATABASE => owner,
                 Some(PUBLIC) if !self.keeps_public(objects, grant) => continue,
                 Some(grantee) => grantee,

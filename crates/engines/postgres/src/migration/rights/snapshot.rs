@@ -7,7 +7,10 @@ use super::super::{
     signature::SIGNATURE,
     target::{connect_target_or_default, query_json},
 };
-use crate::connect::{Session, literal};
+use crate::{
+    connect::{Session, literal},
+    privileges::{PG_READ_ALL_DATA, READ_DATA_ROLE},
+};
 use mainstay_drivers::{Result, engine::Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,6 +141,24 @@ impl Grant {
             column: None,
             is_grantable: false,
         }
+    }
+
+    /// Whether it lets `role` read a whole table, or use a schema.
+    fn lets_read(&self, role: &str) -> bool {
+        let is_reading = ["SELECT", "USAGE"].contains(&self.privilege.as_str());
+        self.grantee == role && is_reading && self.column.is_none()
+    }
+
+    /// Whether it is the grant with which Mainstay marks what was revoked from its readers.
+    pub fn is_mark(&self) -> bool {
+        self.lets_read(PG_READ_ALL_DATA)
+    }
+}
+
+impl Objects {
+    pub fn is_revoked_from_readers(&self) -> bool {
+        let is_granted = self.grants.iter().any(|grant| grant.lets_read(READ_DATA_ROLE));
+        !is_granted && self.grants.iter().any(Grant::is_mark)
     }
 }
 

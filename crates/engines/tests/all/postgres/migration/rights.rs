@@ -201,3 +201,25 @@ async fn a_further_database_follows_its_source_and_stays_closed_meanwhile() {
     migration.clear_target(&third).await.unwrap();
     assert_eq!(roles(&first).await, all, "the roles of an earlier migration stay");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_another_cluster_has_revoked_stays_revoked() {
+    let fixture = postgres_fixture().await;
+    let (old, new) = servers(&fixture).await;
+    for node in [&old, &new] {
+        let maintenance = fixture.engine.capabilities().maintenance.unwrap();
+        maintenance.maintain(node).await.unwrap();
+        let create = "CREATE ROLE bi IN ROLE mainstay_read_all_data";
+        admin(node).await.batch_execute(create).await.unwrap();
+        maintenance.maintain(node).await.unwrap();
+    }
+    let revoke = "REVOKE SELECT ON notes FROM mainstay_read_all_data;
+        GRANT SELECT (id) ON notes TO mainstay_read_all_data";
+    run(&old, revoke).await;
+    let migration = fixture.engine.capabilities().migration.unwrap();
+    migration.copy(&new, &source(&old), &Progress::default()).await.unwrap();
+    fixture.engine.capabilities().maintenance.unwrap().maintain(&new).await.unwrap();
+    let reads = "has_table_privilege('bi', 'audit', 'SELECT'), has_table_privilege('bi', 'notes', 'SELECT'),
+        has_column_privilege('bi', 'notes', 'id', 'SELECT')";
+    assert_eq!(query_value(&new, reads).await, "(t,f,t)");
+}
