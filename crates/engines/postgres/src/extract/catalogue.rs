@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     cells::{Cells, first_column},
-    privileges::READ_DATA_ROLE,
+    privileges::{PG_READ_ALL_DATA, READ_DATA_ROLE},
 };
 use mainstay_drivers::Result;
 use mainstay_model::text::pluralize;
@@ -74,7 +74,8 @@ FROM (
     SELECT name, attacl, relowner FROM columns
 ) o,
     aclexplode(o.acl) a
-WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
+WHERE a.grantee <> o.relowner
+    AND pg_get_userbyid(a.grantee) NOT IN ('mainstay_read_all_data', 'pg_read_all_data')";
 
 /// Describes a table, its partitions, and everything that is dropped with them. In `pg_depend`, the
 /// type `a` marks an object that is dropped with the table, and `i` on a column marks the sequence
@@ -136,7 +137,8 @@ pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<Stri
              SELECT tableoid, oid
              FROM pg_class
              WHERE array_remove(
-                 relacl, makeaclitem(to_regrole('{READ_DATA_ROLE}'), relowner, 'SELECT', false)
+                 array_remove(relacl, makeaclitem('{PG_READ_ALL_DATA}'::regrole, relowner, 'SELECT', false)),
+                 makeaclitem(to_regrole('{READ_DATA_ROLE}'), relowner, 'SELECT', false)
              ) <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
              UNION
              SELECT 'pg_class'::regclass, attrelid FROM pg_attribute WHERE attacl IS NOT NULL
@@ -146,7 +148,8 @@ pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<Stri
              SELECT tableoid, oid
              FROM pg_namespace
              WHERE array_remove(
-                 nspacl, makeaclitem(to_regrole('{READ_DATA_ROLE}'), nspowner, 'USAGE', false)
+                 array_remove(nspacl, makeaclitem('{PG_READ_ALL_DATA}'::regrole, nspowner, 'USAGE', false)),
+                 makeaclitem(to_regrole('{READ_DATA_ROLE}'), nspowner, 'USAGE', false)
              ) <> acldefault('n', nspowner)
          )
          SELECT what

@@ -10,13 +10,13 @@ use super::{
     execute_atomically,
     find::{Table, TableKind, find_table, list_tables, table_kind},
     links::{self, Parent},
-    only_table, qualified, rows, schema_comment,
+    only_table, qualified, readers, rows, schema_comment,
     staging::{self, IS_STAGED, StagedSchema},
     table_oid,
     transfer::Transfer,
     unlink::unlink,
 };
-use crate::{cells::Cells, names::Name, reader::Reader};
+use crate::{cells::Cells, names::Name, privileges::with_revocations, reader::Reader};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -99,6 +99,7 @@ pub(super) async fn copy(
     statements.push(format!("REASSIGN OWNED BY {delegate_role} TO {user}"));
     execute_atomically(&cluster, "describing the copy", &statements).await?;
     reasons.extend(copy_privileges(&backup, &cluster, stage).await?);
+    readers::limit_table(&cluster, stage, &origin.name, origin.is_renamed).await?;
     // The copy is complete. The rest links it to its parents and publications, and lists what it
     // lacks.
     let (copy_oid, _) = only_table(&cluster, stage).await?.ok_or_else(deleted)?;
@@ -339,7 +340,7 @@ async fn copy_privileges(backup: &Session, cluster: &Session, stage: &str) -> Re
         FROM pg_statistic_ext
         WHERE stxrelid IN (SELECT oid FROM staged)";
     // The cluster's default privileges are for new tables, and are revoked. Mainstay's own grants
-    // follow the cluster, and not the backup.
+    // of whole tables follow the cluster, unless `REVOKED` finds them revoked in the backup.
     const DEFAULTS: &str = "SELECT DISTINCT format(
              'REVOKE ALL ON %s FROM %s',
              c.oid::regclass,
@@ -364,8 +365,15 @@ async fn copy_privileges(backup: &Session, cluster: &Session, stage: &str) -> Re
                  WHERE attrelid = c.oid AND NOT attisdropped
              ) o (columns, acl),
              aclexplode(o.acl) a
-         WHERE (a.grantee <> c.relowner OR o.columns <> '')
-             AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
+         WHERE o.columns <> ''
+             OR a.grantee <> c.relowner AND pg_get_userbyid(a.grantee) NOT IN ('{reads}', '{mark}')";
+    // The table's schema may be created again, and would then be granted.
+    const REVOKED: &str = "
+        SELECT format({revoke}, c.oid::regclass)
+        FROM staged c
+        LEFT JOIN pg_namespace n ON n.nspname = obj_description(c.relnamespace, 'pg_namespace')
+        WHERE {is_revoked}
+            OR {is_schema_revoked} AND NOT has_schema_privilege('public', n.oid, 'USAGE')";
     // An owner may have revoked privileges from itself.
     const OWNER_REVOKES: &str = "
         SELECT format(
@@ -380,9 +388,14 @@ async fn copy_privileges(backup: &Session, cluster: &Session, stage: &str) -> Re
                 WHERE (h.grantee, h.privilege_type) = (c.relowner, a.privilege_type)
             )";
     let mut statements: Vec<String> = vec![];
-    for (session, query) in
-        [(backup, OWNERS), (cluster, DEFAULTS), (backup, OWNER_REVOKES), (backup, GRANTS)]
-    {
+    for (session, query) in [
+        (backup, OWNERS),
+        (cluster, DEFAULTS),
+        (backup, OWNER_REVOKES),
+        (backup, REVOKED),
+        (backup, GRANTS),
+    ] {
+        let query = with_revocations(query);
         let query = format!(
             "WITH staged AS (
                  SELECT c.*

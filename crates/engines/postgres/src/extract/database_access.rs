@@ -6,7 +6,7 @@
 
 use crate::{
     connect::{Session, sql},
-    privileges::READ_DATA_ROLE,
+    privileges::{READ_DATA_ROLE, with_revocations},
 };
 use mainstay_drivers::Result;
 
@@ -42,8 +42,15 @@ WHERE s.deptype = 'o'
             AND (d.deptype IN ('e', 'i') OR d.deptype = 'a' AND o.type = 'sequence')
     )";
 
+/// Selects the statements that revoke what the original has revoked from Mainstay's role.
+const REVOKED: &str = "
+SELECT format({revoke}, c.oid::regclass) FROM pg_class c WHERE {is_revoked} AND c.relpersistence <> 't'
+UNION ALL
+SELECT format({revoke_schema}, n.oid::regnamespace) FROM pg_namespace n WHERE {is_schema_revoked}";
+
 /// Selects the statements that turn the privileges of new objects into those of the originals. `$1`
-/// has the cluster's roles, `$2` is its user, and `$3` is a role whose privileges Mainstay maintains.
+/// has the cluster's roles, `$2` is its user, and `$3` is a role whose privileges Mainstay maintains,
+/// except those on columns. The marks of revocations are left to [`REVOKED`].
 ///
 /// All revocations come before the grants, which let other roles connect. `kind` is the argument
 /// of `acldefault`, or NULL where the owner has no privileges at first.
@@ -115,6 +122,8 @@ FROM (
     WHERE CASE
         WHEN a.grantee = owner THEN kind IS NULL
         WHEN is_closed THEN false
+        WHEN a.grantee = 'pg_read_all_data'::regrole AND prefix = '' AND kind IN ('r', 's', 'n') THEN false
+        WHEN columns <> '' AND pg_get_userbyid(a.grantee)::text = $3::text THEN true
         ELSE a.grantee = 0 OR nullif(pg_get_userbyid(a.grantee)::text, $3::text) = ANY ($1::text[])
     END
 ) s (step, statement)
@@ -132,6 +141,9 @@ pub(super) async fn copy(original: &Session, copy: &Session, user: &str) -> Resu
     let roles = usable_roles(copy).await?;
     let mut statements: Vec<String> =
         original.query_scalar(OWNERS, &[&roles, &user]).await.map_err(sql(ACTION))?;
+    let query = with_revocations(REVOKED);
+    let revoked: Vec<String> = original.query_scalar(&query, &[]).await.map_err(sql(ACTION))?;
+    statements.extend(revoked);
     let privileges: Vec<String> = original
         .query_scalar(PRIVILEGES, &[&roles, &user, &READ_DATA_ROLE])
         .await

@@ -18,6 +18,7 @@ mod final_schema;
 pub(crate) mod find;
 mod links;
 mod missing_rows;
+mod readers;
 mod rows;
 mod staging;
 mod transfer;

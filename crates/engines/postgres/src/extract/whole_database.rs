@@ -9,7 +9,7 @@ use super::{
         connect::{Session, connect_admin, connect_admin_by_name, ident, literal, sql},
         edition, extensions,
     },
-    catalogue, database, database_access, database_setup, links, rows,
+    catalogue, database, database_access, database_setup, links, readers, rows,
     transfer::Transfer,
 };
 use crate::{
@@ -110,7 +110,14 @@ pub(super) async fn copy(
     rows::compare_large_objects(&original, &copy).await?;
     left_out.extend(differences);
     progress.start_phase("setting the owners and privileges");
+    // Nobody may connect until the privileges are final. The settings bring the real limit.
+    let close = format!("ALTER DATABASE {} CONNECTION LIMIT 0", ident(stage));
+    cluster.batch_execute(&close).await.map_err(sql("closing the copy"))?;
     database_access::copy(&original, &copy, user).await?;
+    if accepts_connections(&cluster, name).await? {
+        let live = connect_admin_by_name(target, name).await?;
+        readers::limit_database(&live, &copy).await?;
+    }
     left_out.extend(database_setup::copy_settings(&original, &copy, stage).await?);
     left_out.extend(query_texts(&original, "listing what a copy lacks", NOT_COPIED).await?);
     left_out.extend(unlogged_sequence_notes(&original, target, name).await?);
@@ -120,6 +127,12 @@ pub(super) async fn copy(
         "",
     ));
     Ok(CopiedItem { name: name.into(), rows, left_out, notes })
+}
+
+async fn accepts_connections(cluster: &Session, database: &str) -> Result<bool> {
+    const ACCEPTS: &str = "SELECT EXISTS (
+        SELECT FROM pg_database WHERE datname = $1::text AND datallowconn AND datconnlimit <> -2)";
+    cluster.query_one_scalar(ACCEPTS, &[&database]).await.map_err(sql("looking for the database"))
 }
 
 /// Lists the unlogged sequences, which start again in a restored backup. One that the live database

@@ -292,3 +292,53 @@ async fn tables_and_databases_of_other_roles_keep_owners_grants_and_schemas() {
     let logins = "SELECT FROM pg_roles WHERE rolname ~ '^mainstay_.*_login$'";
     assert!(admin_in(target, "postgres").await.query(logins, &[]).await.unwrap().is_empty());
 }
+
+/// Makes `reader` read all tables of the cluster, and then revokes some. The backup is older.
+async fn revoke_after_the_backup(extraction: &ExtractFixture) {
+    let ExtractFixture { fixture, target, .. } = extraction;
+    admin(target).await.batch_execute("GRANT mainstay_read_all_data TO reader").await.unwrap();
+    fixture.engine.capabilities().maintenance.unwrap().maintain(target).await.unwrap();
+    let revokes = "REVOKE SELECT ON bills, events, part1 FROM mainstay_read_all_data, reader;
+        GRANT SELECT (id) ON bills TO mainstay_read_all_data";
+    extraction.run(revokes).await;
+}
+
+/// Lists the columns of these tables that the server lets `reader` read.
+async fn readable_columns(node: &Node, database: &str, tables: &[&str]) -> Vec<String> {
+    let query = "SELECT relname || '.' || attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
+        WHERE relname::text = ANY ($1) AND attnum > 0 AND has_column_privilege('reader', c.oid, attnum, 'SELECT')
+        ORDER BY 1";
+    let rows = admin_in(node, database).await.query(query, &[&tables]).await.unwrap();
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_table_has_no_more_readers_than_the_live_one_or_the_backup() {
+    let extraction = ExtractFixture::new().await;
+    revoke_after_the_backup(&extraction).await;
+    // The socket of an isolated instance has the port 1.
+    let mut isolated = extraction.source.clone();
+    isolated.plan.port = 1;
+    let mark_as_revoked = "GRANT SELECT ON cats TO pg_read_all_data";
+    admin_in(&isolated, "shop").await.batch_execute(mark_as_revoked).await.unwrap();
+    extraction.run("DROP TABLE cats").await;
+
+    let beside = ExtractSpec { rename: Some("bills_before".into()), ..table("bills") };
+    for spec in [beside, ExtractSpec { replace: true, ..table("events") }, table("cats")] {
+        extraction.extract(spec).await.unwrap();
+    }
+    let tables = ["animals", "bills_before", "cats", "events", "part1", "part2"];
+    let readable = readable_columns(&extraction.target, "shop", &tables).await;
+    assert_eq!(readable, ["animals.name", "bills_before.id"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_database_has_no_more_readers_than_the_live_one() {
+    let extraction = ExtractFixture::new().await;
+    revoke_after_the_backup(&extraction).await;
+    let whole = ExtractSpec { name: None, rename: Some("earlier".into()), ..table("whole") };
+    extraction.extract(whole).await.unwrap();
+    let tables = ["animals", "bills", "events", "part1", "part2"];
+    let readable = readable_columns(&extraction.target, "earlier", &tables).await;
+    assert_eq!(readable, ["animals.name", "bills.id"]);
+}
