@@ -153,6 +153,20 @@ fn the_rows_come_back_on_an_empty_machine() {
 }
 
 #[test]
+fn the_policy_in_the_manual_is_enough() {
+    let Some(bucket) = Minio::start() else { return };
+    let (m, backup) = shop(&bucket.documented_flags());
+    let check = m.cli(&words("storage check vault")).to_string();
+    assert!(!check.contains("no permission"), "{check}");
+    for key in bucket.keys() {
+        if key.contains("/index/") { bucket.delete(&key) } else { bucket.overwrite(&key) }
+    }
+    let alarm = m.try_cli(&words("storage check vault"));
+    m.cli(&["storage", "undelete", "vault", "--as-of", suggested(&alarm.err)]);
+    m.cli(&["backup", "verify", &backup]);
+}
+
+#[test]
 fn overwritten_objects_come_back_with_temporary_credentials() {
     let Some(bucket) = Minio::start() else { return };
     let flags = bucket.temporary_flags();

@@ -181,13 +181,26 @@ impl Minio {
         ])
     }
 
+    /// Returns the flags with temporary credentials that have the policy in the manual.
+    pub fn documented_flags(&self) -> Vec<String> {
+        let page = super::clients::repository_root().join("docs/backups/backup-storage.md");
+        let page = std::fs::read_to_string(page).unwrap();
+        let block = page.split("```json").nth(1).unwrap().split("```").next().unwrap();
+        let policy: serde_json::Value = serde_json::from_str(block).unwrap();
+        self.flags_of_policy(&policy.to_string().replace(":::backups", ":::vault"))
+    }
+
     fn flags_of_role(&self, rules: &[(&str, &str)]) -> Vec<String> {
         let statement = |(effect, action): &(&str, &str)| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
         let statements: Vec<_> = rules.iter().map(statement).collect();
         let policy =
             serde_json::json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+        self.flags_of_policy(&policy)
+    }
+
+    fn flags_of_policy(&self, policy: &str) -> Vec<String> {
         let body =
-            format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
+            format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(policy, false));
         let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];
         let response = self.send("sts", ("POST", "/", ""), &form, &body).unwrap();
         let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"]
