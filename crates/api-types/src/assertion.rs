@@ -12,7 +12,7 @@ pub struct Assertion {
     /// Name of the assertion, unique in the cluster.
     pub name: String,
     /// One read-only query or command. The field `form` of the assertion list describes what the
-    /// engine accepts.
+    /// engine accepts. Roles below `admin` get a placeholder for it and for `expect`.
     pub query: String,
     /// Expected result: `equals TEXT`, `at least NUMBER`, `at most NUMBER`,
     /// `matches REGULAR EXPRESSION` or `not empty`.

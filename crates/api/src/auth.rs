@@ -39,6 +39,11 @@ impl Caller {
         self.require(Role::Operator).is_err()
     }
 
+    /// Only admins see values of rows and passwords, which a query or a log line can hold.
+    pub fn may_see_data(&self) -> bool {
+        self.require(Role::Admin).is_ok()
+    }
+
     /// Sets the object for the audit log. The first call wins: an action on a node is recorded for
     /// its cluster.
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {

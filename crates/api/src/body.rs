@@ -70,7 +70,8 @@ fn hide_secrets(value: &mut Value) {
                 // too short to be a secret.
                 let may_be_custom =
                     name.contains('.') && inner.as_str().is_some_and(|text| text.len() > 5);
-                let may_be_secret = name == "script"
+                // The query of an assertion and its expected result may have values of rows.
+                let may_be_secret = ["script", "query", "expect"].contains(&name.as_str())
                     || may_be_custom
                     || ["password", "secret", "token", "key", "credential", "url"]
                         .iter()

@@ -11,7 +11,8 @@ use crate::{
     body::{self, Query},
     dashboard, docs, dry_run, endpoint, exposition, idempotency, limits, problem,
     rate::counted,
-    redaction, revocation, routes,
+    redaction::{self, Disclosure},
+    revocation, routes,
     shared::{ApiState, BASE},
     tls::Peer,
 };
@@ -105,8 +106,8 @@ const SECURITY_HEADERS: [(&str, &str); 5] = [
     ("cross-origin-resource-policy", "same-origin"),
 ];
 
-/// Checks the host and the origin of every request. It turns errors into problem documents, and
-/// adds the request ID and the security headers to every response.
+/// Checks the host and the origin of every request. It turns errors into problem documents,
+/// removes sensitive text, and adds the request ID and the security headers to every response.
 async fn outermost(State(shared): State<ApiState>, request: Request, next: Next) -> Response {
     let id = hex::encode(rand::random::<[u8; 8]>());
     let answer = match shared.hosts.check(request.method(), request.uri(), request.headers()) {
@@ -118,7 +119,8 @@ async fn outermost(State(shared): State<ApiState>, request: Request, next: Next)
             turned_away(&shared, entry, e).await
         }
     };
-    let mut response = problem::render(answer, &id);
+    let disclosure = answer.extensions().get::<Disclosure>().copied().unwrap_or_default();
+    let mut response = disclosure.apply(problem::render(answer, &id)).await;
     let headers = response.headers_mut();
     for (name, value) in SECURITY_HEADERS {
         // The dashboard sets its own policy.
@@ -182,7 +184,9 @@ async fn guarded(shared: &ApiState, endpoint: &Endpoint, request: Request, next:
     let response =
         admit(shared, &mut audited, parts, content, next).await.unwrap_or_else(error_response);
     let response = crate::remedies::add_to_refusal(&shared.app, &audited, response).await;
-    let response = revocation::while_allowed(&shared.app, &audited, response);
+    let mut response = revocation::while_allowed(&shared.app, &audited, response);
+    let disclosure = Disclosure::for_response(&audited, &response);
+    response.extensions_mut().insert(disclosure);
     let is_accepted_dry_run = audited.is_dry_run && response.status().is_success();
     // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are
     // recorded.

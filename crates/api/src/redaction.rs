@@ -1,13 +1,103 @@
-//! Redacts responses for tokens that are limited to copies of a cluster. Messages from engines,
-//! agents and storages can quote rows that are not masked yet, or name other objects, so such a
-//! token gets none of these messages.
+//! Removes from responses what their caller may not see.
+//!
+//! Only admins get the text that is marked as sensitive. A token that is limited to copies of a
+//! cluster gets no messages from engines, agents and storages at all, as they can quote rows that
+//! are not masked yet, or name other objects.
 
-use crate::problem::{self, Fault};
-use axum::response::{IntoResponse, Response};
+use crate::{
+    audit::AuditedRequest,
+    problem::{self, Fault},
+};
+use axum::{
+    body::{Body, Bytes, HttpBody},
+    http::{HeaderValue, header},
+    response::{IntoResponse, Response},
+};
+use futures::TryStreamExt;
 use mainstay_api_types as dto;
 use mainstay_control::Actor;
-use mainstay_model::{Error, ErrorCode, ErrorKind};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Role, sensitive};
 use mainstay_operations::OperationView;
+
+/// The header with a warning about a request that has succeeded.
+pub(crate) const WARNING_HEADER: &str = "x-mainstay-warning";
+
+/// The routes whose replies are rows or keys. They stay exact, even if a value looks like a mark.
+const DATA_ROUTES: [&str; 3] = ["browseData", "browseRows", "queryBackup"];
+
+/// What happens to the sensitive text of a response. A response without this extension loses it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Disclosure {
+    #[default]
+    Hide,
+    Reveal,
+    Unchanged,
+}
+
+impl Disclosure {
+    pub(crate) fn for_response(audited: &AuditedRequest<'_>, response: &Response) -> Disclosure {
+        let is_data = DATA_ROUTES.contains(&audited.endpoint.id.as_str());
+        match may_see_data(audited) {
+            false => Disclosure::Hide,
+            true if is_data && response.status().is_success() => Disclosure::Unchanged,
+            true => Disclosure::Reveal,
+        }
+    }
+
+    /// Rewrites a JSON body, each event of a stream, and the warnings. Files are not changed.
+    pub(crate) async fn apply(self, response: Response) -> Response {
+        if self == Disclosure::Unchanged {
+            return response;
+        }
+        let (mut parts, body) = response.into_parts();
+        if let header::Entry::Occupied(mut warnings) = parts.headers.entry(WARNING_HEADER) {
+            for warning in warnings.iter_mut() {
+                let text = Bytes::copy_from_slice(warning.as_bytes());
+                let shown = HeaderValue::from_bytes(&self.rewrite(text, sensitive::hide));
+                *warning = shown.unwrap_or(HeaderValue::from_static(sensitive::HIDDEN));
+            }
+        }
+        let media = parts.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+        let is_events = media.is_some_and(|kind| kind.starts_with("text/event-stream"));
+        let is_json = media.is_some_and(|kind| kind.contains("json"));
+        let is_file = parts.headers.contains_key(header::CONTENT_DISPOSITION);
+        if is_events {
+            // Each chunk is a whole event.
+            let events = body
+                .into_data_stream()
+                .map_ok(move |event| self.rewrite(event, sensitive::hide_in_json));
+            return Response::from_parts(parts, Body::from_stream(events));
+        }
+        if !is_json || is_file || body.size_hint().exact().is_none() {
+            return Response::from_parts(parts, body);
+        }
+        let json = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+        let shown = self.rewrite(json.clone(), sensitive::hide_in_json);
+        if shown.len() != json.len() {
+            parts.headers.remove(header::CONTENT_LENGTH);
+        }
+        Response::from_parts(parts, Body::from(shown))
+    }
+
+    fn rewrite(self, bytes: Bytes, hide: fn(&str) -> String) -> Bytes {
+        let marked = std::str::from_utf8(&bytes).ok().filter(|text| sensitive::is_marked(text));
+        let rewritten = marked.map(|text| match self {
+            Disclosure::Hide => hide(text),
+            Disclosure::Reveal | Disclosure::Unchanged => sensitive::reveal(text),
+        });
+        rewritten.map_or(bytes, Bytes::from)
+    }
+}
+
+/// Whether the caller is an admin of the request's project, and so may see data and passwords.
+pub(crate) fn may_see_data(audited: &AuditedRequest<'_>) -> bool {
+    let Some(actor) = &audited.actor else { return false };
+    // The doctor's report may cover projects in which the caller has a lower role.
+    let project = audited.project.as_ref().filter(|_| audited.endpoint.id != "runDoctor");
+    let role = project.and_then(|project| actor.role_in(&project.id));
+    actor.copy_scope.is_none()
+        && (actor.administrator || role.is_some_and(|role| role.covers(Role::Admin)))
+}
 
 /// The conflicts that are shown unredacted, as they are about the request or the token's own copy.
 const OWN_CONFLICTS: [ErrorCode; 8] = [

@@ -1,6 +1,6 @@
 //! Long responses, such as downloads and event streams, end when the caller loses access.
 
-use crate::{RouteAccess, audit::AuditedRequest};
+use crate::{RouteAccess, audit::AuditedRequest, redaction};
 use axum::{
     body::{Body, HttpBody},
     http::header::CONTENT_TYPE,
@@ -46,6 +46,8 @@ pub fn while_allowed(app: &Arc<App>, audited: &AuditedRequest<'_>, response: Res
         .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
     // A route that requires no role in the project is checked against the highest one.
     let role = if let RouteAccess::Role(role) = audited.endpoint.need { role } else { Role::Owner };
+    // An admin's response has sensitive text, so it ends with that role.
+    let role = if redaction::may_see_data(audited) { role.max(Role::Admin) } else { role };
     let recipient =
         Recipient { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
     let mut access_checks = interval(ACCESS_CHECK_INTERVAL);

@@ -14,6 +14,7 @@ use mainstay_model::{
     AuditEntry, Error, ErrorCode, Role,
     cluster::Cluster,
     console::{ConsoleEnded, ConsoleInput, ConsoleOutput, STATEMENT_TIMEOUT_SECONDS},
+    sensitive,
 };
 use serde_json::json;
 use std::{
@@ -224,6 +225,12 @@ async fn send_within(
 ) -> Result<(), ConsoleEnded> {
     let text = serde_json::to_string(output)
         .map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
+    // Only admins have a terminal.
+    let is_message = matches!(
+        output,
+        ConsoleOutput::Error(_) | ConsoleOutput::Notice { .. } | ConsoleOutput::Ended(_)
+    );
+    let text = if is_message { sensitive::reveal(&text) } else { text };
     match timeout(send_timeout, socket.send(Message::Text(text.into()))).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(closed()),

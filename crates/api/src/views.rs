@@ -22,6 +22,7 @@ use mainstay_control::{
 use mainstay_drivers::storage::{DiscoveredBackup, DiscoveredRepository, StorageLocation};
 use mainstay_model::{
     Action, ActionKind, AuditEntry, BackupId, Error, Message, StorageId,
+    assertion::with_marked_results,
     backup::{Backup, BackupKind},
     build::{plain_version, split_version},
     group::MemberBackup,
@@ -67,7 +68,7 @@ pub fn backup(stored: Backup, retention: RetentionExplanation) -> dto::Backup {
         left_out: stored.metadata.as_ref().and_then(damage::describe_missing_rows),
         position: stored.metadata.and_then(|f| f.stop).map(|p| p.text),
         data_bytes: stored.data_bytes,
-        checks: stored.checks,
+        checks: with_marked_results(stored.checks),
         drill: stored.restore_test,
         pinned: stored.pinned,
         group_backup: stored.part_of.map(|g| g.to_string()),

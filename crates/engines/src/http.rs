@@ -6,7 +6,7 @@ use mainstay_drivers::{
     egress::{EgressPolicy, host_and_port},
 };
 use mainstay_engine_support::netns::in_network_of;
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use reqwest::{
     Certificate, Client, Identity, Method, Response, StatusCode, header::AUTHORIZATION,
     redirect::Policy,
@@ -189,8 +189,11 @@ impl Api {
 
     /// Converts a response with an error status to an error.
     pub fn refusal_error(&self, action: &str, response: &JsonResponse) -> Error {
-        let message =
-            format!("{} refused while Mainstay was {action}: {}", self.name, response.reason());
+        let message = format!(
+            "{} refused while Mainstay was {action}: {}",
+            self.name,
+            Sensitive(response.reason())
+        );
         match response.status {
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
                 Error::unavailable(ErrorCode::EngineBusy, message)

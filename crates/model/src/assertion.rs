@@ -1,7 +1,7 @@
 //! Assertions: a user's own checks of a cluster's data, each a query in the engine's language with
 //! its expected result. Every restore test runs them on the restored data.
 
-use crate::{Error, Name, Result};
+use crate::{Error, Name, Result, Sensitive, backup::Check};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
@@ -56,6 +56,15 @@ pub const CHECK_PREFIX: &str = "assertion:";
 /// The name of the restore test's result that lists the user's queries that were not run, because
 /// this kind of backup lacks their data.
 pub const SKIPPED_CHECK: &str = "skipped_assertions";
+
+/// Marks the results of assertions as sensitive. Earlier versions stored them unmarked, and so does a
+/// host that is not upgraded yet.
+pub fn with_marked_results(mut checks: Vec<Check>) -> Vec<Check> {
+    for check in checks.iter_mut().filter(|check| check.name.starts_with(CHECK_PREFIX)) {
+        check.detail = Sensitive(&check.detail).to_string();
+    }
+    checks
+}
 
 /// The expected result of a query. A result is text, with one line per row and tabs between
 /// columns.
@@ -150,7 +159,7 @@ impl<'de> Deserialize<'de> for Expectation {
 
 impl Expectation {
     /// Returns whether `answer` meets the expectation, and a sentence with the expected and the
-    /// actual result.
+    /// actual result. Both may be values of rows, so the sentence is sensitive.
     pub fn evaluate(&self, answer: &str) -> (bool, String) {
         let text = answer.trim();
         let number = || text.parse::<f64>().ok();
@@ -163,7 +172,8 @@ impl Expectation {
             Expectation::Matches(pattern) => regex(pattern).is_ok_and(|r| r.is_match(text)),
             Expectation::NotEmpty => !text.is_empty(),
         };
-        (ok, format!("expected: {self}; result: {}", excerpt(text)))
+        let sentence = format!("expected: {self}; result: {}", excerpt(text));
+        (ok, Sensitive(sentence).to_string())
     }
 }
 
@@ -250,6 +260,8 @@ mod tests {
     #[test]
     fn an_answer_is_shown_on_one_line() {
         let (_, said) = Expectation::NotEmpty.evaluate(&format!("a\tb\n{}", "x".repeat(500)));
+        assert_eq!(crate::sensitive::hide(&said), crate::sensitive::HIDDEN);
+        let said = crate::sensitive::reveal(&said);
         assert!(said.contains("a b xxx"), "{said}");
         assert!(said.ends_with(" …"), "{said}");
         assert!(said.len() < 300, "{said}");

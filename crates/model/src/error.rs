@@ -74,7 +74,7 @@ pub struct Error {
     pub kind: ErrorKind,
     /// The specific, stable code that programs match on.
     pub code: ErrorCode,
-    /// The text for users. It is safe to show.
+    /// The text for users. A part that may quote data is marked as [`Sensitive`](crate::Sensitive).
     pub message: String,
     /// Internal details, for the log only.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
 //! A text for users, with the actions that it advises.
 
-use crate::{Action, Error, text};
+use crate::{Action, Error, sensitive, text};
 use serde::{Deserialize, Serialize};
 use std::{fmt, ops::Deref};
 use utoipa::ToSchema;
@@ -57,7 +57,8 @@ impl Message {
 
     /// Fills `times`. Only the API calls it, when it builds a response.
     pub fn with_times(self) -> Message {
-        Message { times: text::times_in(&self.text), ..self }
+        // A time in sensitive text may be the value of a row.
+        Message { times: text::times_in(&sensitive::hide(&self.text)), ..self }
     }
 }
 

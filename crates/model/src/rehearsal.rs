@@ -224,6 +224,8 @@ impl RehearsedCluster {
 }
 
 /// Escapes text from a database or a storage, so that it cannot add lines or markup to the report.
+/// People hand the report on, so it has no sensitive text.
 fn escape_markdown(text: &str) -> String {
+    let text = crate::sensitive::hide(text);
     text.replace(|c: char| c.is_control(), " ").replace('<', "&lt;").replace('|', "\\|")
 }

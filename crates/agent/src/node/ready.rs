@@ -18,7 +18,7 @@ use mainstay_drivers::{
     runtime::{InstanceId, InstanceState},
 };
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    Error, ErrorCode, Result, Sensitive,
     node::{EngineState, NodeObservation, NodeRole},
 };
 use std::{net::SocketAddr, path::Path, time::Duration};
@@ -251,7 +251,7 @@ impl Agent {
         if lines.is_empty() {
             "; its log is empty".into()
         } else {
-            format!("; the end of its log: {}", lines.join(" | "))
+            format!("; the end of its log: {}", Sensitive(lines.join(" | ")))
         }
     }
 

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     runtime::InstanceId,
 };
 use mainstay_model::{
-    Error, ErrorCode, ErrorKind, Result,
+    Error, ErrorCode, ErrorKind, Result, Sensitive,
     assertion::{self, Assertion},
     backup::{BackupMetadata, Check},
     text::pluralize,
@@ -158,13 +158,12 @@ impl Agent {
                 }
                 // On the temporary instance, the result is then unknown, not wrong.
                 Err(e) if node.exposure == Exposure::Isolated && !is_data_error(&e) => {
-                    Check::skipped(&name, format!("not checked: {}", e.message))
+                    Check::skipped(&name, format!("not checked: {}", Sensitive(&e.message)))
                 }
-                Err(e) => Check::new(
-                    &name,
-                    false,
-                    format!("expected: {}; {}", assertion.expect, e.message),
-                ),
+                Err(e) => {
+                    let detail = format!("expected: {}; {}", assertion.expect, e.message);
+                    Check::new(&name, false, Sensitive(detail).to_string())
+                }
             });
         }
         Ok(checks)
@@ -190,8 +189,9 @@ impl Agent {
                 NAME,
                 false,
                 format!(
-                    "its log reports damage in {}, the first: {first}",
-                    pluralize(damage_reports.len(), "line")
+                    "its log reports damage in {}, the first: {}",
+                    pluralize(damage_reports.len(), "line"),
+                    Sensitive(first)
                 ),
             ),
         })

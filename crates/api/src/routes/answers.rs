@@ -65,7 +65,7 @@ pub(crate) fn warned(
     for warning in warnings {
         // The header is not parsed as a string, because that would lose every warning with an umlaut.
         if let Ok(value) = HeaderValue::from_bytes(warning.as_ref().as_bytes()) {
-            answer.headers_mut().append("x-mainstay-warning", value);
+            answer.headers_mut().append(redaction::WARNING_HEADER, value);
         }
     }
     answer

@@ -18,7 +18,9 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::backups::assertions::{self, AssertionRequest};
-use mainstay_model::{Message, assertion::Assertion, backup::Check, cluster::Cluster};
+use mainstay_model::{
+    Message, assertion::Assertion, backup::Check, cluster::Cluster, sensitive::HIDDEN,
+};
 
 fn assertion_view(assertion: Assertion) -> dto::Assertion {
     dto::Assertion {
@@ -68,7 +70,19 @@ pub(crate) async fn list(
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
     let requested = assertions::list(&shared.app, &cluster).await?;
-    respond_with(&shared, &cluster, requested).await
+    if caller.may_see_data() {
+        return respond_with(&shared, &cluster, requested).await;
+    }
+    // A query and its expected result may have values of rows.
+    let only_name = |assertion: Assertion| dto::Assertion {
+        name: assertion.name.to_string(),
+        query: HIDDEN.into(),
+        expect: HIDDEN.into(),
+    };
+    let form = assertions::query_syntax(&shared.app, &cluster).await?;
+    let assertions = requested.into_iter().map(only_name).collect();
+    Ok(Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions })
+        .into_response())
 }
 
 pub(crate) async fn set(

@@ -14,7 +14,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::backups::restore_tests;
-use mainstay_model::restore_test::RestoreTestRecord;
+use mainstay_model::{assertion::with_marked_results, restore_test::RestoreTestRecord};
 
 fn view(record: RestoreTestRecord) -> dto::DrillRun {
     dto::DrillRun {
@@ -26,7 +26,7 @@ fn view(record: RestoreTestRecord) -> dto::DrillRun {
         result: record.result.into(),
         seconds: record.seconds,
         reason: record.reason,
-        checks: record.checks,
+        checks: with_marked_results(record.checks),
     }
 }
 

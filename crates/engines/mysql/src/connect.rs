@@ -15,7 +15,7 @@ use mainstay_engine_support::{
     migrating::{SOURCE, sanitize_server_message},
     unless_stopped,
 };
-use mainstay_model::{Error, ErrorCode, Secret};
+use mainstay_model::{Error, ErrorCode, Secret, Sensitive};
 use sqlx::{AssertSqlSafe, Column, ConnectOptions, Connection as _, Row, raw_sql};
 use sqlx_mysql::{
     MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlRow, MySqlSslMode,
@@ -333,8 +333,7 @@ pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// MariaDB and MySQL report their time limit with these numbers.
 pub(super) const STATEMENT_TIMEOUTS: [u16; 2] = [1969, 3024];
 
-/// Converts an SQL error into one that names the server and the action. The server's message is
-/// safe to show, because Mainstay's statements contain only hashes of passwords.
+/// Converts an SQL error into one that names the server and the action.
 pub(super) fn sql_error(server_name: &str, action: &str, e: &sqlx::Error) -> Error {
     if server_name == SOURCE {
         let message =
@@ -374,10 +373,13 @@ pub(super) fn server_error(e: &sqlx::Error) -> Option<(u16, &str)> {
     Some((error.number(), error.message()))
 }
 
-/// Returns the error's message without the text that the library adds.
+/// Returns the error's message without the text that the library adds. The server's message is
+/// sensitive, unless its number says that it is about a login, a lock, a time limit or a full disk.
 pub(super) fn error_message(e: &sqlx::Error) -> String {
+    const WITHOUT_VALUES: [u16; 10] = [1021, 1040, 1045, 1053, 1114, 1205, 1213, 1317, 1969, 3024];
     match (server_error(e), e) {
-        (Some((_, message)), _) => message.into(),
+        (Some((number, message)), _) if WITHOUT_VALUES.contains(&number) => message.into(),
+        (Some((_, message)), _) => Sensitive(message).to_string(),
         (None, sqlx::Error::Io(e)) => e.to_string(),
         (None, other) => other.to_string(),
     }

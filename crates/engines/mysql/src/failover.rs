@@ -16,7 +16,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, FailoverControl, Node, SalvagedWal, WritesStopped},
     wait::Wait,
 };
-use mainstay_model::{Error, ErrorCode, node::WalPosition};
+use mainstay_model::{Error, ErrorCode, Sensitive, node::WalPosition};
 use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -213,7 +213,7 @@ pub(super) async fn apply_relay_log(node: &Node, session: &mut Session) -> Resul
         }
         kill_readers_if_stalled(session, &mut progress).await?;
         if field("Slave_SQL_Running") != "Yes" || !wait.tick().await {
-            let reason = field("Last_SQL_Error");
+            let reason = Sensitive(field("Last_SQL_Error")).to_string();
             let message = format!(
                 "{} has received changes that it does not apply{}{reason}",
                 node.plan.name,

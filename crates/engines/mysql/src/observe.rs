@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
-    Time,
+    Sensitive, Time,
     engine::PendingSetting,
     node::{EngineState, NodeObservation, NodeRole},
 };
@@ -67,7 +67,7 @@ pub(super) fn observe(
         observed.apply_error = status
             .get("Last_SQL_Error")
             .filter(|error| !error.is_empty() && !is_running("Slave_SQL_Running"))
-            .cloned();
+            .map(|error| Sensitive(error).to_string());
         // While the thread keeps trying, its state is `Connecting`.
         let has_given_up = status.get("Slave_IO_Running").is_some_and(|value| value == "No");
         observed.health.receive_error =
@@ -86,6 +86,8 @@ fn describe_broken_link(status: &NamedRow) -> String {
     match (field("Last_SQL_Error"), field("Last_IO_Error")) {
         ("", "") => format!("not connected to the primary {primary} yet"),
         ("", reason) => format!("disconnected from the primary {primary}: {reason}"),
-        (reason, _) => format!("a change of the primary {primary} could not be applied: {reason}"),
+        (reason, _) => {
+            format!("a change of the primary {primary} could not be applied: {}", Sensitive(reason))
+        }
     }
 }

@@ -165,8 +165,8 @@ mod tests {
         assert_eq!((stopped.link_up, stopped.lag_seconds), (Some(false), None));
         assert!(stopped.detail.unwrap().contains("Duplicate entry"));
         assert_eq!(
-            (stopped.apply_error.as_deref(), up.apply_error),
-            (Some("Duplicate entry"), None)
+            (stopped.apply_error, up.apply_error),
+            (Some(mainstay_model::Sensitive("Duplicate entry").to_string()), None)
         );
         let primary = observe(&server_status, None, false, Time(0));
         assert_eq!(

@@ -3,7 +3,7 @@
 
 use crate::connect::{admin_session, ident};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::backup::Check;
+use mainstay_model::{Sensitive, backup::Check};
 
 /// A MERGE table has no rows of its own, and is reported as corrupt if one of its parts was dropped.
 const TABLES: &str = "
@@ -30,8 +30,8 @@ pub(super) async fn check_all_tables(node: &Node) -> Result<Vec<Check>> {
             if let [_, _, Some(kind), text] = row.as_slice()
                 && kind.eq_ignore_ascii_case("error")
             {
-                problems
-                    .push(format!("{database}.{name}: {}", text.as_deref().unwrap_or_default()));
+                let text = Sensitive(text.as_deref().unwrap_or_default());
+                problems.push(format!("{database}.{name}: {text}"));
             }
         }
         let counted = session.scalar(ACTION, &format!("SELECT COUNT(*) FROM {table}")).await;

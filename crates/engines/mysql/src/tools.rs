@@ -6,7 +6,7 @@ use mainstay_drivers::{
     runtime::{ToolCommand, ToolOutput},
 };
 use mainstay_engine_support::{arg, host_files, stderr_summary};
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::{
     collections::BTreeMap,
     io::{self, PipeReader, PipeWriter},
@@ -67,7 +67,11 @@ pub(super) fn require_success(name: &str, node: &Node, output: ToolOutput) -> Re
     if output.status == 0 {
         return Ok(output);
     }
-    let last_lines = stderr_summary(&output);
+    // The backup tool works on files. Any other may quote a statement or a row.
+    let last_lines = match name {
+        "mariadb-backup" => stderr_summary(&output),
+        _ => Sensitive(stderr_summary(&output)).to_string(),
+    };
     Err(Error::failed(
         ErrorCode::ToolFailed,
         format!(

@@ -8,7 +8,7 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, connect_admin, connect_admin_to, sql},
+    connect::{Session, connect_admin, connect_admin_to, server_message, sql},
     error_classes::is_damage,
     names::Name,
     reader::Reader,
@@ -213,7 +213,7 @@ impl AmcheckReport {
         let Some(db_error) = e.as_db_error() else {
             return Err(sql(&format!("checking {name}"))(e));
         };
-        let finding = format!("{name}: {}", db_error.message());
+        let finding = format!("{name}: {}", server_message(db_error));
         if is_damage(db_error.code().code(), db_error.message(), calls_functions) {
             self.damaged.push(finding)
         } else {

@@ -15,7 +15,7 @@ use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, MAX_RESULT_BYTES, NOT_THERE, Node},
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
@@ -105,7 +105,7 @@ fn query_error(e: tokio_postgres::Error) -> Error {
         Some(&SqlState::QUERY_CANCELED) => Error::timed_out("it took too long and was cancelled"),
         Some(&SqlState::SYNTAX_ERROR) => {
             let detail = e.as_db_error().map(|db| db.message().to_string()).unwrap_or_default();
-            Error::invalid("query", format!("must be a single query: {detail}"))
+            Error::invalid("query", format!("must be a single query: {}", Sensitive(detail)))
         }
         Some(
             &SqlState::UNDEFINED_TABLE

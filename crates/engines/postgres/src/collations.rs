@@ -6,12 +6,12 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, connect_admin, connect_admin_to, sql},
+    connect::{Session, connect_admin, connect_admin_to, server_message, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message,
+    ActionKind, Error, ErrorCode, Message, Sensitive,
     backup::{COLLATIONS_CHECK, Check},
     error::sanitize,
 };
@@ -227,15 +227,17 @@ async fn rebuild_index(session: &Session, index: u32) -> Result<Option<String>> 
                     return Ok(Some(format!(
                         "{} Delete the duplicate rows; to find them without the index, SET enable_indexscan = off, enable_indexonlyscan \
                          = off and enable_bitmapscan = off",
-                        db_error
-                            .detail()
-                            .unwrap_or("It has duplicates.")
-                            .chars()
-                            .take(300)
-                            .collect::<String>()
+                        Sensitive(
+                            db_error
+                                .detail()
+                                .unwrap_or("It has duplicates.")
+                                .chars()
+                                .take(300)
+                                .collect::<String>()
+                        )
                     )));
                 }
-                _ => return Ok(Some(db_error.message().into())),
+                _ => return Ok(Some(server_message(db_error))),
             },
         }
     }

@@ -15,7 +15,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::served_instance;
-use mainstay_model::{Error, ErrorCode, Secret};
+use mainstay_model::{Error, ErrorCode, Secret, Sensitive};
 use std::{ops::Deref, time::Duration};
 use tokio::task::JoinHandle;
 use tokio_postgres::{
@@ -387,10 +387,21 @@ fn is_unexpected(e: &tokio_postgres::Error) -> bool {
         .is_some_and(|source| source.is::<WasNull>() || source.is::<WrongType>())
 }
 
+/// Returns the server's message. It is sensitive, unless its SQLSTATE says that it is about a login,
+/// a lock, the server's state or its files.
+pub(super) fn server_message(error: &tokio_postgres::error::DbError) -> String {
+    const WITHOUT_VALUES: [&str; 10] =
+        ["08", "28", "3D", "40", "53", "55P03", "57", "58", "XX001", "XX002"];
+    match WITHOUT_VALUES.iter().any(|start| error.code().code().starts_with(start)) {
+        true => error.message().into(),
+        false => Sensitive(error.message()).to_string(),
+    }
+}
+
 fn error_text(e: &tokio_postgres::Error) -> String {
     use std::error::Error as _;
     match (e.as_db_error(), e.source()) {
-        (Some(db), _) => db.message().to_string(),
+        (Some(db), _) => server_message(db),
         (None, Some(source)) => source.to_string(),
         (None, None) => e.to_string(),
     }

@@ -15,7 +15,7 @@ use mainstay_drivers::{
     script::{MaskReport, Masking, RowChange, ScriptRunner},
 };
 use mainstay_engine_support::script::{OpenTransaction, Statement, StatementKind};
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{Error, ErrorCode, Sensitive, error::sanitize};
 use std::pin::pin;
 use tokio_postgres::{
     SimpleQueryMessage,
@@ -149,7 +149,7 @@ impl ScriptSection<'_> {
             );
         };
         let code = db_error.code().code();
-        let reason = db_error.message();
+        let reason = Sensitive(db_error.message());
         let database = sanitize(self.database);
         let offset = match db_error.position() {
             Some(ErrorPosition::Original(offset)) => *offset as usize,

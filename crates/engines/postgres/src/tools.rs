@@ -7,7 +7,7 @@ use mainstay_drivers::{
     runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::{arg, environment, host_files, stderr_summary};
-use mainstay_model::{Error, ErrorCode, node::WalPosition};
+use mainstay_model::{Error, ErrorCode, Sensitive, node::WalPosition};
 use std::{ops::Range, path::Path, time::Duration};
 
 /// How long a tool may make no progress while it waits for another server, which may first have to
@@ -64,7 +64,19 @@ impl Tool<'_> {
         if out.status == 0 {
             return Ok(out);
         }
-        let detail = stderr_summary(&out);
+        // These tools work on files. Any other may quote a statement or a row.
+        const FILE_TOOLS: [&str; 6] = [
+            "initdb",
+            "pg_basebackup",
+            "pg_checksums",
+            "pg_controldata",
+            "pg_rewind",
+            "pg_waldump",
+        ];
+        let detail = match FILE_TOOLS.contains(&name.as_str()) {
+            true => stderr_summary(&out),
+            false => Sensitive(stderr_summary(&out)).to_string(),
+        };
         Err(Error::failed(
             ErrorCode::ToolFailed,
             format!(

@@ -29,7 +29,9 @@ use mainstay_engine_support::{
     arg, copy_data, environment, remove_dir, remove_file, stderr_summary, unless_cancelled,
     upgrade_failed, version_key,
 };
-use mainstay_model::{Error, ErrorCode, backup::Check, build::plain_version, error::sanitize};
+use mainstay_model::{
+    Error, ErrorCode, Sensitive, backup::Check, build::plain_version, error::sanitize,
+};
 use std::{collections::BTreeSet, path::Path};
 
 /// A hint about the usual reason why a function works in queries, but not in an upgrade or with
@@ -262,8 +264,9 @@ fn upgrade_error(new: &Node, out: &ToolOutput) -> Error {
         None => last_lines,
     };
     upgrade_failed(format!(
-        "pg_upgrade could not upgrade the data (exit status {}): {reason}",
-        out.status
+        "pg_upgrade could not upgrade the data (exit status {}): {}",
+        out.status,
+        Sensitive(reason)
     ))
 }
 
@@ -388,7 +391,7 @@ async fn gather_statistics(node: &Node) -> Result<Check> {
             "statistics",
             format!(
                 "statistics are incomplete, so queries may be slow; run ANALYZE: {}",
-                stderr_summary(&out)
+                Sensitive(stderr_summary(&out))
             ),
         ),
     })

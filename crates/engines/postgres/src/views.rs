@@ -2,7 +2,7 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, sql},
+    connect::{Session, server_message, sql},
     names::Name,
     renaming,
 };
@@ -35,7 +35,7 @@ pub(super) async fn refill(admin: &Session) -> Result<Vec<(String, String)>> {
         for (view, name, _) in views {
             if let Err(e) = admin.batch_execute(&refresh_statement(view, "")).await {
                 let Some(db_error) = e.as_db_error() else { return Err(sql(action)(e)) };
-                failed.push((view, name, db_error.message().to_string()));
+                failed.push((view, name, server_message(db_error)));
             }
         }
         if failed.len() == before {

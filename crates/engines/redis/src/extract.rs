@@ -18,7 +18,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     backup::BackupMetadata,
     backup_contents::{BackupContents, BackupItem, ExportFormat},
     error::sanitize,
@@ -210,7 +210,7 @@ async fn matching_keys(session: &mut Session, pattern: &str) -> Result<Vec<Key>>
         if matches.len() > MAX_KEYS {
             let message = format!(
                 "more than {MAX_KEYS} keys match {}; restore the backup to a new cluster instead",
-                sanitize(pattern)
+                Sensitive(sanitize(pattern))
             );
             return Err(Error::invalid("name", message).with_code(ErrorCode::TooManyKeys));
         }
@@ -361,13 +361,14 @@ fn existing_keys_note(keys: &[Key]) -> Option<String> {
     let names = keys.iter().take(MAX_NAMED).map(|key| sanitize(&String::from_utf8_lossy(key)));
     let names: Vec<String> = names.chain((keys.len() > MAX_NAMED).then(|| "…".into())).collect();
     let count = pluralize(keys.len(), "key");
-    (!keys.is_empty()).then(|| format!("kept the current value of {count}: {}", names.join(", ")))
+    (!keys.is_empty())
+        .then(|| format!("kept the current value of {count}: {}", Sensitive(names.join(", "))))
 }
 
 fn key_exists_error(key: &[u8]) -> Error {
     let message = format!(
         "the cluster has a key {} already; restore only the missing keys, or replace the existing ones and lose their values",
-        sanitize(&String::from_utf8_lossy(key))
+        Sensitive(sanitize(&String::from_utf8_lossy(key)))
     );
     Error::conflict(ErrorCode::KeyExists, message).with_field("name")
 }

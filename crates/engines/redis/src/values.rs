@@ -3,7 +3,7 @@
 use crate::{connect::Session, info::Info};
 use mainstay_drivers::Result;
 use mainstay_engine_support::{migrating::sanitize_server_message, version_key};
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{Error, ErrorCode, Sensitive, error::sanitize};
 use redis::{RedisResult, Value, cmd, pipe};
 
 /// The reply of `PEXPIRETIME` and `PTTL` for a key that does not exist.
@@ -135,9 +135,9 @@ pub(super) fn out_of_memory_error() -> Error {
     )
 }
 
-/// Returns the key in a form that is safe to show in a message.
+/// Returns the key for a message. Its name can be a secret, such as a session token.
 pub(super) fn shown_key(key: &[u8]) -> String {
-    sanitize(&String::from_utf8_lossy(key))
+    Sensitive(sanitize(&String::from_utf8_lossy(key))).to_string()
 }
 
 /// Returns the current time in milliseconds since 1970.

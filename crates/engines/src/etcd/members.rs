@@ -19,7 +19,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{private_file, publish, remove_dir, sibling};
-use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
+use mainstay_model::{Error, ErrorCode, Sensitive, Time, node::EngineState};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{net::IpAddr, time::Duration};
@@ -186,7 +186,7 @@ async fn create_database(node: &Node, instance: &InstanceId) -> Result<()> {
             let log = node.runtime.logs(instance, 3).await.unwrap_or_default().join(" | ");
             return Err(Error::failed(
                 ErrorCode::StartFailed,
-                format!("{} could not create its database: {log}", node.plan.name),
+                format!("{} could not create its database: {}", node.plan.name, Sensitive(log)),
             ));
         }
     }

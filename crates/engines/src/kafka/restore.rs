@@ -33,7 +33,7 @@ use mainstay_engine_support::{
     chown_to_node_user, private_file, remove_dir, remove_file, require_backup_not_newer,
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     backup::{BackupMetadata, Check},
     error::sanitize,
     text::pluralize,
@@ -175,7 +175,7 @@ async fn create_topics(
             let log = node.runtime.logs(instance, 5).await.unwrap_or_default().join(" | ");
             return Err(Error::failed(
                 ErrorCode::StartFailed,
-                format!("Kafka did not start to create the topics: {log}"),
+                format!("Kafka did not start to create the topics: {}", Sensitive(log)),
             ));
         }
     }

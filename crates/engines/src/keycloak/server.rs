@@ -21,7 +21,7 @@ use mainstay_engine_support::{
     start_parameters::{self, parameter},
 };
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message,
+    ActionKind, Error, ErrorCode, Message, Sensitive,
     engine::{Parameter, ParameterKind, TextForm},
 };
 use reqwest::Method;
@@ -190,7 +190,10 @@ async fn wait_until_ready(node: &Node, idle_timeout: Duration) -> Result<()> {
             let log = node.runtime.logs(&id, 5).await.unwrap_or_default().join(" | ");
             return Err(Error::failed(
                 ErrorCode::StartFailed,
-                format!("Keycloak's server at {name} {failure}; the end of the node's log: {log}"),
+                format!(
+                    "Keycloak's server at {name} {failure}; the end of the node's log: {}",
+                    Sensitive(log)
+                ),
             ));
         }
         if attempt % POLLS_PER_CPU_READING == 0 {

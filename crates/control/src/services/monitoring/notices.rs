@@ -4,10 +4,12 @@ use crate::plan::monitoring::notices::Draft;
 use mainstay_model::{
     NotificationId, NotifierId, ProjectId, Result, Time,
     notification::{EventFilter, Notification},
+    sensitive,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, notifiers::NotifierRow};
 
+/// Anybody may read a notification, so it has no sensitive text.
 pub(crate) fn build_notification(project: &ProjectId, draft: Draft, at: Time) -> Notification {
     Notification {
         link: None,
@@ -20,8 +22,8 @@ pub(crate) fn build_notification(project: &ProjectId, draft: Draft, at: Time) ->
         object_kind: draft.object_kind.into(),
         object: draft.object,
         needs_no_action: draft.good,
-        title: draft.title,
-        text: draft.text,
+        title: sensitive::hide(&draft.title),
+        text: sensitive::hide(&draft.text),
     }
 }
 

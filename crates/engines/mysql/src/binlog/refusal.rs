@@ -1,7 +1,7 @@
 //! Tells a statement of a binary log that the server cannot apply from a replay that could not run.
 
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 
 /// The errors that say nothing about the log.
 #[rustfmt::skip]
@@ -29,31 +29,21 @@ pub(crate) fn refusal(line: &str) -> Option<Error> {
     if is_host_error {
         return None;
     }
-    // Every viewer can read the reason of a gap, and these errors quote values of rows.
-    let reason = if rest.starts_with("(22") || rest.starts_with("(23") || number == 1064 {
-        "a statement does not fit the data"
-    } else {
-        rest.split_once(": ").map_or(rest, |(_, reason)| reason)
-    };
-    let message = format!("the server reports error {number}: {}", sanitize_server_message(reason));
+    let reason = sanitize_server_message(rest.split_once(": ").map_or(rest, |(_, reason)| reason));
+    let message = format!("the server reports error {number}: {}", Sensitive(reason));
     Some(Error::failed(ErrorCode::ReplayFailed, message))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_model::sensitive::{HIDDEN, hide};
 
     #[test]
     fn only_a_refused_statement_is_the_fault_of_the_log() {
         let table = [
-            (
-                "ERROR 1032 (HY000) at line 9: Can't find record in 't'",
-                Some("1032: Can't find record in 't'"),
-            ),
-            (
-                "ERROR 1062 (23000) at line 9: Duplicate entry 'ann'",
-                Some("1062: a statement does not fit the data"),
-            ),
+            ("ERROR 1032 (HY000) at line 9: Can't find record in 't'", Some(1032)),
+            ("ERROR 1062 (23000) at line 9: Duplicate entry 'ann'", Some(1062)),
             ("ERROR 1114 (HY000) at line 9: The table 't' is full", None),
             (
                 "ERROR 1005 (HY000) at line 9: Can't create table (errno: 28 \"No space left on device\")",
@@ -63,8 +53,9 @@ mod tests {
             ("ERROR: ASCII '\\0' appeared in the statement", None),
         ];
         for (line, expected) in table {
-            let expected = expected.map(|reason| format!("the server reports error {reason}"));
-            assert_eq!(refusal(line).map(|e| e.message), expected, "{line}");
+            let expected =
+                expected.map(|number| format!("the server reports error {number}: {HIDDEN}"));
+            assert_eq!(refusal(line).map(|e| hide(&e.message)), expected, "{line}");
         }
     }
 }

@@ -24,7 +24,7 @@ use mainstay_drivers::{
     wal_archive::{ReplayTarget, SEGMENTS_DIR},
 };
 use mainstay_engine_support::{arg, migrating::sanitize_server_message, remove_dir};
-use mainstay_model::{Error, ErrorCode, Time, backup::Check};
+use mainstay_model::{Error, ErrorCode, Sensitive, Time, backup::Check};
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -376,7 +376,11 @@ async fn replay_steps(node: &Node, steps: &[ReplayStep], switch: ModeSwitch) -> 
     if let Some(error) = errors.first() {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("node {}, {ACTION}: {}", node.plan.name, sanitize_server_message(error)),
+            format!(
+                "node {}, {ACTION}: {}",
+                node.plan.name,
+                Sensitive(sanitize_server_message(error))
+            ),
         ));
     }
     // After ignored errors the exit code says nothing, but a signal is still a failure.

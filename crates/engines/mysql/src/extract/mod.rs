@@ -30,7 +30,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
 use mainstay_engine_support::tables::{self, Table};
-use mainstay_model::{Error, ErrorCode, ErrorKind};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Sensitive};
 
 const ACTION: &str = "copying tables";
 
@@ -144,7 +144,7 @@ fn write_error(target: &Node, e: &sqlx::Error) -> Error {
         ),
         Some((_, message)) => Error::failed(
             ErrorCode::DoesNotFit,
-            format!("{name} did not accept the copy: {message}"),
+            format!("{name} did not accept the copy: {}", Sensitive(message)),
         ),
         None => sql_error(name, ACTION, e),
     }

@@ -8,7 +8,7 @@ use crate::connect::{Session, error_message, ident, literal};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use sqlx::Row;
 use sqlx_mysql::MySqlRow;
 use std::{borrow::Cow, collections::BTreeSet};
@@ -313,8 +313,9 @@ impl RowWriter<'_> {
         let warnings =
             sanitize_server_message(&warnings.into_iter().collect::<Vec<_>>().join("; "));
         let message = format!(
-            "{} would store other values than the original has: {warnings}",
-            self.target.plan.name
+            "{} would store other values than the original has: {}",
+            self.target.plan.name,
+            Sensitive(warnings)
         );
         Ok(Error::failed(ErrorCode::DoesNotFit, message))
     }

@@ -2,7 +2,7 @@
 
 use mainstay_drivers::engine::Node;
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{ActionKind, Error, migration::MigrationCheck};
+use mainstay_model::{ActionKind, Error, Sensitive, migration::MigrationCheck};
 
 pub(super) const NO_BREAK_SPACE: &str = "\u{a0}";
 /// The name of the checks that a trial returns.
@@ -160,6 +160,6 @@ impl Obstacle {
             fix += &format!("; if the old server ran without strict mode, run: {command}");
         }
         let detail = format!("the cluster refuses {subject}: {message} (error {code})");
-        MigrationCheck::stop(DEFINITIONS_CHECK, detail, &fix)
+        MigrationCheck::stop(DEFINITIONS_CHECK, Sensitive(detail).to_string(), &fix)
     }
 }

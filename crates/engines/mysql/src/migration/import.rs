@@ -23,7 +23,9 @@ use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
     migrating::{cancellable, sanitize_server_message},
 };
-use mainstay_model::{ActionKind, Error, Secret, error::sanitize, migration::MigrationCheck};
+use mainstay_model::{
+    ActionKind, Error, Secret, Sensitive, error::sanitize, migration::MigrationCheck,
+};
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -163,7 +165,7 @@ fn read_warnings(printed: impl Read) -> io::Result<Warnings> {
             text.strip_prefix("Warning (Code ").and_then(|rest| rest.split_once("): "))
             && let Ok(number) = number.parse::<u16>()
         {
-            let shown = || sanitize_server_message(message);
+            let shown = || Sensitive(sanitize_server_message(message)).to_string();
             if number == DATA_TRUNCATED && warnings.truncated.len() < MAX_WARNED_COLUMNS {
                 let column = message.split_once('\'').and_then(|(_, rest)| rest.rsplit_once('\''));
                 let column = column.map_or("", |(name, _)| name).to_lowercase();

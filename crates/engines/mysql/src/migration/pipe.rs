@@ -14,7 +14,7 @@ use mainstay_drivers::{
     runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::migrating::{sanitize_server_message, unreadable};
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Read, Write},
@@ -132,7 +132,7 @@ pub(super) async fn feed_client<F: Filter>(
         }
         _ => Err(Error::failed(
             ErrorCode::EngineRefused,
-            format!("the cluster refused a statement: {}", last_error(&loaded)),
+            format!("the cluster refused a statement: {}", Sensitive(last_error(&loaded))),
         )),
     }
 }
@@ -161,7 +161,7 @@ pub(super) async fn feed_client_from_tool<F: Filter>(
     }
     Err(Error::unavailable(
         ErrorCode::SourceUnreachable,
-        format!("reading from the source failed: {}", last_error(&read)),
+        format!("reading from the source failed: {}", Sensitive(last_error(&read))),
     ))
 }
 

@@ -7,7 +7,7 @@ use super::{changes::is_server_statement, listing::Event};
 use crate::connect::ident;
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 
 /// The first words of DDL statements. Changes of rows are logged as row events.
 const DDL_KEYWORDS: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
@@ -23,7 +23,7 @@ pub(super) fn require_supported(event: &Event, database: &str) -> Result<()> {
     };
     let message = format!(
         "the source ran a statement that cannot be followed, as {reason}: {}",
-        sanitize_server_message(event.text)
+        Sensitive(sanitize_server_message(event.text))
     );
     Err(Error::failed(ErrorCode::StatementMissed, message)
         .with_hint("start again, and change no definitions until the cutover"))

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, runtime::ToolStreams};
 use mainstay_engine_support::stderr_summary;
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     backup_contents::{BackupContents, BackupItem, ExportFormat},
 };
 use std::{fs::File, io::Write, pin::pin};
@@ -175,7 +175,7 @@ async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Res
         0 => Ok(String::from_utf8_lossy(&out.stdout).into_owned()),
         _ => Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("pg_dump failed: {}", stderr_summary(&out)),
+            format!("pg_dump failed: {}", Sensitive(stderr_summary(&out))),
         )),
     }
 }

@@ -16,7 +16,7 @@ use mainstay_drivers::{
     runtime::{ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::{arg, private_file, remove_file, stderr_summary};
-use mainstay_model::{Error, ErrorCode, ErrorKind};
+use mainstay_model::{Error, ErrorCode, ErrorKind, Sensitive};
 use std::{
     fs::File,
     io,
@@ -138,7 +138,7 @@ impl Transfer<'_> {
         if written.status == 0 && read.status != 0 {
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
-                format!("pg_dump of the backup failed: {}", stderr_summary(&read)),
+                format!("pg_dump of the backup failed: {}", Sensitive(stderr_summary(&read))),
             ));
         }
         Ok(written)
@@ -165,6 +165,7 @@ impl Transfer<'_> {
         let name = &self.target.plan.name;
         let detail =
             server_errors(&out.stderr).into_iter().next().unwrap_or_else(|| stderr_summary(out));
+        let detail = Sensitive(detail);
         if is_disk_full(&out.stderr) {
             return Error::new(
                 ErrorKind::NoSpace,

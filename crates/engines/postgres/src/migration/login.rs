@@ -21,7 +21,7 @@ use mainstay_engine_support::{
     migrating::{PREFLIGHT_TIMEOUT, SOURCE, sanitize_server_message, trusted_certificates},
     private_file, stderr_summary,
 };
-use mainstay_model::{Error, ErrorCode, Secret, migration::SourceTls};
+use mainstay_model::{Error, ErrorCode, Secret, Sensitive, migration::SourceTls};
 use serde::de::DeserializeOwned;
 use std::{fmt::Display, time::Duration};
 use tokio_postgres::{Client, Config, NoTls};
@@ -252,7 +252,7 @@ pub(super) fn psql_error(mut out: ToolOutput, server_name: &str) -> Error {
         }
         _ => Error::failed(
             ErrorCode::SourceRefused,
-            format!("{server_name} refused a statement: {detail}"),
+            format!("{server_name} refused a statement: {}", Sensitive(detail)),
         ),
     }
 }

@@ -1,7 +1,7 @@
 //! Collects the statements that a scratch server has refused, and turns them into failed checks.
 
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{migration::MigrationCheck, text::pluralize};
+use mainstay_model::{Sensitive, migration::MigrationCheck, text::pluralize};
 
 pub(super) const NAME: &str = "definitions";
 
@@ -40,6 +40,7 @@ impl Obstacles {
             }
             None => {
                 let detail = format!("{heading}: {}", sanitize_server_message(message));
+                let detail = Sensitive(detail).to_string();
                 self.found.push((MigrationCheck::stop(NAME, detail, fix), 0));
                 self.found.len() - 1
             }

@@ -8,7 +8,7 @@ use mainstay_drivers::{
     runtime::{ToolOutput, ToolStreams},
 };
 use mainstay_engine_support::{migrating::sanitize_server_message, stderr_summary};
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::{fs::File, io, os::fd::OwnedFd};
 
 /// The options that leave out what belongs to the source's server and not to the database. Columnar
@@ -84,7 +84,7 @@ pub(super) fn check_exit(name: &str, out: &ToolOutput) -> Result<()> {
         0 => Ok(()),
         status => Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("{name} failed (exit status {status}): {}", first_error(out)),
+            format!("{name} failed (exit status {status}): {}", Sensitive(first_error(out))),
         )),
     }
 }

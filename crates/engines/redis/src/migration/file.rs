@@ -30,7 +30,7 @@ use mainstay_engine_support::{
     migrating::{open_decompressed, sanitize_server_message, unreadable},
     remove_dir, remove_file,
 };
-use mainstay_model::{Error, migration::MigrationCheck, text::pluralize};
+use mainstay_model::{Error, Sensitive, migration::MigrationCheck, text::pluralize};
 use std::{
     io::{Read, Write},
     path::Path,
@@ -206,7 +206,7 @@ async fn wait_until_loaded(
     let message = format!(
         "version {} cannot load this file: {}",
         reader.installed.version,
-        sanitize_server_message(&warnings.join("; "))
+        Sensitive(sanitize_server_message(&warnings.join("; ")))
     );
     Err(Error::invalid("file", message).with_hint(
         "use the engine and version that wrote it: Valkey cannot read files of Redis 7.4 and later, nor Redis those of Valkey 9",

@@ -24,7 +24,7 @@ use mainstay_drivers::{
 use mainstay_engine_support::{
     migrating::sanitize_server_message, remove_file, staged::run_while_dir_grows,
 };
-use mainstay_model::{Error, OperationId, migration::MigrationCheck, text::pluralize};
+use mainstay_model::{Error, OperationId, Sensitive, migration::MigrationCheck, text::pluralize};
 use redis::cmd;
 use std::{path::PathBuf, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -229,7 +229,7 @@ fn load_error(reader: &Node, log: &str) -> Error {
     let message = format!(
         "Dragonfly {} cannot load this file: {}",
         reader.installed.version,
-        sanitize_server_message(reason.unwrap_or("its log is empty"))
+        Sensitive(sanitize_server_message(reason.unwrap_or("its log is empty")))
     );
     Error::invalid("file", message).with_hint(
         "it reads no functions, no hashes of Redis or Valkey with expiring fields, and no format above RDB 12, such as Valkey 9's",

@@ -6,14 +6,17 @@
 use super::keys::{Entry, KeyScan, Store};
 use crate::http_import::source_changed;
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData, progress::Progress};
-use mainstay_model::{Error, text::pluralize};
+use mainstay_model::{Error, Sensitive, text::pluralize};
 
 fn mismatch_error(entry: &Entry, problem: &str) -> Error {
-    Error::integrity(format!("the key {} {problem}; start the migration again", entry.name()))
+    Error::integrity(format!(
+        "the key {} {problem}; start the migration again",
+        Sensitive(entry.name())
+    ))
 }
 
 fn source_written_error(entry: &Entry) -> Error {
-    source_changed(&format!("the key {} was written", entry.name()))
+    source_changed(&format!("the key {} was written", Sensitive(entry.name())))
 }
 
 /// Fails if a key differs, or if the source was written to after the revision `start_revision`.
@@ -52,7 +55,10 @@ pub(super) async fn compare(
             (Some(entry), None) => return Err(mismatch_error(entry, "is missing in the cluster")),
             (None, Some(entry)) if has_expired(source, entry).await? => expired_keys += 1,
             (None, Some(entry)) => {
-                return Err(source_changed(&format!("the key {} was deleted", entry.name())));
+                return Err(source_changed(&format!(
+                    "the key {} was deleted",
+                    Sensitive(entry.name())
+                )));
             }
         }
         if let Some(entry) = &original {

@@ -24,7 +24,8 @@ use mainstay_engine_support::{
     staged::SERVER_STALL_TIMEOUT,
 };
 use mainstay_model::{
-    Error, ErrorCode, Time, backup::BackupMetadata, migration::MigrationCheck, node::EngineState,
+    Error, ErrorCode, Sensitive, Time, backup::BackupMetadata, migration::MigrationCheck,
+    node::EngineState,
 };
 use sha2::{Digest, Sha256};
 use std::{io::Write, path::Path, time::Duration};
@@ -143,7 +144,7 @@ async fn start_server(server: &Node, instance: &InstanceId) -> Result<()> {
             let version = &server.installed.version;
             let reason = format!(
                 "etcd {version} cannot open this snapshot: {}",
-                sanitize_server_message(&log)
+                Sensitive(sanitize_server_message(&log))
             );
             return Err(Error::invalid("file", reason)
                 .with_hint("use a cluster of the version that made it, or the running source"));

@@ -18,7 +18,7 @@ use mainstay_engine_support::{
     arg, host_files, migrating::sanitize_server_message, netns, private_file, remove_dir,
     stderr_summary,
 };
-use mainstay_model::{Error, ErrorCode, cluster::SocketAddress, migration::SourceTls};
+use mainstay_model::{Error, ErrorCode, Sensitive, cluster::SocketAddress, migration::SourceTls};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
@@ -262,7 +262,8 @@ fn last_causes(log: &str, password: &str) -> Option<String> {
 /// Returns the last errors in one of MirrorMaker's logs, or `None` if it is missing or empty.
 async fn read_log(node: &Node, source: &SourceBrokers, name: &str) -> Option<String> {
     let log = unblocked::read(mirror_dir(node).join(name)).await.ok()?;
-    last_causes(&String::from_utf8_lossy(&log), source.login.password.reveal())
+    let causes = last_causes(&String::from_utf8_lossy(&log), source.login.password.reveal())?;
+    Some(Sensitive(causes).to_string())
 }
 
 /// Fails if MirrorMaker's connector or task has failed.

@@ -21,7 +21,7 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node, progress::Progress, wait::Wait};
 use mainstay_engine_support::{migrating::sanitize_server_message, staged::SERVER_STALL_TIMEOUT};
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     error::sanitize,
     migration::{MigrationCheck, describe_blockers},
 };
@@ -230,6 +230,7 @@ impl Transfer<'_> {
             None if response.body["timed_out"] == true => "the source timed out".into(),
             None => return Ok(()),
         };
+        let reason = Sensitive(reason);
         let message = format!(
             "the index {name} could not be copied: {reason}; if its documents are large, add \
              ?batch_size=10 to the source's URL; {HOW_TO_SKIP}"

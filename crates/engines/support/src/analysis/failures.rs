@@ -1,6 +1,6 @@
 //! Errors for a statement that cannot be planned, with the same words for each engine.
 
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::time::Duration;
 
 /// How long the server may plan. It waits for a lock for 5 s.
@@ -48,6 +48,7 @@ pub fn would_write() -> Error {
 
 /// The error for a query that the server refused to plan. `reason` is the server's message.
 pub fn refused(reason: &str) -> Error {
+    let reason = Sensitive(reason);
     Error::invalid("statement", format!("the server cannot plan this query: {reason}"))
         .with_hint("check the values, or give the statement as the application sends it")
 }

@@ -464,7 +464,7 @@ async fn keys_come_back_by_a_pattern() {
         let missing = ExtractSpec { missing_keys: true, ..extract_spec("*", "mainstay_e") };
         assert_eq!(
             opened.copy(&missing).await.unwrap().notes,
-            ["kept the current value of 1 key: b:1"]
+            [format!("kept the current value of 1 key: {}", mainstay_model::Sensitive("b:1"))]
         );
         client.run("SET a:2 new").await.unwrap();
         for action in [ExtractAction::Publish, ExtractAction::Withdraw] {

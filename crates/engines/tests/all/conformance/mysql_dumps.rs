@@ -200,7 +200,8 @@ async fn a_dump_of_another_server_is_made_to_fit_or_refused_with_advice() {
 
         let cut_short = b"SET sql_mode = ''; CREATE TABLE t (c char(2)); INSERT INTO t VALUES ('abc');";
         let error = expect_error(load(fixture, &node, cut_short).await, "a changed value");
-        assert!(error.message.contains("other values than the dump has: Data truncated for column 'c'"), "{error}");
+        let message = mainstay_model::sensitive::reveal(&error.message);
+        assert!(message.contains("other values than the dump has: Data truncated for column 'c'"), "{error}");
         let untidy = "SET sql_mode = ''; CREATE TABLE t (e enum('a'), d date); INSERT INTO t VALUES ('', '0000-00-00');";
         load(fixture, &node, untidy.as_bytes()).await.unwrap();
         assert_eq!(run_client(&node, "SELECT CONCAT(e + 0, ' ', d) FROM t").await, "0 0000-00-00");

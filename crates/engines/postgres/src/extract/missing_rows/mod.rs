@@ -13,7 +13,7 @@ mod sequences;
 mod staged;
 mod table;
 
-use crate::connect::sql;
+use crate::connect::{server_message, sql};
 use mainstay_engine_support::tables::missing_rows::{rows_busy, rows_do_not_fit};
 use mainstay_model::{Error, error::sanitize};
 use tokio_postgres::error::SqlState;
@@ -32,7 +32,7 @@ fn row_error(table: &str) -> impl Fn(tokio_postgres::Error) -> Error {
             rows_busy()
         }
         Some(db) if ABOUT_ROWS.iter().any(|class| db.code().code().starts_with(class)) => {
-            rows_do_not_fit(&[format!("{} refuses a row: {}", sanitize(table), db.message())])
+            rows_do_not_fit(&[format!("{} refuses a row: {}", sanitize(table), server_message(db))])
         }
         _ => sql(ACTION)(e),
     }

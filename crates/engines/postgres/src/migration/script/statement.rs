@@ -176,11 +176,14 @@ impl Statement {
     }
 
     /// Returns the start of the statement for messages, up to the first string, which may be a
-    /// password.
+    /// password, or up to the values of its rows.
     pub fn heading(&self) -> String {
-        let end = (1..self.tokens.len())
-            .find(|&index| self.token(index).ends_with(['\'', '$']))
-            .unwrap_or(self.tokens.len());
+        let is_value = |index: usize| {
+            self.token(index).ends_with(['\'', '$'])
+                || self.token(index - 1).eq_ignore_ascii_case("VALUES")
+        };
+        let end =
+            (1..self.tokens.len()).find(|&index| is_value(index)).unwrap_or(self.tokens.len());
         let Some(last) = end.checked_sub(1) else { return String::new() };
         let words: Vec<&str> = self.text[self.tokens[0].start..self.tokens[last].end]
             .split_whitespace()
