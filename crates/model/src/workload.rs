@@ -56,6 +56,7 @@ pub struct DbSession {
     /// Seconds since the transaction began. `null` outside of a transaction.
     pub transaction_seconds: Option<f64>,
     /// The running or last query. `null` if it is unknown, and for callers with the role `viewer`.
+    /// The role `operator` gets it without its values.
     pub query: Option<String>,
     /// Sessions on the same node that this one waits for.
     pub blocked_by: Vec<u64>,

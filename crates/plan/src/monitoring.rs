@@ -16,5 +16,6 @@ pub mod metrics;
 pub mod node_limits;
 pub mod notices;
 pub mod public_certificate;
+pub mod query_text;
 pub mod transactions;
 pub mod usage_alerts;

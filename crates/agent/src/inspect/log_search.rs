@@ -13,6 +13,7 @@ pub(super) type Sink<'a> = dyn FnMut(LogEntry) -> io::Result<()> + 'a;
 
 /// A search in a log. An entry is a line with which the server begins a message, and the lines that
 /// continue it.
+#[derive(Clone)]
 pub(super) struct Search<'a> {
     /// The engine's log format. Without one, every line is an entry.
     format: Option<&'a dyn LogFormat>,
@@ -22,6 +23,8 @@ pub(super) struct Search<'a> {
     /// A longer line is truncated. The lines after this many bytes of an entry form an entry of
     /// their own.
     max_entry_bytes: usize,
+    /// Whether the log has only slow queries.
+    is_slow_log: bool,
 }
 
 /// An entry to which more lines may be added.
@@ -42,7 +45,12 @@ impl<'a> Search<'a> {
     ) -> Search<'a> {
         let needle =
             filter.grep.as_ref().map(|text| Finder::new(&text.to_lowercase()).into_owned());
-        Search { format, filter, needle, max_entry_bytes }
+        Search { format, filter, needle, max_entry_bytes, is_slow_log: false }
+    }
+
+    /// Returns the same search for a file of slow queries.
+    pub fn in_slow_log(&self) -> Search<'a> {
+        Search { is_slow_log: true, ..self.clone() }
     }
 
     /// Passes the matching entries of `log` to `sink`. Returns the number of bytes read, without a
@@ -79,7 +87,14 @@ impl<'a> Search<'a> {
         sink: &mut Sink<'_>,
     ) -> io::Result<()> {
         let unknown = LogLine::Begins { at: None, severity: Default::default(), is_slow: false };
-        let next = match self.format.map_or(unknown, |format| format.parse_line(line)) {
+        let parsed = match self.format.map_or(unknown, |format| format.parse_line(line)) {
+            // A value with several lines may have one that looks like the start of an entry.
+            LogLine::Begins { is_slow: false, .. } if self.is_slow_log && self.format.is_some() => {
+                LogLine::Continues(None)
+            }
+            parsed => parsed,
+        };
+        let next = match parsed {
             LogLine::Ignored => return Ok(()),
             LogLine::Begins { at, severity, is_slow } => Some(PartialLogEntry {
                 entry: LogEntry {

@@ -203,7 +203,12 @@ impl NodeLogs {
         sink: &mut Sink<'_>,
     ) -> io::Result<u64> {
         if let Some(file) = &self.slow {
-            return read_log(search, file, cursor.map(|cursor| (cursor.slow, cursor.at)), sink);
+            return read_log(
+                &search.in_slow_log(),
+                file,
+                cursor.map(|cursor| (cursor.slow, cursor.at)),
+                sink,
+            );
         }
         let first_unseen = cursor.map_or(0, |cursor| cursor.slow);
         let end = self.slow_in_memory.last().map_or(first_unseen, |(number, _)| number + 1);

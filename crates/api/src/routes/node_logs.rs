@@ -21,7 +21,7 @@ fn parse_filter(shared: &ApiState, caller: &Caller, query: &Query) -> Result<Log
         until: query.time("until", shared.app.now())?,
         severity: query.word("severity")?.unwrap_or_default(),
         only_slow: query.is_true("slow"),
-        hides_queries: caller.is_viewer(),
+        hides_queries: !caller.may_see_data(),
     })
 }
 

@@ -14,8 +14,19 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::monitoring::{inspect, objects, query_analysis};
+use mainstay_control::{
+    plan::monitoring::query_text::{QuerySource, without_values},
+    requests::monitoring::{inspect, objects, query_analysis},
+};
 use mainstay_model::{Error, Result, Role, Time, browse::PageRequest, row_selection::RowSelection};
+
+/// Removes the values from a query, unless the caller may see data. Servers leave them even in their
+/// statistics of some statements, such as the password of `CREATE ROLE`.
+fn hide_values(caller: &Caller, query: &mut Option<String>, source: QuerySource) {
+    if !caller.may_see_data() {
+        *query = query.as_deref().map(|text| without_values(text, source));
+    }
+}
 
 pub(crate) async fn sessions(
     State(shared): State<ApiState>,
@@ -23,7 +34,11 @@ pub(crate) async fn sessions(
     Path(id): Path<String>,
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
-    let (sessions, warnings) = inspect::sessions(&shared.app, &cluster, caller.is_viewer()).await?;
+    let (mut sessions, warnings) =
+        inspect::sessions(&shared.app, &cluster, caller.is_viewer()).await?;
+    for session in &mut sessions {
+        hide_values(&caller, &mut session.query, QuerySource::Client);
+    }
     let (prepared_transactions, left_out) =
         inspect::prepared_transactions(&shared.app, &cluster).await?;
     Ok(Json(dto::DbSessions {
@@ -88,8 +103,11 @@ pub(crate) async fn top_queries(
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
     let period = parse_period(&query, shared.app.now())?;
-    let (report, warnings) =
+    let (mut report, warnings) =
         inspect::top_queries(&shared.app, &cluster, period, caller.is_viewer()).await?;
+    for stats in &mut report.queries {
+        hide_values(&caller, &mut stats.query, QuerySource::Statistics);
+    }
     let (since, until) = report.covers.unzip();
     Ok(Json(dto::TopQueries {
         queries: report.queries,
@@ -109,8 +127,9 @@ pub(crate) async fn query_trend(
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
     let period = parse_period(&params, shared.app.now())?;
-    let (query, nodes, warnings) =
+    let (mut query, nodes, warnings) =
         query_analysis::trend(&shared.app, &cluster, &query, period, caller.is_viewer()).await?;
+    hide_values(&caller, &mut query.query, QuerySource::Statistics);
     Ok(Json(dto::QueryTrend { query, nodes, warnings }).into_response())
 }
 
@@ -126,7 +145,7 @@ pub(crate) async fn explain(
     if !values.is_empty() || statement.is_some() {
         caller.require(Role::Admin)?;
     }
-    let may_see_data = caller.require(Role::Admin).is_ok();
+    let may_see_data = caller.may_see_data();
     let plan =
         query_analysis::explain(&shared.app, &cluster, &query, statement, values, may_see_data)
             .await?;

@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args};
 #[command(
     group = ArgGroup::new("end").conflicts_with_all(["since", "until", "idle"]),
     after_help = "\
-Top queries are ordered by their total time, and are kept for 7 days. Viewers do not see query texts.
+Top queries are ordered by their total time, and are kept for 7 days. Viewers do not see query texts, and operators see them without values.
 To find out why a query is slow, give its ID to `mainstay cluster explain`.
 
 Examples:
@@ -138,7 +138,7 @@ pub struct Browse {
 /// Show, search or follow a node's engine log and slow log
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The whole log is searched, including rotated files. Query texts are hidden from viewers where the engine has --slow.
+The whole log is searched, including rotated files. Queries and values are shown only to admins. So is the whole log of an engine without --slow.
 
 Examples:
   mainstay node logs shop shop-1 --lines 50

@@ -55,17 +55,17 @@ impl LogFormat for MariaDb {
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         if line.starts_with(SLOW_ENTRY_START) {
-            let figures = text
-                .lines()
-                .take(3)
-                .find(|line| line.starts_with("# Query_time: "))
-                .unwrap_or_default();
-            return format!("{line}\n{figures}\n{REDACTED}");
+            // Without figures, the line belongs to a value of the statement before it.
+            return match text.lines().take(3).find(|line| line.starts_with("# Query_time: ")) {
+                Some(figures) => format!("{line}\n{figures}\n{REDACTED}"),
+                None => REDACTED.into(),
+            };
         }
-        if parse_time(line).is_none() {
+        // So does a line without a time and a level.
+        if parse_time(line).is_none() || !line.contains(" [") {
             return REDACTED.into();
         }
-        match ["'", "Query:", "Statement:"].iter().filter_map(|mark| line.find(mark)).min() {
+        match ["'", "\"", "Query:", "Statement:"].iter().filter_map(|mark| line.find(mark)).min() {
             Some(query_start) => format!("{}{REDACTED}", &line[..query_start]),
             None if line.len() < text.len() => format!("{line}\n{REDACTED}"),
             None => line.into(),
@@ -106,6 +106,8 @@ mod tests {
             "2026-12-29  8:31:50 0 [ERROR] Slave SQL: Duplicate entry 'secret' for key",
             "2026-12-29  8:31:50 0 [Note] InnoDB: deadlock\nUPDATE t SET a = secret",
             "WHERE secret",
+            "# User@Host: secret\n');",
+            "2026-12-29 08:31:50 secret",
         ] {
             let redacted = MariaDb.redact_queries(entry);
             assert!(redacted.ends_with(REDACTED), "{redacted}");

@@ -6,7 +6,18 @@ use mainstay_drivers::server_log::{LogFormat, LogLine, REDACTED};
 use mainstay_model::{Time, server_log::LogSeverity};
 
 /// The words that precede a query in a log message.
-const QUERY_MARKERS: [&str; 5] = ["statement: ", "execute ", "parse ", "bind ", "plan:"];
+const QUERY_MARKERS: [&str; 6] = ["statement: ", "execute ", "parse ", "bind ", "plan:", "AUDIT: "];
+
+/// How the server's own notes about a session begin. A function can log any other text.
+const SESSION_NOTES: [&str; 7] = [
+    "duration: ",
+    "connection ",
+    "disconnection: ",
+    "process ",
+    "temporary file: ",
+    "could not ",
+    "unexpected EOF",
+];
 
 /// The fields of the first line of a log entry.
 struct LineFields<'a> {
@@ -19,6 +30,10 @@ struct LineFields<'a> {
 
 fn split_line(line: &str) -> Option<LineFields<'_>> {
     let (time, rest) = line.split_at_checked("2026-01-01 00:00:00.000".len())?;
+    // The later lines of a statement begin with a tab, whatever they look like.
+    if time.starts_with('\t') {
+        return None;
+    }
     let (_, rest) = rest.strip_prefix(" UTC [")?.split_once("] ")?;
     let (head, message) = rest.split_once(":  ")?;
     let level = head.rsplit(' ').next()?;
@@ -53,21 +68,26 @@ impl LogFormat for Postgres {
     }
 
     /// Replaces the part of a log entry that may hold user data, which includes all lines after the
-    /// first. Errors of client sessions are redacted completely: they quote values, and functions
-    /// can raise any text.
+    /// first. Errors of client sessions and of background workers are redacted completely: they quote
+    /// values, and functions can raise any text.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         let Some(LineFields { is_session, level, message, .. }) = split_line(line) else {
             return REDACTED.into();
         };
         let query_start = QUERY_MARKERS.iter().filter_map(|mark| message.find(mark)).min();
+        let is_of_server = !is_session
+            && (matches!(level, "LOG" | "FATAL" | "PANIC") || message.starts_with("could not "));
+        let is_session_note = SESSION_NOTES.iter().any(|start| message.starts_with(start));
         // This many bytes of the message stay visible, or all of them with `None`. A message of the
         // server is cut at a query or at a value after a colon, and a session's at a query or any
         // quote.
         let visible_length = match level {
-            _ if !is_session => {
+            _ if is_of_server && message.starts_with("cron job ") => message.find(':'),
+            _ if is_of_server => {
                 custom_value_start(message).or(query_start).or(message.find(": \""))
             }
+            "LOG" if !is_session_note => Some(0),
             "LOG" | "FATAL" => query_start.into_iter().chain(message.find(['"', '\''])).min(),
             _ => Some(0),
         };
@@ -114,6 +134,9 @@ mod tests {
             "shop@shop LOG:  duration: 1200.1 ms  execute s1: SELECT $1\nDETAIL:  parameters: $1 = 'secret'",
             "shop@shop ERROR:  invalid input syntax for type integer: \"secret\"",
             "shop@shop WARNING:  raised secret",
+            "shop@shop LOG:  raised secret",
+            "ERROR:  a parallel worker raised secret",
+            "LOG:  cron job 1 starting: ALTER ROLE web PASSWORD 'secret'",
             "LOG:  parameter \"app.key\" changed to \"secret\"",
             "LOG:  server process (PID 5) was terminated by signal 9\nDETAIL:  Failed process was running: secret",
         ] {

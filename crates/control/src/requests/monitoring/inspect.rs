@@ -224,7 +224,7 @@ async fn require_filterable_log(app: &App, cluster: &Cluster, filter: &LogFilter
     }
     let name = &cluster.name;
     Err(Error::forbidden(format!(
-        "the logs of cluster {name} need the role operator, because Mainstay cannot hide queries and data in them"
+        "the logs of cluster {name} need the role admin, because Mainstay cannot hide queries and data in them"
     )))
 }
 

@@ -42,11 +42,11 @@ function Search({ project, cluster, has }: TabProps) {
   const [follow, setFollow] = useState(false);
   // Part of the key of `Entries`: searching for the same text again mounts it anew, which starts with the first page.
   const [searchCount, setSearchCount] = useState(0);
-  const seesQueries = useMay('operator');
+  const seesQueries = useMay('admin');
   const period = useSettled(periodQuery(search)).settled;
   const node = cluster.nodes.find((n) => n.name === search.node) ?? receiver(cluster.nodes) ?? cluster.nodes[0];
   if (!node) return <EmptyState>{cluster.name} has no node yet.</EmptyState>;
-  if (!seesQueries && !has('log_filters')) return <EmptyState>These logs can contain secrets that Mainstay cannot hide, so they need the role operator.</EmptyState>;
+  if (!seesQueries && !has('log_filters')) return <EmptyState>These logs can contain secrets that Mainstay cannot hide, so they need the role admin.</EmptyState>;
   const source = { project, cluster: cluster.name, node: node.name };
   const filter: LogFilter = { grep: search.q, ...(has('log_filters') ? { ...period, severity: search.severity, slow: search.slow && 'true' } : {}) };
   const submit = (event: FormEvent) => {
@@ -78,7 +78,7 @@ function Search({ project, cluster, has }: TabProps) {
           Download
         </Button>
       </Group>
-      {seesQueries ? null : <Text c="dimmed">Query texts can contain secrets, so they are hidden from viewers.</Text>}
+      {seesQueries ? null : <Text c="dimmed">Queries and errors can contain data and passwords, so only admins see them.</Text>}
       <Entries key={JSON.stringify([node.name, filter, searchCount])} source={source} filter={filter} follow={follow} />
     </Stack>
   );
