@@ -8,6 +8,7 @@ mod disk_space;
 mod dumps;
 mod health;
 mod keys;
+mod marked_values;
 mod overlap;
 mod privileges;
 mod resize;
