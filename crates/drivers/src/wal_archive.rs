@@ -239,8 +239,11 @@ pub struct SpoolEnd {
     /// `position`. `None` if receiving lags behind the primary.
     pub at: Option<Time>,
     /// Why the primary's WAL can never continue the WAL received so far, for example because a part
-    /// of it is gone. `None` if archiving can go on.
+    /// of it is gone. `None` if archiving can go on. If `at` is set too, the WAL up to `position`
+    /// is to be archived first.
     pub broken: Option<String>,
+    /// Whether the archive is `broken` by a change that has given each replica its own values.
+    pub replicas_differ: bool,
 }
 
 /// One WAL segment, or another file in the spool.

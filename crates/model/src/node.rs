@@ -78,12 +78,22 @@ pub struct UnverifiedData {
     /// Whether all checksums are right, but no verified node is left to compare the pages with.
     #[serde(default)]
     pub lacks_reference: bool,
+    /// Whether the `damage` is not from a rewind: the replica has run a statement of its primary,
+    /// and has got other values.
+    #[serde(default)]
+    pub has_own_values: bool,
 }
 
 impl UnverifiedData {
     /// Data of which nothing was read yet.
     pub fn new(since: Time) -> UnverifiedData {
-        UnverifiedData { since, damage: None, error: None, lacks_reference: false }
+        UnverifiedData {
+            since,
+            damage: None,
+            error: None,
+            lacks_reference: false,
+            has_own_values: false,
+        }
     }
 }
 

@@ -87,6 +87,7 @@ impl Agent {
             position: end.position,
             at: end.at,
             broken: end.broken,
+            replicas_differ: end.replicas_differ,
             spool_bytes: spool_size(&spool)?,
         })
     }

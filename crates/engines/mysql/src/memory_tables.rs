@@ -27,8 +27,7 @@ impl VolatileData for MariaDb {
         VolatileKind {
             lost_by: vec![Disruption::Stop, Disruption::Promotion, Disruption::Deletion],
             term: "the rows of MEMORY tables".into(),
-            advice: "convert each with ALTER TABLE … ENGINE = InnoDB, and then make a backup"
-                .into(),
+            advice: "convert each with ALTER TABLE … ENGINE = InnoDB".into(),
         }
     }
 

@@ -115,6 +115,7 @@ impl WalArchiver for Postgres {
                     position: wal_position(&status.system, timeline, bytes),
                     at,
                     broken,
+                    replicas_differ: false,
                 });
             }
         }

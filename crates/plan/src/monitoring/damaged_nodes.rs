@@ -64,6 +64,14 @@ fn unverifiable_data_condition(
 fn rewind_damage_message(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> Message {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
+    if node.node.unverified.as_ref().is_some_and(|data| data.has_own_values) {
+        let sentence = format!(
+            "replica {name} of cluster {cluster} has other data than its primary: {damage}. It \
+             serves no reads, and gets a full copy if its disk has room for one. Acknowledge this \
+             alert when the replica runs again"
+        );
+        return sentence.into();
+    }
     let advice = if health.cluster.primary_of(&node.node.id) == Some(&node.node.id) {
         let promote = ActionKind::PromoteNode.on(cluster).without_names();
         let advice = format!(

@@ -112,8 +112,12 @@ pub struct SpoolStatus {
     /// The time up to which every acknowledged write is in the spooled WAL. `None` if the spool
     /// lags behind the primary.
     pub at: Option<Time>,
-    /// Why the primary's WAL can never continue from where the spool ends; `None` if it can.
+    /// Why the primary's WAL can never continue from where the spool ends; `None` if it can. If
+    /// `at` is set too, the spooled WAL is to be archived first.
     pub broken: Option<String>,
+    /// Whether the archive is `broken` by a change that has given each replica its own values.
+    #[serde(default)]
+    pub replicas_differ: bool,
     /// The current size of the spool, the local buffer of WAL for the archive.
     pub spool_bytes: u64,
 }

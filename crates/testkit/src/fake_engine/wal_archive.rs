@@ -66,7 +66,12 @@ impl WalArchiver for FakeEngine {
         let mut tail = read_segment(&segment_path(spool, newest));
         let Some(new) = rows.get(newest + tail.len()..) else {
             let broken = Some("the database went back".to_string());
-            return Ok(SpoolEnd { position: position_of(&db, 0), at: None, broken });
+            return Ok(SpoolEnd {
+                position: position_of(&db, 0),
+                at: None,
+                broken,
+                replicas_differ: false,
+            });
         };
         tail.extend(new.iter().map(|row| (at.micros(), row.clone())));
         for (n, rows) in tail.chunks(SEGMENT_ROWS).enumerate() {
@@ -77,7 +82,12 @@ impl WalArchiver for FakeEngine {
             )?;
             std::fs::rename(temporary, segment_path(spool, newest + n * SEGMENT_ROWS))?;
         }
-        Ok(SpoolEnd { position: position_of(&db, rows.len()), at: Some(at), broken: None })
+        Ok(SpoolEnd {
+            position: position_of(&db, rows.len()),
+            at: Some(at),
+            broken: None,
+            replicas_differ: false,
+        })
     }
 
     fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {

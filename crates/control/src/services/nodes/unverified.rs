@@ -2,7 +2,10 @@
 //! `verify_rewound` keeps the mark in a node's row in step with the one in its data directory.
 
 use crate::App;
-use mainstay_model::{NodeId, OptionalExtension, Result, node::UnverifiedData};
+use mainstay_model::{
+    ClusterId, NodeId, OptionalExtension, Result, Time,
+    node::{NodeRole, UnverifiedData},
+};
 use mainstay_operations::Tx;
 use mainstay_store as store;
 
@@ -13,6 +16,26 @@ pub(crate) async fn mark(app: &App, id: &NodeId) -> Result<()> {
     node.unverified.get_or_insert_with(|| Box::new(UnverifiedData::new(app.now())));
     store::nodes::update(&mut tx, &node).await?;
     store::commit(tx).await
+}
+
+/// Marks the cluster's replicas as having other values than the primary. Like damaged ones, they
+/// then serve no reads or backups, are the last choice in a failover, and get a full copy.
+pub(crate) async fn mark_own_values(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    now: Time,
+    why: &str,
+) -> Result<()> {
+    let cluster = store::clusters::get(tx, cluster).await?;
+    for mut node in store::nodes::of_cluster(tx, &cluster.id).await? {
+        if cluster.role_of(&node.id) == NodeRole::Replica && !node.is_fenced() {
+            let damage = Some(why.to_string());
+            let data = UnverifiedData { damage, has_own_values: true, ..UnverifiedData::new(now) };
+            node.unverified = Some(Box::new(data));
+            store::nodes::update(tx, &node).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Why a copy of the node's data cannot be trusted. `None` for a verified node.

@@ -22,6 +22,7 @@ use crate::{
             wal_catalogue::{self, WalCatalogue, close_chain},
         },
         clusters::topology::{self, cached_clusters},
+        nodes::unverified,
         storages::{repositories, undeletable},
     },
     tasks::supervisor::catch_panic,
@@ -39,11 +40,13 @@ use mainstay_model::{
 use mainstay_operations::{Operation, OperationFilter};
 use mainstay_rpc::verbs::{DeleteSnapshots, SpoolStatus, StoreWalPart};
 use mainstay_store as store;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 pub(crate) const NAME: &str = "archive_wal";
 /// How long after a base backup was started it may be requested again.
 const BASE_RETRY_SECONDS: i64 = 120;
+/// How long one round waits for the last uploads of a chain. The next round tries again.
+const LAST_UPLOAD_WAIT: Duration = Duration::from_secs(5);
 
 /// Whether any cluster has an active operation that may replay WAL into a temporary instance. Such
 /// operations have no row among the restores.
@@ -140,7 +143,19 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
     {
         return Ok(());
     }
-    let spool = wal_archiver::ensure_archiving(app, &cluster).await;
+    let mut spool = wal_archiver::ensure_archiving(app, &cluster).await;
+    if let Ok((chain, status)) = &spool
+        && status.broken.is_some()
+    {
+        if !store_before_break(app, &cluster, &config, chain, status).await? {
+            return Ok(());
+        }
+        // Writes are in no recovery window until the next chain has its base, so it begins at once.
+        if status.at.is_some() {
+            record_spool_status(app, &cluster, spool).await?;
+            spool = wal_archiver::ensure_archiving(app, &cluster).await;
+        }
+    }
     let Some((chain, spool)) = record_spool_status(app, &cluster, spool).await? else {
         return Ok(());
     };
@@ -150,6 +165,39 @@ async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
         }
     }
     ensure_base_backup(app, &cluster, &config).await
+}
+
+/// Stores the WAL of a chain that ends before a change that cannot be replayed. Returns whether the
+/// chain may be closed, which empties the spool: some storage has that WAL, and all working ones.
+async fn store_before_break(
+    app: &Arc<App>,
+    cluster: &Cluster,
+    config: &PitrConfig,
+    chain: &WalChain,
+    spool: &SpoolStatus,
+) -> Result<bool> {
+    let Some(at) = spool.at else { return Ok(true) };
+    // An engine that logs whole seconds may name an earlier time than the last round has reached.
+    let received = app.wal_archive_state(&cluster.id).await?.and_then(|archive| archive.received);
+    let at = received.map_or(at, |received| received.at.max(at));
+    let bytes = spool.position.bytes;
+    for storage in &config.storages {
+        start_upload(app, cluster, chain, storage, spool, WalProgress { bytes, at }).await?;
+    }
+    let deadline = tokio::time::Instant::now() + LAST_UPLOAD_WAIT;
+    while app.wal_uploads.is_uploading(&cluster.id) && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let parts = app.wal_parts(&cluster.id).await?;
+    let archive = app.wal_archive_state(&cluster.id).await?.unwrap_or_default();
+    let has_all = |storage: &StorageId| {
+        parts.iter().any(|p| p.storage == *storage && p.chain_id == chain.id && p.to >= bytes)
+    };
+    let is_failing = |storage: &StorageId| {
+        archive.storages.get(storage).is_some_and(|state| state.last_error.is_some())
+    };
+    let is_waiting = config.storages.iter().any(|s| !has_all(s) && !is_failing(s));
+    Ok(!is_waiting && config.storages.iter().any(has_all))
 }
 
 /// Stores the WAL that a storage did not take when the cluster was stopped. The spool still has it.
@@ -180,6 +228,7 @@ async fn update_stopped(app: &Arc<App>, cluster: &Cluster, config: &PitrConfig) 
         position: end.position.clone(),
         at: Some(end.until),
         broken: None,
+        replicas_differ: false,
         spool_bytes: 0,
     };
     for storage in lacking {
@@ -261,9 +310,12 @@ async fn record_spool_status(
         Err(e) => set_failure(&mut archive.last_error, now, e.message),
         // The chain has ended in the meantime, so this status is out of date.
         Ok((chain, _)) if archive.chain.as_ref() != Some(&chain) => {}
-        Ok((_, SpoolStatus { broken: Some(why), .. })) => {
+        Ok((_, SpoolStatus { broken: Some(why), replicas_differ, .. })) => {
             tracing::warn!("the WAL archive of cluster {} has a gap: {why}", cluster.name);
             close_chain(&mut archive, now, &why);
+            if replicas_differ {
+                unverified::mark_own_values(&mut tx, &cluster.id, now, &why).await?;
+            }
         }
         Ok((chain, spool)) => {
             match spool.at {

@@ -37,6 +37,9 @@ const PART_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_SECONDS: i64 = 10;
 /// A damaged primary cannot get a copy, but a user may repair or restore its data.
 const DAMAGED_PRIMARY_SECONDS: i64 = 3600;
+/// A statement that gives replicas their own values also ends the recovery window. The backup that
+/// starts the next one gets this long to begin, as it would have to wait for a copy.
+const BASE_BACKUP_LEAD_SECONDS: i64 = 15;
 /// With more undecided pages, the scan waits for a checkpoint of the verified node.
 const MAX_UNDECIDED: usize = 20_000;
 
@@ -148,6 +151,10 @@ impl PageVerification {
     /// for a full copy.
     async fn advance(&mut self, app: &App, topology: &Topology, node: &Node) -> Result<()> {
         if node.damage().is_some() && !topology.is_primary(node) {
+            let has_own_values = node.unverified.as_ref().is_some_and(|data| data.has_own_values);
+            if has_own_values && app.now() < self.since.plus_seconds(BASE_BACKUP_LEAD_SECONDS) {
+                return Ok(());
+            }
             // It may have been the primary when the damage was found.
             let awaits_rejoin = leaders::load_state(app).await?.to_rejoin.contains_key(&node.id);
             return if awaits_rejoin { Ok(()) } else { request_copy(app, node).await };

@@ -130,6 +130,13 @@ pub(super) fn correct(node: &NodeId, name: &str, copy: &Path, range: Range<u64>)
     Ok(())
 }
 
+/// Returns the second in which the transaction at an offset of the node's log `name` was committed.
+pub(super) fn corrected_second(node: &NodeId, name: &str, offset: u64, logged: i64) -> i64 {
+    let samples = SAMPLERS.lock().get(node).map(|sampler| Vec::from(sampler.samples.clone()));
+    let Some((samples, number)) = samples.zip(log_number(name)) else { return logged };
+    commit_second(&samples, (number, offset), logged)
+}
+
 /// Returns the second nearest to `logged` in which the log can have grown beyond `position`.
 fn commit_second(samples: &[Sample], position: Position, logged: i64) -> i64 {
     let (before, after) = samples.split_at(samples.partition_point(|s| s.end <= position));

@@ -20,7 +20,7 @@ const LIST_ENTRY_BYTES: usize = 16;
 
 const QUERY: u8 = 2;
 /// The type of the event that precedes a table's row events.
-const TABLE_MAP: u8 = 19;
+pub(super) const TABLE_MAP: u8 = 19;
 /// The type of the event that begins a transaction.
 pub(crate) const GTID: u8 = 162;
 /// The type of the event with the last GTID of each server before this file.
@@ -142,6 +142,12 @@ fn add_event(events: &mut Events, event: &Event<'_>) {
 pub(super) fn query_text(body: &[u8]) -> Option<&[u8]> {
     let variables = u16::from_le_bytes(*body.get(VARIABLES_LENGTH_AT..)?.first_chunk()?);
     body.get(VARIABLES_AT + usize::from(variables) + usize::from(body[DATABASE_LENGTH_AT]) + 1..)
+}
+
+/// Returns the name of the database in which the statement of a query event ran.
+pub(super) fn query_database(body: &[u8]) -> Option<&[u8]> {
+    let end = body.len() - query_text(body)?.len() - 1;
+    body.get(end - usize::from(body[DATABASE_LENGTH_AT])..end)
 }
 
 /// Whether the statement is a `DROP` with a list of names. A comment may come first.

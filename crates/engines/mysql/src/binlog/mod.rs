@@ -20,7 +20,9 @@ pub(super) mod purge;
 pub(crate) mod refusal;
 pub(super) mod replay;
 pub(super) mod salvage;
+mod scan;
 pub(super) mod spool;
+mod unrepeatable;
 pub(super) mod walk;
 
 use crate::{
@@ -39,8 +41,9 @@ use mainstay_model::{
     backup::Check,
     node::{TRANSACTION_BYTES, WalPosition},
 };
+use scan::{Scan, ScanInput};
 use spool::{LogReader, SourceLog, SpoolProgress, TransactionSpan};
-use std::path::Path;
+use std::{ops::Range, path::Path};
 
 /// The size of a binary log while it is archived. A growing log is stored again in each part of the
 /// archive, so it should be small.
@@ -139,6 +142,21 @@ impl LogReader for MariaDb {
         })
     }
 
+    fn moment_before(
+        &self,
+        node: &NodeId,
+        log: &SourceLog,
+        path: &Path,
+        offsets: Range<u64>,
+    ) -> Result<Option<Time>> {
+        let transactions = events::read(path, offsets.start, offsets.end)?.transactions;
+        Ok(transactions.first().map(|found| {
+            let second =
+                commit_times::corrected_second(node, &log.file, found.offset, found.second);
+            Time(0).plus_seconds(second)
+        }))
+    }
+
     fn correct_times(&self, node: &NodeId, log: &SourceLog, copy: &Path, from: u64) -> Result<()> {
         commit_times::correct(node, &log.file, copy, from..log.bytes)
     }
@@ -151,7 +169,7 @@ pub(super) fn spooled_position(spool: &Path) -> Result<Option<WalPosition>> {
 
 /// Reports that the archive cannot continue, because the primary's history has diverged.
 pub(super) fn diverged_spool_end(position: WalPosition) -> SpoolEnd {
-    SpoolEnd { position, at: None, broken: Some(DIVERGED_MESSAGE.into()) }
+    SpoolEnd { position, at: None, broken: Some(DIVERGED_MESSAGE.into()), replicas_differ: false }
 }
 
 /// The binary logs of a running server.
@@ -176,33 +194,48 @@ impl ServerLogs {
     }
 }
 
-/// Copies the new part of the logs into the spool.
+/// Copies the new part of the logs into the spool, up to a statement that no replay can repeat.
 pub(super) async fn spool_new_logs(
     node: &Node,
     spool: &Path,
     logs: ServerLogs,
     format: impl LogReader + Send + 'static,
 ) -> Result<SpoolEnd> {
+    let ServerLogs { at, sources } = logs;
     let last = spooled_position(spool)?;
-    let spool_dir = spool.to_owned();
-    let id = node.plan.id.clone();
-    let data = node.paths.data.clone();
-    let copied = tokio::task::spawn_blocking(move || {
-        spool::copy_new_logs(&spool_dir, &id, &data, &logs.sources, &format)
-    })
-    .await;
-    match (copied.map_err(Error::internal)??, last) {
-        (SpoolProgress::Copied { to, is_complete }, _) => {
-            Ok(SpoolEnd { position: to, at: is_complete.then_some(logs.at), broken: None })
-        }
+    let mut scan = Scan::load(node, spool, last.is_some()).await?;
+    let mut input = ScanInput {
+        node: node.plan.id.clone(),
+        data: node.paths.data.clone(),
+        spool: spool.to_owned(),
+        spooled: last.as_ref().map(|position| position.bytes),
+        sources,
+    };
+    let copy = move || -> Result<(Scan, bool, SpoolProgress)> {
+        let is_scanned = scan.advance(&mut input, &format)?;
+        let progress =
+            spool::copy_new_logs(&input.spool, &input.node, &input.data, &input.sources, &format)?;
+        Ok((scan, is_scanned, progress))
+    };
+    let (scan, is_scanned, progress) =
+        tokio::task::spawn_blocking(copy).await.map_err(Error::internal)??;
+    let (position, at, broken) = match (progress, last) {
+        (SpoolProgress::Copied { to, is_complete }, _) => match &scan.stop {
+            _ if !is_complete || !is_scanned => (to, None, None),
+            Some(stop) => (to, Some(stop.at.min(at)), Some(stop.reason.clone())),
+            None => (to, Some(at), None),
+        },
         (SpoolProgress::Gap, Some(position)) => {
-            Ok(SpoolEnd { position, at: None, broken: Some(LOG_DELETED_MESSAGE.into()) })
+            (position, None, Some(LOG_DELETED_MESSAGE.to_string()))
         }
-        (SpoolProgress::Truncated, Some(position)) => Ok(diverged_spool_end(position)),
+        (SpoolProgress::Truncated, Some(position)) => return Ok(diverged_spool_end(position)),
         (_, None) => {
-            Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet"))
+            let message = "the server has no binary log yet";
+            return Err(Error::unavailable(ErrorCode::PositionUnknown, message));
         }
-    }
+    };
+    let replicas_differ = broken.is_some() && scan.do_replicas_differ(node).await?;
+    Ok(SpoolEnd { position, at, broken, replicas_differ })
 }
 
 /// Returns the node as it must be started. A replay keeps the GTIDs of its transactions, so an

@@ -5,12 +5,13 @@
 use super::walk::FIRST_EVENT_OFFSET;
 use mainstay_drivers::{Result, files, wal_archive::WalArchiveEnd};
 use mainstay_model::{
-    Error, ErrorCode, NodeId,
+    Error, ErrorCode, NodeId, Time,
     node::{TRANSACTION_BYTES, WalPosition},
 };
 use serde::{Deserialize, Serialize};
 use std::{
     io::{self, Read, Seek, SeekFrom, Write},
+    ops::Range,
     path::Path,
 };
 
@@ -19,7 +20,7 @@ const LIST_FILE: &str = "list.json";
 /// in the spool.
 const ARCHIVED_FILE: &str = "archived.json";
 /// One call copies about this many bytes at most, so that it ends soon.
-const MAX_BYTES_PER_CALL: u64 = 1 << 30;
+pub(super) const MAX_BYTES_PER_CALL: u64 = 1 << 30;
 
 /// A copy of a binary log in the spool, as `list.json` stores it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -57,7 +58,7 @@ fn log_name(number: u32) -> String {
 }
 
 /// A binary log of a running node, as far as it is written.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SourceLog {
     pub file: String,
     pub bytes: u64,
@@ -76,6 +77,16 @@ pub(crate) trait LogReader {
     /// Reads the events between two offsets. `before` is the number of transactions before `from`,
     /// unless that is the start of the log.
     fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<TransactionSpan>;
+
+    /// Returns the last moment that a replay can reach without the transaction at these offsets of
+    /// the node's log.
+    fn moment_before(
+        &self,
+        node: &NodeId,
+        log: &SourceLog,
+        path: &Path,
+        offsets: Range<u64>,
+    ) -> Result<Option<Time>>;
 
     /// Gives the transactions in `copy` their commit times, from an offset on, if the server does
     /// not log those.
@@ -201,6 +212,18 @@ pub(super) fn copy_new_logs(
     write_list(spool, LIST_FILE, &logs)?;
     let last = logs.last().ok_or_else(|| Error::internal("a server without a binary log"))?;
     Ok(SpoolProgress::Copied { to: last.last.clone(), is_complete })
+}
+
+/// Returns the index of the log with which [`copy_new_logs`] begins.
+pub(super) fn first_uncopied(
+    spool: &Path,
+    node: &NodeId,
+    data: &Path,
+    sources: &[SourceLog],
+    format: &impl LogReader,
+) -> Result<Option<usize>> {
+    let last = list(spool)?.pop().or(last_archived(spool)?);
+    first_new_source(last.as_ref(), node, data, sources, format)
 }
 
 /// Returns the index of the node's first log that has anything new. A new spool begins with the

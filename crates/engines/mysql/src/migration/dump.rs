@@ -14,7 +14,7 @@ mod fragments;
 mod inventory;
 mod notes;
 mod obstacles;
-mod statement;
+pub(crate) mod statement;
 #[cfg(test)]
 mod tests;
 mod truncation;

@@ -15,7 +15,7 @@ mod compare;
 mod copy;
 mod definers;
 mod driver;
-mod dump;
+pub(crate) mod dump;
 mod follow;
 mod grant_statements;
 mod import;

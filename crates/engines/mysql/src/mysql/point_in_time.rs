@@ -24,7 +24,7 @@ use crate::{
         replay::{
             ACTION, diverged_backup_error, list_logs, missing_log_error, staging_dir, success_check,
         },
-        spool::{LogReader, TransactionSpan},
+        spool::{LogReader, SourceLog, TransactionSpan},
         walk::FIRST_EVENT_OFFSET,
     },
     connect::{Session, admin_session, literal},
@@ -38,8 +38,11 @@ use mainstay_drivers::{
     wal_archive::{ReplayTarget, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment},
 };
 use mainstay_engine_support::remove_dir;
-use mainstay_model::{Error, ErrorCode, Time, backup::Check};
-use std::path::{Path, PathBuf};
+use mainstay_model::{Error, ErrorCode, NodeId, Time, backup::Check};
+use std::{
+    ops::Range,
+    path::{Path, PathBuf},
+};
 
 /// The name prefix of the files with the GTID sets that primaries have in no binary log, one set on
 /// each line. Each primary has its own file, because a spool may start anew with another primary.
@@ -205,6 +208,17 @@ impl LogReader for MySqlFormat {
             from: Some(first),
             last: last.map(|text| archive_position(text, first + found.len() as u64)),
         })
+    }
+
+    fn moment_before(
+        &self,
+        _: &NodeId,
+        _: &SourceLog,
+        path: &Path,
+        offsets: Range<u64>,
+    ) -> Result<Option<Time>> {
+        let transactions = events::read(path, offsets.start, offsets.end)?.transactions;
+        Ok(transactions.first().map(|transaction| Time(transaction.committed.micros() - 1)))
     }
 }
 

@@ -1,10 +1,11 @@
-//! A binary log that a real server cannot apply becomes a gap in the recovery window.
+//! A binary log that a real server cannot apply, or that would give other rows, becomes a gap in the
+//! recovery window.
 
 use crate::{
     storage::pitr::{format_micros, wait_until_restorable, window},
     support::{
         Mainstay,
-        clients::{Client, run_when_unlocked, start_with_engine},
+        clients::{Client, run_when_unlocked, start_with_engine, wait_until_running},
     },
 };
 use jiff::Timestamp;
@@ -62,12 +63,13 @@ fn check_gap(m: &Mainstay, (before, after): (i64, i64)) {
     assert_eq!(Client::for_cluster(m, "earlier").mysql("SELECT n FROM kept").unwrap(), "1\n");
 }
 
-/// MariaDB logs the statement and not its values, so a replay gets other ones.
+/// MariaDB does not log this setting of the session, so a replay gets other values.
 #[test]
 fn a_restore_test_finds_the_gap_in_mariadb() {
     let Some(m) = start_with_engine("mariadb") else { return };
     let unlogged = "CREATE TABLE odd (n int); INSERT INTO odd VALUES (1); \
-                    ALTER TABLE odd ADD id char(36) DEFAULT uuid()";
+                    SET div_precision_increment = 10; \
+                    ALTER TABLE odd ADD third varchar(30) DEFAULT (n / 3)";
     let moments = break_log(&m, &["--engine", "mariadb"], unlogged);
     let failed = m.try_cli(&["backup", "test", "latest", "--from-cluster", "shop"]);
     assert!(failed.code != 0 && failed.err.contains("cannot be replayed"), "{failed:?}");
@@ -85,4 +87,65 @@ fn a_restore_finds_the_gap_in_mysql() {
     let failed = m.try_cli(&["restore", "run", "--until", &after, "--to", "shop", "--yes"]);
     assert!(failed.code != 0 && failed.err.contains("the last good moment is"), "{failed:?}");
     check_gap(&m, moments);
+}
+
+const SELECT_ODD: &str = "SELECT * FROM odd ORDER BY n";
+
+/// Runs `alter`, which no replay can repeat, and restores a moment on each side of it. `harmless`
+/// runs first and must leave no gap. Returns the rows of `odd`.
+fn check_unrepeatable(m: &Mainstay, harmless: &str, alter: &str) -> String {
+    until("the window is open", || window(m, "shop")["to"].is_string());
+    let client = Client::for_cluster(m, "shop");
+    client.mysql(harmless).unwrap();
+    run_when_unlocked(m, &["backup", "create", "shop"]);
+    wait_until_restorable(m, "shop", moment());
+    assert!(window(m, "shop")["gaps"][0].is_null(), "{}", window(m, "shop"));
+
+    client.mysql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (1)").unwrap();
+    let before = moment();
+    client.mysql(alter).unwrap();
+    let rows = client.mysql(SELECT_ODD).unwrap();
+    assert_eq!(rows.lines().count(), 2);
+    until("a new window is open", || window(m, "shop")["gaps"][0].is_object());
+    let shown = window(m, "shop");
+    assert!(shown["breaks"].to_string().contains("ALTER TABLE has"), "{shown}");
+    let after = moment();
+    wait_until_restorable(m, "shop", after);
+
+    for (name, at, query, expected) in [
+        ("earlier", before, "SELECT n FROM kept", "1\n"),
+        ("later", after, SELECT_ODD, rows.as_str()),
+    ] {
+        let at = format_micros(at);
+        run_when_unlocked(
+            m,
+            &["restore", "run", "--until", &at, "--from-cluster", "shop", "--new", name],
+        );
+        assert_eq!(Client::for_cluster(m, name).mysql(query).unwrap(), expected, "{name}");
+    }
+    rows
+}
+
+#[test]
+fn restores_and_replicas_have_the_values_of_a_volatile_default() {
+    let Some(m) = start_with_engine("mariadb") else { return };
+    m.cli(&["cluster", "create", "shop", "--pitr", "--engine", "mariadb", "--replicas", "1"]);
+    let harmless = "CREATE TABLE odd (n int PRIMARY KEY); \
+                    ALTER TABLE odd ADD early char(36) DEFAULT uuid(); \
+                    INSERT INTO odd (n) VALUES (1), (2); \
+                    ALTER TABLE odd ADD made datetime(6) DEFAULT now(6), ENGINE = InnoDB";
+    let rows = check_unrepeatable(&m, harmless, "ALTER TABLE odd ADD id char(36) DEFAULT uuid()");
+    wait_until_running(&m, "shop", 2);
+    run_when_unlocked(&m, &["node", "promote", "shop", "shop-2", "--yes"]);
+    assert_eq!(Client::for_cluster(&m, "shop").mysql(SELECT_ODD).unwrap(), rows);
+}
+
+#[test]
+fn a_restore_has_the_rows_of_a_converted_memory_table() {
+    let Some(m) = start_with_engine("mysql") else { return };
+    m.cli(&["cluster", "create", "shop", "--pitr", "--engine", "mysql"]);
+    let harmless = "CREATE TABLE unused (n int) ENGINE = MEMORY; \
+                    ALTER TABLE unused ENGINE = InnoDB; \
+                    CREATE TABLE odd (n int) ENGINE = MEMORY; INSERT INTO odd VALUES (1), (2)";
+    check_unrepeatable(&m, harmless, "ALTER TABLE odd ENGINE = InnoDB");
 }

@@ -11,7 +11,7 @@ const MAX_TOKENS: usize = 1_000_000;
 
 /// A word, a quoted string or name, or one other byte.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Token<'a> {
+pub(crate) struct Token<'a> {
     pub offset: usize,
     pub text: &'a [u8],
 }
@@ -54,7 +54,7 @@ impl Token<'_> {
 
 /// Splits the text into tokens, and skips comments. The text between `/*!50003` and `*/` counts as
 /// code.
-pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item = Token<'_>> {
+pub(crate) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item = Token<'_>> {
     let mut offset = 0;
     std::iter::from_fn(move || {
         while let Some(length) = skipped_length(&text[offset..]) {
