@@ -184,6 +184,10 @@ pub struct MissingRowsRequest {
     /// Whether the rows are only counted and checked.
     #[serde(default)]
     pub count_only: bool,
+    /// Whether rows are added although their live parents differ from those in the backup, and may
+    /// be new rows that have taken their keys.
+    #[serde(default)]
+    pub allow_changed_parents: bool,
 }
 
 /// A backup to open, so that it can be browsed. Give `backup`, `until` or both.

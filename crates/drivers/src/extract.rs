@@ -128,6 +128,9 @@ pub struct MissingRowsSpec {
     pub database: Option<String>,
     /// The tables, as the user typed them.
     pub tables: Vec<String>,
+    /// Whether rows are added although their live parents may be new rows with the same keys.
+    #[serde(default)]
+    pub allow_changed_parents: bool,
     /// A unique name for temporary objects, made of lower-case letters, digits and underscores.
     pub stage: String,
 }

@@ -231,6 +231,7 @@ pub(crate) async fn missing_rows(
         database,
         tables,
         count_only,
+        allow_changed_parents,
     } = body;
     let source = RestoreRequest {
         backup,
@@ -240,7 +241,8 @@ pub(crate) async fn missing_rows(
         storage,
         ..RestoreRequest::default()
     };
-    let request = MissingRowsRequest { source, opened, database, tables, count_only };
+    let request =
+        MissingRowsRequest { source, opened, database, tables, count_only, allow_changed_parents };
     let project = &caller.project.id;
     if query.is_true("dry_run") {
         let PlannedRows { target, state, recovery_point } =

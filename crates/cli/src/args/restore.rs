@@ -150,6 +150,10 @@ pub struct Extract {
     /// Add the rows whose primary keys the live tables lack, and change no other row
     #[arg(long, requires = "table", conflicts_with_all = ["keys", "file", "rename", "replace"])]
     pub missing_rows: bool,
+    /// With --missing-rows, also add rows whose parent rows were changed since the backup; use it
+    /// only if no new row has taken the key of such a parent
+    #[arg(long, requires = "missing_rows")]
+    pub allow_changed_parents: bool,
     /// Restore the keys that match this pattern, such as 'session:*'
     #[arg(long, value_name = "PATTERN", conflicts_with = "table")]
     pub keys: Option<String>,

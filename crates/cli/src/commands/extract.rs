@@ -31,6 +31,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
         backup,
         mut table,
         missing_rows,
+        allow_changed_parents,
         keys,
         missing_keys,
         database,
@@ -53,6 +54,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
             to: to.unwrap_or_default(),
             database,
             tables: table,
+            allow_changed_parents,
             ..MissingRowsRequest::default()
         };
         return missing_rows::run(session, request).await;

@@ -2,6 +2,7 @@
 //! cannot be used.
 
 pub mod missing_rows;
+pub mod parents;
 
 use mainstay_drivers::Result;
 use mainstay_model::{

@@ -29,8 +29,17 @@ pub(super) async fn run(session: &Session, request: MissingRowsRequest) -> Outco
     }
     // The plan refuses a wrong table before the backup is restored for nothing.
     session.plan(&route).await?.summary.iter().take(1).for_each(note);
-    let MissingRowsRequest { backup, until, from_cluster, storage, to, database, tables, .. } =
-        request;
+    let MissingRowsRequest {
+        backup,
+        until,
+        from_cluster,
+        storage,
+        to,
+        database,
+        tables,
+        allow_changed_parents,
+        ..
+    } = request;
     let source = OpenBackup {
         backup,
         until,
@@ -44,8 +53,14 @@ pub(super) async fn run(session: &Session, request: MissingRowsRequest) -> Outco
     let opening = session.send(&routes::open_backup(&source)).await?;
     session.track_operation(&opening.id);
     let opened = Some(opening.id.clone());
-    let request =
-        MissingRowsRequest { opened, to, database, tables, ..MissingRowsRequest::default() };
+    let request = MissingRowsRequest {
+        opened,
+        to,
+        database,
+        tables,
+        allow_changed_parents,
+        ..MissingRowsRequest::default()
+    };
     let result = count_ask_and_add(session, &opening.id, request).await;
     // The backup closes by itself after a while, and may have done so already.
     session.try_send(&routes::cancel_operation(&opening.id)).await.ok();

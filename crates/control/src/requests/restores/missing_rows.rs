@@ -29,6 +29,7 @@ pub struct MissingRowsRequest {
     pub database: Option<String>,
     pub tables: Vec<String>,
     pub count_only: bool,
+    pub allow_changed_parents: bool,
 }
 
 /// A request that was checked.
@@ -67,6 +68,7 @@ pub async fn plan(
     let rows = MissingRowsSpec {
         database: request.database.clone(),
         tables: request.tables.clone(),
+        allow_changed_parents: request.allow_changed_parents,
         stage: format!("mainstay_{node}"),
     };
     let primary = topology::load(app, &target.id).await?.primary_plan()?;

@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { MultiSelect, Select, Stack, Table, Text } from '@mantine/core';
+import { Checkbox, MultiSelect, Select, Stack, Table, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { Operation } from '~/api/schema';
@@ -37,6 +37,7 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
   const targets = (clusters?.items ?? []).filter((c) => c.engine === backup.engine).map((c) => c.name);
   const [to, setTo] = useState(backup.cluster);
   const [tables, setTables] = useState<string[]>([]);
+  const [allowsChangedParents, setAllowsChangedParents] = useState(false);
   const start = useMissingRows(project);
   const id = start.data?.id;
   const { data: operation } = useQuery({ ...operationQuery(project, id ?? ''), enabled: id !== undefined });
@@ -44,11 +45,15 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
   const isRunning = start.isPending || (id !== undefined && !operation?.finished_at);
   const isDone = output?.added === true;
   const toAdd = output && !isDone ? totalOf(output) : 0;
-  const confirm = () => start.mutate({ key: newKey(), body: { opened, to, tables, count_only: toAdd === 0, ...(database ? { database } : {}) } });
+  const confirm = () => start.mutate({ key: newKey(), body: { opened, to, tables, count_only: toAdd === 0, ...(allowsChangedParents ? { allow_changed_parents: true } : {}), ...(database ? { database } : {}) } });
   const choose = (nextTo: string, nextTables: string[]) => {
     start.reset();
     setTo(nextTo);
     setTables(nextTables);
+  };
+  const allowChangedParents = (isAllowed: boolean) => {
+    start.reset();
+    setAllowsChangedParents(isAllowed);
   };
   return (
     <ConfirmDialog
@@ -66,6 +71,13 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
       <Text size="sm">The live tables get the rows of this backup whose primary keys they lack, in one transaction. No live row is changed or deleted.</Text>
       <Select label="Cluster" data={targets} value={to} onChange={(next) => choose(next ?? to, tables)} allowDeselect={false} disabled={isRunning || isDone} />
       <MultiSelect label="Tables" description="Choose related tables together." data={names} value={tables} onChange={(next) => choose(to, next)} searchable disabled={isRunning || isDone} />
+      <Checkbox
+        label="Allow changed parents"
+        description="Only if the rows that the deleted rows refer to were updated, and no new row has taken one of their keys."
+        checked={allowsChangedParents}
+        onChange={(event) => allowChangedParents(event.currentTarget.checked)}
+        disabled={isRunning || isDone}
+      />
       <div role="status">{output ? <Counts output={output} /> : operation ? <Progress operation={operation} /> : null}</div>
     </ConfirmDialog>
   );

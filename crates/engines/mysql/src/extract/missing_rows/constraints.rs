@@ -28,7 +28,7 @@ fn orphans_problem(
 }
 
 /// Returns the condition that the `columns` of the row `alias` have these values.
-fn has_values(alias: &str, columns: &[String], values: &[String]) -> String {
+pub(super) fn has_values(alias: &str, columns: &[String], values: &[String]) -> String {
     let equal =
         |(column, value): (&String, &String)| format!("{alias}.{} = {value}", ident(column));
     Vec::from_iter(columns.iter().zip(values).map(equal)).join(" AND ")

@@ -7,6 +7,7 @@ use super::{
     },
     ACTION,
     constraints::{inserted_violations, staged_violations},
+    parents::parent_problems,
     staged::StagedTable,
     table::LiveTable,
     triggers::RESTORE_VARIABLE,
@@ -23,8 +24,9 @@ use mainstay_drivers::{
     extract::{MissingRowsSpec, OpenTransaction, RowRestorer},
     progress::Progress,
 };
-use mainstay_engine_support::tables::missing_rows::{
-    children_note, not_in_cluster, rows_busy, rows_do_not_fit,
+use mainstay_engine_support::tables::{
+    missing_rows::{children_note, not_in_cluster, rows_busy, rows_do_not_fit},
+    parents::parent_key_taken,
 };
 use mainstay_model::{backup_contents::MissingRows, error::sanitize};
 
@@ -149,6 +151,9 @@ impl Comparison {
         }
         progress.start_phase("checking the keys");
         problems.extend(staged_violations(&mut cluster, &tables, &spec.stage).await?);
+        if !spec.allow_changed_parents {
+            problems.extend(parent_problems(&mut cluster, &mut backup, &tables).await?);
+        }
         if problems.is_empty() {
             Ok(Comparison { cluster, tables, notes })
         } else {
@@ -177,6 +182,10 @@ impl Comparison {
         self.advance_sequences(target).await?;
         self.cluster.run(ACTION, &format!("SET @{RESTORE_VARIABLE} = 1")).await?;
         self.cluster.run_all(ACTION, &INSERTING.map(String::from)).await?;
+        let mut parents: Vec<(String, String)> = vec![];
+        for table in &self.tables {
+            parents.extend(table.live.foreign_keys.iter().map(|key| key.parent.clone()));
+        }
         for table in self.tables.iter_mut().filter(|table| table.counts.missing > 0) {
             progress
                 .start_phase(&format!("inserting the rows of {}", sanitize(&table.counts.name)));
@@ -184,7 +193,12 @@ impl Comparison {
             let lock = format!("SELECT 1 FROM {} LIMIT 0", table.live.quoted_name());
             self.cluster.run(ACTION, &lock).await?;
             table.live = LiveTable::read(&mut self.cluster, &table.live.table).await?;
+            let staged = table.counts.missing;
             table.insert(&mut self.cluster, &target.plan.name).await?;
+            let name = (table.live.table.schema.clone(), table.live.table.name.clone());
+            if table.counts.missing < staged && parents.contains(&name) {
+                return Err(parent_key_taken(&table.counts.name));
+            }
         }
         progress.start_phase("checking the rows and keys");
         let mut problems = inserted_violations(&mut self.cluster, &self.tables).await?;

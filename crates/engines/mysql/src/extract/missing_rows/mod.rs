@@ -9,6 +9,7 @@
 
 mod constraints;
 mod driver;
+mod parents;
 mod staged;
 mod table;
 mod triggers;

@@ -14,6 +14,15 @@ use mainstay_engine_support::tables::{
 
 const PRIMARY: &str = "PRIMARY";
 
+/// The keys of a system-versioned table end with the column that ends a row's lifetime.
+const UNIQUE_KEYS: &str = "
+    SELECT INDEX_NAME, COLUMN_NAME, COLUMN_NAME IS NULL OR NULLABLE = 'YES' OR INDEX_TYPE = 'HASH', '', '', ''
+    FROM information_schema.STATISTICS
+    WHERE {scope} AND NON_UNIQUE = 0 AND COALESCE(COLUMN_NAME, '') NOT IN (
+        SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {scope} AND GENERATION_EXPRESSION = 'ROW END'
+    )
+    ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX";
+
 #[derive(Clone)]
 pub(super) struct Column {
     pub name: String,
@@ -136,20 +145,34 @@ async fn read_keys(session: &mut Session, table: &Table<()>, query: &str) -> Res
     Ok(keys)
 }
 
+/// Reads the columns of each unique key, and each column with a row's time of creation. The names
+/// are in lower case.
+pub(super) async fn read_identities(
+    session: &mut Session,
+    table: &Table<()>,
+) -> Result<Vec<Vec<String>>> {
+    const CREATION_TIMES: &str = "
+        SELECT COLUMN_NAME
+        FROM information_schema.COLUMNS
+        WHERE {scope}
+            AND DATA_TYPE IN ('datetime', 'timestamp')
+            AND (LOWER(COLUMN_NAME) LIKE 'created%' OR LOWER(COLUMN_DEFAULT) LIKE 'current_timestamp%')";
+    let mut identities: Vec<Vec<String>> = vec![];
+    for key in read_keys(session, table, UNIQUE_KEYS).await? {
+        identities.push(key.columns.iter().map(|name| name.to_lowercase()).collect());
+    }
+    for [name] in read_rows::<1>(session, table, CREATION_TIMES).await? {
+        identities.push(vec![name.to_lowercase()]);
+    }
+    Ok(identities)
+}
+
 impl LiveTable {
     pub async fn read(session: &mut Session, table: &Table<()>) -> Result<LiveTable> {
         const ENGINE: &str = "
             SELECT t.ENGINE, e.TRANSACTIONS
             FROM information_schema.TABLES t LEFT JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE
             WHERE {scope}";
-        // The keys of a system-versioned table end with the column that ends a row's lifetime.
-        const UNIQUE_KEYS: &str = "
-            SELECT INDEX_NAME, COLUMN_NAME, COLUMN_NAME IS NULL OR NULLABLE = 'YES' OR INDEX_TYPE = 'HASH', '', '', ''
-            FROM information_schema.STATISTICS
-            WHERE {scope} AND NON_UNIQUE = 0 AND COALESCE(COLUMN_NAME, '') NOT IN (
-                SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {scope} AND GENERATION_EXPRESSION = 'ROW END'
-            )
-            ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX";
         const FOREIGN_KEYS: &str = "
             SELECT CONSTRAINT_NAME, COLUMN_NAME, 0, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME
             FROM information_schema.KEY_COLUMN_USAGE

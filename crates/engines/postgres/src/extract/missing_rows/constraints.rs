@@ -92,22 +92,17 @@ fn conflicts_query(table: &StagedTable, key: &UniqueKey, rows: &str) -> String {
 /// Counts the `rows` without a parent. `named` are the tables whose staged rows may be parents. Inside
 /// the transaction, each parent is locked as the server would do, so that no client deletes it.
 fn orphans_query(key: &ForeignKey, rows: &str, named: &[&StagedTable], moment: Moment) -> String {
-    let columns = key.parent_columns.iter().zip(&key.operators).zip(&key.columns);
-    let is_parent = Vec::from_iter(
-        columns.map(|((parent, operator), own)| format!("p.{parent} {operator} c.{own}")),
-    )
-    .join(" AND ");
+    let is_parent = key.join_condition();
     let allowed_nulls = if key.is_match_full { key.columns.len() - 1 } else { 0 };
-    let only = if key.is_parent_partitioned { "" } else { "ONLY" };
     let lock = if moment == Moment::Inserted && key.is_lockable { "FOR KEY SHARE" } else { "" };
     let mut query = format!(
         "SELECT pg_catalog.count(*)
          FROM {rows} c
          WHERE {} AND pg_catalog.num_nulls({}) <= {allowed_nulls}
-             AND NOT EXISTS (SELECT FROM {only} {} p WHERE {is_parent} OFFSET 0 {lock})",
+             AND NOT EXISTS (SELECT FROM {} p WHERE {is_parent} OFFSET 0 {lock})",
         key.condition,
         key.columns.join(", "),
-        key.parent
+        key.parent_rows()
     );
     if moment == Moment::Staged {
         for parent in named {

@@ -9,6 +9,7 @@ use super::{
     },
     ACTION,
     constraints::{Moment, violations},
+    parents::ParentCheck,
     row_error,
     sequences::{self, LaggingSequence},
     staged::{CREATE_BATCH, StagedTable},
@@ -28,8 +29,9 @@ use mainstay_drivers::{
     extract::{MissingRowsSpec, OpenTransaction, RowRestorer},
     progress::Progress,
 };
-use mainstay_engine_support::tables::missing_rows::{
-    children_note, not_in_cluster, rows_do_not_fit,
+use mainstay_engine_support::tables::{
+    missing_rows::{children_note, not_in_cluster, rows_do_not_fit},
+    parents::parent_key_taken,
 };
 use mainstay_model::{backup_contents::MissingRows, error::sanitize};
 use std::collections::BTreeSet;
@@ -182,6 +184,16 @@ impl Comparison {
         }
         progress.start_phase("checking the keys");
         problems.extend(violations(&found.writer, &found.tables, Moment::Staged).await?);
+        if !spec.allow_changed_parents {
+            let check = ParentCheck {
+                cluster: &found.cluster,
+                writer: &found.writer,
+                backup: &backup,
+                reader: &reader,
+                originals: &originals,
+            };
+            problems.extend(check.problems(&found.tables).await?);
+        }
         if problems.is_empty() { Ok(found) } else { Err(rows_do_not_fit(&problems)) }
     }
 
@@ -189,6 +201,10 @@ impl Comparison {
     async fn insert(&mut self, progress: &Progress) -> Result<()> {
         for sequence in &self.sequences {
             sequence.advance(&self.cluster).await?;
+        }
+        let mut parents: Vec<u32> = vec![];
+        for table in &self.tables {
+            parents.extend(table.live.foreign_keys.iter().map(|key| key.parent_root));
         }
         self.writer.batch_execute("BEGIN").await.map_err(sql(ACTION))?;
         for table in self.tables.iter_mut().filter(|table| table.counts.missing > 0) {
@@ -204,7 +220,11 @@ impl Comparison {
                 let lock = format!("LOCK TABLE {quoted} IN SHARE ROW EXCLUSIVE MODE");
                 self.writer.batch_execute(&lock).await.map_err(row_error(&name))?;
             }
+            let staged = table.counts.missing;
             table.insert(&self.writer).await?;
+            if table.counts.missing < staged && parents.contains(&table.live.root) {
+                return Err(parent_key_taken(&name));
+            }
         }
         progress.start_phase("checking the keys");
         let problems = violations(&self.writer, &self.tables, Moment::Inserted).await?;

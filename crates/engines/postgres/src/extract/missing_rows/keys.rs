@@ -62,7 +62,7 @@ SELECT
     k.confmatchtype = 'f',
     coalesce((to_jsonb(k) ->> 'conperiod')::bool, false),
     coalesce(CASE WHEN k.conrelid <> $1 THEN pg_get_partition_constraintdef(k.conrelid) END, 'true'),
-    c.own, c.referenced, c.operators
+    c.own, c.referenced, c.operators, p.oid
 FROM pg_constraint k
 JOIN pg_class p ON p.oid = k.confrelid
 JOIN pg_roles r ON r.oid = p.relowner,
@@ -103,7 +103,8 @@ pub(super) struct ForeignKey {
     pub name: String,
     /// The quoted name of the table that it refers to.
     pub parent: String,
-    pub is_parent_partitioned: bool,
+    pub parent_id: u32,
+    is_parent_partitioned: bool,
     /// The OID of that table, or of the table that it is a partition of.
     pub parent_root: u32,
     pub parent_owner: String,
@@ -119,6 +120,23 @@ pub(super) struct ForeignKey {
     pub parent_columns: Vec<String>,
     /// The operator that compares each column of the parent with the table's.
     pub operators: Vec<String>,
+}
+
+impl ForeignKey {
+    /// Returns the table that it refers to, without the tables that inherit from that one.
+    pub fn parent_rows(&self) -> String {
+        let only = if self.is_parent_partitioned { "" } else { "ONLY" };
+        format!("{only} {}", self.parent)
+    }
+
+    /// Returns the condition that the row `p` is the parent of the row `c`.
+    pub fn join_condition(&self) -> String {
+        let columns = self.parent_columns.iter().zip(&self.operators).zip(&self.columns);
+        Vec::from_iter(
+            columns.map(|((parent, operator), own)| format!("p.{parent} {operator} c.{own}")),
+        )
+        .join(" AND ")
+    }
 }
 
 async fn read(admin: &Session, query: &str, table: u32) -> Result<Vec<Row>> {
@@ -158,6 +176,7 @@ pub(super) async fn foreign_keys(admin: &Session, table: u32) -> Result<Vec<Fore
             columns: row.cell(10)?,
             parent_columns: row.cell(11)?,
             operators: row.cell(12)?,
+            parent_id: row.cell(13)?,
         })
     };
     read(admin, FOREIGN_KEYS, table).await?.iter().map(key).collect()

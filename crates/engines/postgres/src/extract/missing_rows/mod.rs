@@ -9,6 +9,7 @@
 mod constraints;
 mod driver;
 mod keys;
+mod parents;
 mod sequences;
 mod staged;
 mod table;

@@ -49,7 +49,7 @@ pub(super) struct StagedTable {
 }
 
 /// Returns an expression for a value as its type prints it. A cast to `text` may print less.
-fn printed(value: &str) -> String {
+pub(super) fn printed(value: &str) -> String {
     format!(
         "(CASE WHEN pg_catalog.num_nulls({value}) = 0 THEN pg_catalog.format('%s', {value}) END COLLATE \"C\")"
     )
@@ -115,7 +115,7 @@ impl StagedTable {
     }
 
     /// The live columns that get their defaults.
-    fn added_columns(&self) -> impl Iterator<Item = &Column> {
+    pub fn added_columns(&self) -> impl Iterator<Item = &Column> {
         let is_added = |column: &&Column| {
             !column.is_generated && self.pairs.iter().all(|pair| pair.live != column.name)
         };

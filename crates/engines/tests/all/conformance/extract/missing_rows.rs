@@ -53,7 +53,12 @@ struct Shop<'a> {
 
 fn rows_spec(tables: &[&str]) -> MissingRowsSpec {
     let tables = tables.iter().map(|table| table.to_string()).collect();
-    MissingRowsSpec { database: None, tables, stage: "mainstay_r".into() }
+    MissingRowsSpec {
+        database: None,
+        tables,
+        allow_changed_parents: false,
+        stage: "mainstay_r".into(),
+    }
 }
 
 fn missing(rows: &MissingRows) -> Vec<(u64, u64)> {
@@ -236,6 +241,53 @@ async fn a_table_that_was_created_again_loses_no_column_and_repeats_no_number() 
         shop.add(&["notes"], true).await.unwrap();
         shop.run(&["INSERT INTO notes (body) VALUES ('c')"]).await;
         assert_eq!(shop.query("SELECT id, body FROM notes ORDER BY id").await, "1\ta\n2\tb\n3\tc");
+        shop.opened.close().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_get_no_parent_that_has_only_taken_the_key() {
+    on_newest(async |fixture| {
+        if !["postgres", "mariadb", "mysql"].contains(&fixture.engine.info().name) {
+            return;
+        }
+        let node = fixture.primary("parents").await;
+        let tables = [
+            "CREATE TABLE people (id int PRIMARY KEY, name text, mail varchar(9) UNIQUE, created_at timestamp NULL)",
+            "CREATE TABLE bills (id int PRIMARY KEY, person int, FOREIGN KEY (person) REFERENCES people (id))",
+            "INSERT INTO people VALUES (1, 'ann', NULL, NULL), (2, 'bob', 'b', NULL), (3, 'cy', NULL, '2020-01-01 10:00:00'), (4, 'di', NULL, NULL)",
+            "INSERT INTO bills VALUES (1, 1), (2, 1), (3, 2), (4, 3), (5, 4)",
+        ];
+        run(fixture, &node, &tables).await;
+        let snapshot = fixture.backup(&node).await.snapshot;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;
+        let shop = Shop { fixture, node: &node, opened };
+        shop.run(&[
+            "DELETE FROM bills",
+            "DELETE FROM people WHERE id = 1",
+            "INSERT INTO people (id, name) VALUES (1, 'eve')",
+            "UPDATE people SET name = 'updated' WHERE id IN (2, 3)",
+        ])
+        .await;
+        // Only the first parent is in doubt, whether its table is named or not.
+        for tables in [&["bills"][..], &["bills", "people"][..]] {
+            let refusal = shop.add(tables, true).await.unwrap_err().message;
+            assert!(refusal.contains("of 2 missing rows"), "{refusal}");
+            assert!(refusal.contains("differ from the backup in name,"), "{refusal}");
+        }
+        assert_eq!(shop.query("SELECT count(*) FROM bills").await, "0");
+
+        let restorer = shop.opened.engine().missing_rows().unwrap();
+        let allowed = MissingRowsSpec { allow_changed_parents: true, ..rows_spec(&["bills"]) };
+        let progress = Progress::default();
+        let counted = restorer.count_rows(&shop.opened.source, &node, &allowed, &progress).await;
+        assert_eq!(missing(&counted.unwrap()), [(5, 5)]);
+
+        shop.run(&["UPDATE people SET id = 9 WHERE id = 1"]).await;
+        shop.add(&["bills", "people"], true).await.unwrap();
+        let owners = "SELECT p.name FROM bills b JOIN people p ON p.id = b.person ORDER BY b.id";
+        assert_eq!(shop.query(owners).await, "ann\nann\nupdated\nupdated\ndi");
         shop.opened.close().await;
     })
     .await;
