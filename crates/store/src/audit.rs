@@ -9,7 +9,7 @@ use crate::{Page, Paging, doc, error::error, query::Query, select::Select};
 use aws_lc_rs::digest::{Context, SHA256};
 use mainstay_model::{
     AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId,
-    audit::MAX_TEXT,
+    audit::MAX_TEXT, sensitive,
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
@@ -61,7 +61,14 @@ pub struct Head {
 /// Appends `entry`, shortened by [`AuditEntry::truncated`]. Call it in the transaction that
 /// performs the recorded action.
 pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> {
-    let entry = entry.clone().truncated();
+    let mut entry = entry.clone();
+    let detail = entry.detail.to_string();
+    // The log is exported and never changed, so it takes no values of rows.
+    if sensitive::is_marked(&detail) {
+        let hidden = sensitive::hide_in_json(&detail);
+        entry.detail = serde_json::from_str(&hidden).unwrap_or_default();
+    }
+    let entry = entry.truncated();
     let (last, previous) = read_head(conn).await?;
     let text = doc::write(&entry)?;
     let seq = last + 1;
