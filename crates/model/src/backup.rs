@@ -343,6 +343,9 @@ pub struct BackupMetadata {
     /// backup can be restored, but never counts as good.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
+    /// Describes what clients deleted while the backup ran, and what it therefore does not have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted_meanwhile: Vec<String>,
     /// Whether the node's data came from a rewind that was not verified yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unverified: bool,

@@ -12,12 +12,15 @@
 //! retention has moved a partition's end past that floor, a later cut is made, and another pass
 //! catches up with it. The last pass adds the tails. They come last, because an abort marker cannot
 //! be taken back once it is stored.
+//!
+//! A topic that is deleted before it was read is left out of the manifest, so a restore ignores the
+//! segments that were stored of it.
 
 use super::{
     cluster::{Cluster, Partition},
     groups,
     manifest::{IndexLimits, LAST_PASS, MANIFEST, Manifest, PartitionLog, Topic, pass_folder},
-    partition_reader::{PartitionReader, overtaken_error, topic_deleted_error},
+    partition_reader::{PartitionReader, overtaken_error},
     resource_settings::{describe_settings, overridden_settings},
     retention::{self, TOPIC_RETENTION},
     transactions::{Brokers, Tail},
@@ -33,7 +36,7 @@ use mainstay_engine_support::staged::new_backup_metadata;
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Cursor, Read},
     ops::Range,
     path::PathBuf,
@@ -223,15 +226,20 @@ impl SegmentSource {
         let partitions: BTreeMap<String, &Partition> =
             cluster.user_partitions().map(|partition| (partition.name(), partition)).collect();
         for (name, reader) in &self.readers {
-            let reader = reader.lock();
+            let mut reader = reader.lock();
             if partitions
                 .get(name)
                 .is_none_or(|current| current.fetch_topic != reader.partition.fetch_topic)
             {
-                return Err(topic_deleted_error(&reader.partition.topic));
+                reader.is_deleted = true;
             }
         }
+        let deleted_topics = self.deleted_topics();
         for (name, partition) in partitions {
+            // A new topic of the same name is left to the next backup.
+            if deleted_topics.contains(&partition.topic) {
+                continue;
+            }
             let log_and_tail = manifest.partitions.get(&name).cloned().zip(tails.remove(&name));
             let (log, tail) =
                 log_and_tail.ok_or_else(|| Error::internal("a partition has no offsets"))?;
@@ -246,6 +254,14 @@ impl SegmentSource {
         }
         self.manifest = manifest;
         Ok(())
+    }
+
+    fn deleted_topics(&self) -> BTreeSet<String> {
+        let topic_if_deleted = |reader: &SharedReader| {
+            let reader = reader.lock();
+            reader.is_deleted.then(|| reader.partition.topic.clone())
+        };
+        self.readers.values().filter_map(topic_if_deleted).collect()
     }
 
     /// Starts a pass, and returns the entry of its folder.
@@ -365,6 +381,10 @@ impl SegmentSource {
         self.stage = Stage::Finished;
         for (name, reader) in &self.readers {
             self.manifest.partitions.insert(name.clone(), reader.lock().log.clone());
+        }
+        for topic in self.deleted_topics() {
+            self.manifest.remove_topic(&topic);
+            self.metadata.deleted_meanwhile.push(format!("the topic {}", sanitize(&topic)));
         }
         let manifest = serde_json::to_vec_pretty(&self.manifest).map_err(Error::internal)?;
         Ok(Some((

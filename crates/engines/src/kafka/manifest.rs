@@ -34,6 +34,20 @@ pub(super) struct Manifest {
     pub group_settings: BTreeMap<String, BTreeMap<String, String>>,
 }
 
+impl Manifest {
+    /// Removes the topic with its partitions, and the offsets that groups have in them.
+    pub fn remove_topic(&mut self, topic: &str) {
+        self.topics.remove(topic);
+        self.partitions.retain(|name, _| name.rsplit_once('-').is_none_or(|(of, _)| of != topic));
+        for groups in [&mut self.groups, &mut self.share_groups] {
+            for offsets in groups.values_mut() {
+                offsets.retain(|offset| offset.topic != topic);
+            }
+            groups.retain(|_, offsets| !offsets.is_empty());
+        }
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Topic {
     pub partitions: i32,

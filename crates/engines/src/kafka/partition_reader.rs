@@ -63,7 +63,7 @@ pub(super) fn overtaken_error(partition: &str) -> Error {
     Error::failed(ErrorCode::Overtaken, message)
 }
 
-pub(super) fn topic_deleted_error(topic: &str) -> Error {
+fn topic_deleted_error(topic: &str) -> Error {
     let message = format!("the topic {topic} was deleted during the backup");
     Error::unavailable(ErrorCode::TopicDeleted, message)
 }
@@ -87,6 +87,8 @@ pub(super) struct PartitionReader {
     tail: Tail,
     /// The batches that were fetched but are not in a segment yet, each with its offsets.
     pub ready: VecDeque<(Range<i64>, Vec<u8>)>,
+    /// Whether the topic was deleted since the backup began. Nothing more is read then.
+    pub is_deleted: bool,
 }
 
 impl PartitionReader {
@@ -113,6 +115,7 @@ impl PartitionReader {
             catch_up: CatchUpTracker::default(),
             tail: Tail::default(),
             ready,
+            is_deleted: false,
         }
     }
 
@@ -125,7 +128,8 @@ impl PartitionReader {
     /// Whether the end has moved past the cut, so that the partition may have a part of a
     /// transaction that the others lack.
     pub fn has_passed_cut(&self) -> bool {
-        self.log.offsets.end > self.tail.floor
+        !self.is_deleted
+            && self.log.offsets.end > self.tail.floor
             && (self.tail.has_producers || self.rewriter.has_transactions)
     }
 
@@ -145,16 +149,22 @@ impl PartitionReader {
         self.next = self.log.offsets.end;
     }
 
-    /// Whether the segments so far reach the end.
+    /// Whether the segments so far reach the end, or nothing is left to read.
     pub fn is_fully_written(&self) -> bool {
-        self.written_end == Some(self.log.offsets.end)
+        self.is_deleted || self.written_end == Some(self.log.offsets.end)
     }
 
     /// Returns the offsets of the next batch, or `None` at the end. If `ready` is empty, it blocks
     /// to fetch and rewrite more batches, which can move the end.
     pub fn peek_offsets(&mut self) -> Result<Option<Range<i64>>> {
-        while self.ready.is_empty() && self.next < self.log.offsets.end {
-            let (mut bytes, current_end) = self.handle.clone().block_on(self.fetch())?;
+        while !self.is_deleted && self.ready.is_empty() && self.next < self.log.offsets.end {
+            let (mut bytes, current_end) = match self.handle.clone().block_on(self.fetch()) {
+                Err(e) if e.code == ErrorCode::TopicDeleted => {
+                    self.is_deleted = true;
+                    break;
+                }
+                fetched => fetched?,
+            };
             // The last batch of a response may be truncated.
             while let Some(size) = batches::batch_size(&bytes)
                 .filter(|size| *size <= bytes.len() && self.next < self.log.offsets.end)
@@ -203,6 +213,9 @@ impl PartitionReader {
         let mut batches = 0;
         while self.peek_offsets()?.is_some() {
             batches += self.ready.drain(..).count() as u64;
+        }
+        if self.is_deleted {
+            return Err(topic_deleted_error(&self.partition.topic));
         }
         Ok(batches)
     }

@@ -37,6 +37,17 @@ pub fn describe_missing(metadata: &BackupMetadata) -> Option<String> {
     })
 }
 
+/// Lists what clients deleted before the backup had read it.
+pub fn describe_deleted(metadata: &BackupMetadata) -> Option<String> {
+    let deleted = &metadata.deleted_meanwhile;
+    (!deleted.is_empty()).then(|| {
+        format!(
+            "deleted during the backup, and so not in it: {}",
+            format_list(deleted, String::clone)
+        )
+    })
+}
+
 fn describe_damaged_table(table: &DamagedTable) -> String {
     let blocks: Vec<String> = table.blocks.iter().map(u32::to_string).collect();
     let noun = if table.count == 1 { "block" } else { "blocks" };

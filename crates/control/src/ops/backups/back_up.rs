@@ -523,6 +523,9 @@ pub(super) async fn record(cx: &StepContext<App>, tx: &mut Tx, state: &State) ->
         backup.data_bytes = Some(stored.data_bytes);
         backup.engine_version = stored.facts.pinned_version();
         backup.checks.clone_from(&stored.checks);
+        if let Some(deleted) = damage::describe_deleted(&stored.facts) {
+            backup.checks.push(mainstay_model::backup::Check::skipped("deleted", deleted));
+        }
         let doubt =
             suspicious::suspicion_reason(stored.data_bytes, &stored.facts, previous.as_ref());
         let doubt = source_doubt.or(doubt);

@@ -218,6 +218,7 @@ impl BackupTrailer {
             role: Some(backup_start.role),
             damaged: self.damaged.clone(),
             missing: vec![],
+            deleted_meanwhile: vec![],
             is_unverified: is_unverified(&node.paths.data),
             unlogged: self.survey_after.unlogged.clone(),
             memory_tables: vec![],

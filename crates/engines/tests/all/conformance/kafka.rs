@@ -38,8 +38,11 @@ async fn fill(client: &mut ScriptClient) {
     client.expect_ok(&format!("publish state {} {}", message(1, "old"), message(2, "old"))).await;
     client.expect_ok("declare window 1").await;
     client.expect_ok("publish window old").await;
+    client.expect_ok("declare scratch 2").await;
+    client.expect_ok("publish scratch gone").await;
 
     client.expect_ok("commit readers tuned 7").await;
+    client.expect_ok("commit readers scratch 1").await;
     client.expect_ok("configure unborn consumer.session.timeout.ms=55000").await;
     client.expect_ok("configure workers share.auto.offset.reset=earliest").await;
     // Two of its partitions stay empty, and the group has no offset in them.
@@ -115,6 +118,7 @@ async fn assert_rights_end(fixture: &Fixture, node: &mut Node) {
 
 /// Makes Kafka delete messages that the backup has not read yet.
 async fn delete_unread_messages(client: &mut ScriptClient) {
+    client.expect_ok("delete scratch").await;
     client.expect_ok("publish window new").await;
     client.expect_ok("trim window 1").await;
     eventually("the old value is compacted", async || {
@@ -191,6 +195,7 @@ async fn settings_groups_users_and_keys_that_were_compacted_meanwhile_come_back(
         let source = fixture.backups().capture(&node, &progress).await.unwrap();
         delete_unread_messages(&mut client).await;
         let stored = fixture.store_snapshot(&node, source, &progress).await.unwrap();
+        assert_eq!(stored.facts.deleted_meanwhile, ["the topic scratch"]);
         let tuned = client.expect_ok("offsets tuned").await;
         drop(client);
         fixture.stop(&node).await;
