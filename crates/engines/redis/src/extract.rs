@@ -126,7 +126,7 @@ impl Extractor for RedisFamily {
             }
         }
         Ok(CopiedItem {
-            name: key_pattern(spec)?.into(),
+            name: Sensitive(key_pattern(spec)?).to_string(),
             rows: copied,
             left_out: comparison.notes(),
             notes: existing_keys_note(&existing).into_iter().collect(),

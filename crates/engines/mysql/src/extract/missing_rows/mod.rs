@@ -17,7 +17,7 @@ mod triggers;
 use crate::connect::{LOCK_WAIT_TIMEOUT, Session, server_error, sql_error};
 use mainstay_drivers::Result;
 use mainstay_engine_support::tables::missing_rows::{rows_busy, rows_do_not_fit};
-use mainstay_model::{Error, error::sanitize};
+use mainstay_model::{Error, Sensitive, error::sanitize};
 
 const ACTION: &str = "restoring the missing rows";
 
@@ -45,7 +45,9 @@ fn row_error(server: &str, table: &str, e: &sqlx::Error) -> Error {
             let key = message.rsplit_once(" for key ").map_or("", |(_, key)| key);
             rows_do_not_fit(&[format!("a row of {table} has a duplicate in the key {key}")])
         }
-        Some((_, message)) => rows_do_not_fit(&[format!("{table} refuses a row: {message}")]),
+        Some((_, message)) => {
+            rows_do_not_fit(&[format!("{table} refuses a row: {}", Sensitive(message))])
+        }
         None => sql_error(server, ACTION, e),
     }
 }
