@@ -30,6 +30,7 @@ mod remedies;
 mod revocation;
 mod routes;
 mod shared;
+mod spreadsheet;
 mod static_files;
 mod terminal;
 mod tls;

@@ -83,6 +83,10 @@ pub const EXPORTED_TABLE: Query = &[
     ("database", "Name of the database. Default: the cluster's database."),
     ("name", "Name of the table, with or without its schema."),
     ("as", "`csv` or `sql`. Default: `csv`."),
+    (
+        "exact",
+        "`true` for a CSV file to load into a database. Otherwise, text that a spreadsheet would run as a formula gets an apostrophe in front.",
+    ),
 ];
 pub const RUN_COUNT: Query = &[("count", "Number of runs to show, 1 to 100. Default: 5.")];
 pub const SCHEDULE_FILTERS: Query = &[

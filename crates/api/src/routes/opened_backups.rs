@@ -12,6 +12,7 @@ use crate::{
         operations::set_audit_object,
     },
     shared::ApiState,
+    spreadsheet::escape_formulas,
 };
 use axum::{
     Extension, Json,
@@ -99,7 +100,10 @@ pub(crate) async fn file(
     let opened =
         open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
     set_audit_object(&caller, &shared.app.runner.get(&opened.operation).await?);
-    let chunks = opened.export(&shared.app, name.into(), format).await?;
+    let mut chunks = opened.export(&shared.app, name.into(), format).await?;
+    if format == ExportFormat::Csv && !query.is_true("exact") {
+        chunks = escape_formulas(chunks);
+    }
     let extension = if format == ExportFormat::Csv { "csv" } else { "sql" };
     // The name of a table may have characters that a header or a file cannot have.
     let file_name: String = name
