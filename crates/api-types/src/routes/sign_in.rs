@@ -68,8 +68,8 @@ macro_rules! with_sign_in_routes { ($callback:ident; $($others:tt)*) => { $callb
         list_users() -> list<User>: Get "/users", "List users", ADMINISTRATOR => list;
         show_user(id) -> reply<User>: Get "/users/{id}", "Show a user", ADMINISTRATOR => show;
         patch_user(id) with PatchUser -> reply<User>: Patch "/users/{id}",
-            "Disable a user or change administrator rights", ADMINISTRATOR checked => patch;
-        delete_user(id) with Confirm -> no_content: Delete "/users/{id}", "Delete a user", ADMINISTRATOR checked => delete;
+            "Disable a user or change administrator rights", ADMINISTRATOR dry => patch;
+        delete_user(id) with Confirm -> no_content: Delete "/users/{id}", "Delete a user", ADMINISTRATOR dry => delete;
         create_password_link(id) -> created<LinkMade>: Post "/users/{id}/password-link",
             "Create a link to set a new password", ADMINISTRATOR checked => password_link;
         create_first_link() -> created<LinkMade>: Post "/users/first-link",

@@ -34,9 +34,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         add_member(id) with AddMember -> created<Member>: Post "/projects/{id}/members",
             "Add a user to a project", ADMINISTRATOR checked => add;
         set_member_role(id, user) with SetRole -> reply<Member>: Patch "/projects/{id}/members/{user}",
-            "Change the role of a member", OWNER checked => set_role;
+            "Change the role of a member", OWNER dry => set_role;
         remove_member(id, user) -> no_content: Delete "/projects/{id}/members/{user}",
-            "Remove a member from a project", OWNER checked => remove;
+            "Remove a member from a project", OWNER dry => remove;
         list_invitations(id) -> list<Invitation>: Get "/projects/{id}/invitations", "List open invitations", OWNER => invitations;
         invite_member(id) with Invite -> created<LinkMade>: Post "/projects/{id}/invitations",
             "Invite a user to a project", OWNER checked => invite;

@@ -4,7 +4,11 @@ use crate::{
     auth::Caller,
     body::{Json as Body, Query},
     problem::Answer,
-    routes::{answers::part, projects::seen, users::made},
+    routes::{
+        answers::part,
+        projects::seen,
+        users::{made, plan},
+    },
     shared::ApiState,
 };
 use axum::{
@@ -17,7 +21,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     App,
     requests::people::{self, sso_accounts},
-    services::people::credentials,
+    services::people::credentials::{self, Loss},
 };
 use mainstay_model::{Error, ProjectId, Result, user::OneTimeLink};
 use mainstay_store::members::Member;
@@ -101,10 +105,18 @@ pub(crate) async fn set_role(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path((_, user)): Path<(String, String)>,
+    query: Query,
     Body(body): Body<dto::SetRole>,
 ) -> Answer {
     let project = &caller.project;
     let member = found(&shared, &caller, &user).await?;
+    if query.is_true("dry_run") {
+        let summary =
+            format!("user {} will have the role {}", member.user.name, body.role.as_str());
+        let loss = Loss::Role { project: project.id.clone(), kept: Some(body.role) };
+        return plan(&shared, summary, &member.user, (body.role < member.role).then_some(loss))
+            .await;
+    }
     let id = member.user.id.as_str();
     people::set_member_role(&shared.app, project, id, body.role).await?;
     Ok(Json(one(&shared.app, &project.id, id).await?).into_response())
@@ -114,8 +126,14 @@ pub(crate) async fn remove(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path((_, user)): Path<(String, String)>,
+    query: Query,
 ) -> Answer {
     let member = found(&shared, &caller, &user).await?;
+    if query.is_true("dry_run") {
+        let summary = format!("user {} will be removed from the project", member.user.name);
+        let loss = Loss::Role { project: caller.project.id.clone(), kept: None };
+        return plan(&shared, summary, &member.user, Some(loss)).await;
+    }
     people::remove_member(&shared.app, &caller.project, member.user.id.as_str()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -6,6 +6,7 @@ use crate::{
     problem::{Answer, Fault},
     routes::answers::part,
     shared::ApiState,
+    views,
 };
 use axum::{
     Extension, Json,
@@ -14,8 +15,11 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::requests::people::{self, UserChange, second_factors, sso_accounts};
-use mainstay_model::{Error, ErrorCode, Project, Result, Role, Secret, Time, user::User};
+use mainstay_control::{
+    requests::people::{self, UserChange, departures, second_factors, sso_accounts},
+    services::people::credentials::Loss,
+};
+use mainstay_model::{Error, ErrorCode, Message, Project, Result, Role, Secret, Time, user::User};
 
 async fn view(shared: &ApiState, user: User) -> Result<dto::User> {
     let (administrator, roles) = sso_accounts::all_rights(&shared.app, &user).await?;
@@ -62,14 +66,38 @@ pub(crate) async fn show(
     Ok(Json(view(&shared, user).await?).into_response())
 }
 
+/// The response to a dry run that changes a user's rights: `change`, what ends with the `loss`, and
+/// the secrets that the user has seen.
+pub(super) async fn plan(
+    shared: &ApiState,
+    change: String,
+    user: &User,
+    loss: Option<Loss>,
+) -> Answer {
+    let mut summary = vec![change];
+    let mut warnings = vec![];
+    if let Some(loss) = &loss {
+        summary.extend(departures::describe_ending(&shared.app, user, loss).await?);
+        warnings = departures::describe_seen_secrets(&shared.app, user, loss).await?;
+    }
+    let summary = summary.into_iter().map(Message::from).collect();
+    let warnings = warnings.into_iter().map(Message::from).collect();
+    Ok(Json(views::dry_run_plan("immediate", summary, warnings)).into_response())
+}
+
 pub(crate) async fn patch(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    query: Query,
     Body(body): Body<dto::PatchUser>,
 ) -> Answer {
     let user = found(&shared, &caller, &id).await?;
     let change = UserChange { administrator: body.administrator, disabled: body.disabled };
+    if query.is_true("dry_run") {
+        let summary = format!("user {} will be changed", user.name);
+        return plan(&shared, summary, &user, change.loss(&user)).await;
+    }
     let user = people::change_user(&shared.app, &user.id, change).await?;
     Ok(Json(view(&shared, user).await?).into_response())
 }
@@ -78,9 +106,14 @@ pub(crate) async fn delete(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    query: Query,
     Body(body): Body<dto::Confirm>,
 ) -> Answer {
     let user = found(&shared, &caller, &id).await?;
+    if query.is_true("dry_run") {
+        let summary = format!("user {} will be deleted", user.name);
+        return plan(&shared, summary, &user, Some(Loss::Everything)).await;
+    }
     if body.confirm.as_deref() != Some(&user.name) {
         let message = format!("type the name \"{}\" to confirm", user.name);
         return Err(Fault(

@@ -6,7 +6,9 @@ use crate::{
     output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole, routes};
+use mainstay_api_types::{
+    AddMember, Invitation, Invite, LinkMade, Member, SetRole, request::RawRequest, routes,
+};
 use mainstay_model::{role::Role, user::lookup_key};
 
 pub(crate) async fn run(session: &Session, verb: MemberVerb) -> Outcome {
@@ -71,21 +73,41 @@ async fn add(session: &Session, user: String, role: &str) -> Outcome<()> {
 async fn set_role(session: &Session, user: &str, role: &str) -> Outcome<()> {
     let request =
         routes::set_member_role(project(session), user, &SetRole { role: parse_role(role)? });
-    if let Some(member) =
-        session.send_or_plan(request, &format!("change the role of {user} to {role}")).await?
-    {
-        session.show(&member)?;
+    if announce(session, &request, &format!("change the role of {user} to {role}")).await? {
+        session.show(&session.send(&request).await?)?;
     }
     Ok(())
 }
 
 async fn remove(session: &Session, user: &str) -> Outcome<()> {
     let request = routes::remove_member(project(session), user);
-    if session.send_or_plan(request, &format!("remove {user} from the project")).await?.is_some() {
+    if announce(session, &request, &format!("remove {user} from the project")).await? {
+        session.send(&request).await?;
         note(format!("{user} removed from the project"));
         note_mapped_role(session, user).await;
     }
     Ok(())
+}
+
+/// Says which tokens and links end with a change of a user's rights, and which secrets the user has
+/// seen. Returns whether to send the request: a dry run shows the plan with "would `action`" instead.
+pub(super) async fn announce(
+    session: &Session,
+    request: &RawRequest,
+    action: &str,
+) -> Outcome<bool> {
+    let mut plan = session.plan(request).await?;
+    // The first sentence is the change itself.
+    let ending: Vec<String> = plan.summary.drain(..).skip(1).collect();
+    if session.is_dry_run() {
+        plan.summary = [vec![format!("would {action}")], ending].concat();
+        plan.summary_messages.clear();
+        session.show(&plan)?;
+        return Ok(false);
+    }
+    ending.iter().for_each(note);
+    plan.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    Ok(true)
 }
 
 /// Says if a group still gives the removed user a role. Errors are ignored, because users who

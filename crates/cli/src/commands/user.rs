@@ -2,6 +2,7 @@
 
 use crate::{
     args::people::UserVerb,
+    commands::member::announce,
     exit::{Exit, Outcome},
     output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
@@ -72,8 +73,9 @@ pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome {
 }
 
 async fn patch(session: &Session, user: &str, body: PatchUser, action: &str) -> Outcome<()> {
-    if let Some(user) = session.send_or_plan(routes::patch_user(user, &body), action).await? {
-        session.show(&user)?;
+    let request = routes::patch_user(user, &body);
+    if announce(session, &request, action).await? {
+        session.show(&session.send(&request).await?)?;
     }
     Ok(())
 }
@@ -82,16 +84,11 @@ async fn remove(session: &Session, user: &str) -> Outcome<()> {
     let user = session.get(routes::show_user(user)).await?;
     let consequence =
         format!("all sessions, memberships and tokens of user {} are deleted too", user.name);
-    if !session.is_dry_run() {
-        note(&consequence);
-    }
-    session.confirm_without_plan(&user.name).await?;
     let request = routes::delete_user(&user.id, &Confirm { confirm: Some(user.name.clone()) });
-    if session
-        .send_or_plan(request, &format!("delete user {}; {consequence}", user.name))
-        .await?
-        .is_some()
-    {
+    if announce(session, &request, &format!("delete user {}; {consequence}", user.name)).await? {
+        note(&consequence);
+        session.confirm_without_plan(&user.name).await?;
+        session.send(&request).await?;
         note(format!("user {} deleted", user.name));
     }
     Ok(())

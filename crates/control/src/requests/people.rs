@@ -5,6 +5,7 @@
 //! that a removed role takes effect at once.
 
 pub mod cli_logins;
+pub mod departures;
 pub mod links;
 pub mod members;
 pub mod passwords;

@@ -3,7 +3,7 @@ import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace, polled } from '~/api/pace';
 import { allPages, wholeList } from '~/api/pages';
-import type { Invite, Role } from '~/api/schema';
+import type { Invite, Plan, Role } from '~/api/schema';
 
 const NOUN = 'members';
 
@@ -56,6 +56,16 @@ export function useSetRole(project: string) {
     onSuccess,
   });
 }
+
+/** What ends with the member's removal, and which secrets the member has seen. */
+export const removalPlanQuery = (project: string, user: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, user, 'remove'),
+    queryFn: async () => (await ask(api.DELETE('/api/v1/projects/{id}/members/{user}', { params: { path: { id: project, user }, query: { dry_run: 'true' } } }))) as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
 
 export function useRemoveMember(project: string) {
   const onSuccess = useChanged(project);

@@ -13,10 +13,12 @@ import { EmptyState } from '~/shared/ui/EmptyState';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
+import { PlanText } from '~/shared/ui/PlanText';
 import { ActButton } from '~/shared/ui/RoleGate';
+import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
 import { lastOwner, roles } from '../model';
-import { membersQuery, useRemoveMember, useSetRole } from '../queries';
+import { membersQuery, removalPlanQuery, useRemoveMember, useSetRole } from '../queries';
 import { Invitations } from './Invitations';
 import { InviteDialog } from './InviteDialog';
 import { PasswordLinkDialog } from './PasswordLinkDialog';
@@ -114,11 +116,13 @@ function columns(role: (m: Member) => ReactNode): Column<Member>[] {
 
 function RemoveDialog({ project, member, onClose }: { project: string; member: Member; onClose: () => void }) {
   const act = useRemoveMember(project);
+  const plan = useQuery(removalPlanQuery(project, member.id));
   return (
     <ConfirmDialog opened onClose={onClose} title={`Remove ${member.name}`} action="Remove member" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(member.id, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>
         {member.sso_role ? `${member.name} keeps the role ${member.sso_role} through a group of the identity provider.` : `${member.name} will lose access to the project ${project} immediately.`} Their past actions stay in the audit log.
       </p>
+      {plan.isPending ? <Waiting /> : plan.data ? <PlanText plan={plan.data} /> : <ActError error={plan.error} />}
     </ConfirmDialog>
   );
 }
