@@ -111,6 +111,7 @@ fn closing_audit_entry(
         json!({ "node": node, "seconds": seconds, "statements": statements, "ended": ended.code });
     AuditEntry {
         actor: caller.actor.name.clone(),
+        actor_id: crate::audit::actor_id(&caller.actor),
         from: Some(peer.to_string()),
         ..AuditEntry::new(app.now(), "closeTerminal", detail).with_cluster(cluster)
     }

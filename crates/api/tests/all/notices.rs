@@ -125,6 +125,7 @@ async fn a_test_that_is_refused_says_so() {
         (status.as_u16(), said),
         (200, json!({ "notifier": "proud", "ok": false, "said": "it does not want that" }))
     );
+    assert_eq!(s.audit("action=testNotifier").await[0][2], "failed");
 }
 
 #[tokio::test]

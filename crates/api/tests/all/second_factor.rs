@@ -214,6 +214,8 @@ async fn a_new_password_keeps_the_second_factor_and_a_reset_removes_it() {
     // The token of the first host helps the only administrator.
     assert_eq!(s.admin("DELETE", "/users/ada/second-factor", Value::Null).await.1["ended"], 1);
     assert_eq!(attempt(&s, "ada", None).await, "200");
+    assert!(s.audit("action=signIn&result=refused").await.is_empty());
+    assert_eq!(s.audit("action=checkPassword").await[0][0], "user:Ada");
     assert_eq!(s.audit("action=resetSecondFactor").await[0][3], "Ada");
 }
 

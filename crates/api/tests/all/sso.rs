@@ -150,6 +150,8 @@ async fn a_group_gives_a_role_and_its_loss_ends_sessions_and_tokens() {
         .await;
     let made: Value = made.json().await.unwrap();
     let successor = made["token"].as_str().unwrap();
+    let invitation = json!({ "email": "private@db.example", "role": "owner" });
+    let invited = send(&s, &bob, "POST", "/projects/default/invitations", invitation).await.body;
     assert_eq!(s.problem("DELETE", "/projects/default/members/bob", Value::Null).await.0, 409);
     let member = administer(
         &s,
@@ -169,6 +171,10 @@ async fn a_group_gives_a_role_and_its_loss_ends_sessions_and_tokens() {
     refresh_sso::all(&s.app).await.unwrap();
     assert_eq!(role(&s, &bob).await, "viewer", "the role that was given by hand stays");
     assert_eq!([token_status(&s, &token).await, token_status(&s, successor).await], [401, 401]);
+    assert_eq!(s.get("/tokens").await["items"][2]["suspended"], true);
+    assert_eq!(s.get("/projects/default/invitations").await["items"][0]["suspended"], true);
+    let joining = start(&s, json!({ "invitation": link_token(&invited) })).await;
+    joining.expect_refusal(404, "link_used", "revoked");
     assert!(s.audit("action=changeSsoRoles").await[0][4].contains("they gave owner in default"));
 
     administer(&s, "DELETE", "/projects/default/members/bob", Value::Null).await;

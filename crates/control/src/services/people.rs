@@ -1,6 +1,6 @@
 //! Shared code for users, projects and tokens.
 
 pub mod credentials;
-pub(crate) mod earlier_credentials;
+pub mod earlier_credentials;
 pub mod projects;
 pub mod sso;

@@ -14,7 +14,7 @@ use mainstay_store::{
 const INFERRED_FLAG_KEY: &str = "credential_creators_inferred";
 
 /// Stores the creators, and ends what they have already lost the rights for.
-pub(crate) async fn infer_once(tx: &mut Tx, now: Time) -> Result<()> {
+pub async fn infer_once(tx: &mut Tx, now: Time) -> Result<()> {
     if store::kv::get(tx, INFERRED_FLAG_KEY).await?.is_some() {
         return Ok(());
     }
