@@ -42,6 +42,9 @@ pub(crate) struct Edition {
     pub extension: &'static str,
     /// SQL that runs in `template1` after the extension is created.
     setup_sql: &'static str,
+    /// A statement that revokes the functions with which any login could destroy data. It can be
+    /// repeated, and runs in every database.
+    pub protection_sql: Option<&'static str>,
     settings: &'static [(&'static str, &'static str)],
     /// Settings that turn off the extension's background work in an isolated instance.
     isolated_settings: &'static [(&'static str, &'static str)],
@@ -63,7 +66,8 @@ pub(super) static ALL: [Edition; 2] = [
             distributions: &[Distribution::Debian13],
         },
         extension: "timescaledb",
-        setup_sql: "",
+        setup_sql: PROTECT_CHUNKS,
+        protection_sql: Some(PROTECT_CHUNKS),
         settings: &[("timescaledb.telemetry_level", "off")],
         isolated_settings: &[(TIMESCALE_WORKERS, "0")],
         check_query: "SELECT time_bucket('1 day', now())",
@@ -80,11 +84,34 @@ pub(super) static ALL: [Edition; 2] = [
         packages: DistroPackages::NONE,
         extension: "columnar",
         setup_sql: NO_TRUNCATION,
+        protection_sql: None,
         settings: &[],
         isolated_settings: &[],
         check_query: "SELECT current_setting('columnar.compression')",
     },
 ];
+
+/// Leaves to the database's owner the functions that check no privileges before TimescaleDB 2.29.1.
+/// `drop_chunks` and the policies do not call them through SQL. The new privileges are recorded as
+/// the initial ones, which keeps them out of dumps.
+const PROTECT_CHUNKS: &str = "
+DO $protect$ DECLARE member regprocedure; BEGIN
+    FOR member IN
+        SELECT p.oid FROM pg_extension e
+          JOIN pg_depend d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
+          JOIN pg_proc p ON (p.tableoid, p.oid) = (d.classid, d.objid)
+         WHERE CASE WHEN e.extname = 'timescaledb'
+                    THEN string_to_array(split_part(e.extversion, '-', 1), '.')::int[] < '{2, 29, 1}' END
+           AND p.proname IN ('drop_chunk', 'drop_osm_chunk', 'create_compressed_chunk', 'freeze_chunk', 'unfreeze_chunk',
+                             'hypertable_osm_range_update', 'lock_osm_chunk_dimension_slice')
+           AND has_function_privilege('public', p.oid, 'EXECUTE')
+    LOOP
+        EXECUTE format('REVOKE EXECUTE ON FUNCTION %s FROM PUBLIC', member);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO pg_database_owner WITH GRANT OPTION', member);
+        DELETE FROM pg_init_privs WHERE (classoid, objoid) = ('pg_proc'::regclass, member);
+        INSERT INTO pg_init_privs SELECT oid, tableoid, 0, 'e', proacl FROM pg_proc WHERE oid = member;
+    END LOOP;
+END $protect$";
 
 /// Turns off `vacuum_truncate` for every columnar table. Hydra's `VACUUM` truncates a table's file
 /// before it has rewritten the last rows, which are lost if it is cancelled or a backup ends in

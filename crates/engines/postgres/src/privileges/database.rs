@@ -7,7 +7,7 @@ use super::{
 };
 use crate::connect::literal;
 
-/// The kinds of users that the cluster has, which decide the privileges in each database.
+/// What decides the privileges in each database: the kinds of users, and the edition.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequiredPrivileges {
     /// Whether any role reads through [`READ_DATA_ROLE`], which then needs a grant on each table.
@@ -15,6 +15,8 @@ pub(super) struct RequiredPrivileges {
     /// Whether there are read-only users. Only [`LARGE_OBJECT_WRITER_ROLE`] may write large objects
     /// then, instead of `PUBLIC`.
     pub has_read_only_users: bool,
+    /// The statement that revokes the dangerous functions of the cluster's edition.
+    pub protection_sql: Option<&'static str>,
 }
 
 /// The lock timeout is short, as clients queue behind a statement that waits for a lock. The
@@ -89,24 +91,27 @@ LOOP
         'Run REVOKE SELECT ON %s FROM {reads}, and then grant the table or its columns to those who need them.', statement);
 END LOOP;"#;
 
-/// Installs the event trigger. As members of a built-in extension, function and trigger are in no
+/// Installs an event trigger. As members of a built-in extension, function and trigger are in no
 /// dump, and `pg_upgrade` leaves them out.
 const INSTALL: &str = "
 BEGIN
-    IF (SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure('pg_catalog.mainstay_grant_reads()')) IS DISTINCT FROM {body} THEN
-        CREATE OR REPLACE FUNCTION pg_catalog.mainstay_grant_reads() RETURNS event_trigger
+    IF (SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure('pg_catalog.{name}()')) IS DISTINCT FROM {body} THEN
+        CREATE OR REPLACE FUNCTION pg_catalog.{name}() RETURNS event_trigger
             LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {body};
     END IF;
-    IF NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = 'mainstay_grant_reads') THEN
-        CREATE EVENT TRIGGER mainstay_grant_reads ON ddl_command_end
-            WHEN TAG IN ('CREATE SCHEMA', 'CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE VIEW', 'CREATE MATERIALIZED VIEW',
-                         'CREATE FOREIGN TABLE', 'IMPORT FOREIGN SCHEMA', 'CREATE SEQUENCE', 'ALTER TABLE', 'REVOKE')
-            EXECUTE FUNCTION pg_catalog.mainstay_grant_reads();
-        ALTER EVENT TRIGGER mainstay_grant_reads ENABLE ALWAYS;
-        ALTER EXTENSION plpgsql ADD FUNCTION pg_catalog.mainstay_grant_reads();
-        ALTER EXTENSION plpgsql ADD EVENT TRIGGER mainstay_grant_reads;
+    IF NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{name}') THEN
+        CREATE EVENT TRIGGER {name} ON ddl_command_end
+            WHEN TAG IN ({tags})
+            EXECUTE FUNCTION pg_catalog.{name}();
+        ALTER EVENT TRIGGER {name} ENABLE ALWAYS;
+        ALTER EXTENSION plpgsql ADD FUNCTION pg_catalog.{name}();
+        ALTER EXTENSION plpgsql ADD EVENT TRIGGER {name};
     END IF;
 END";
+
+const READ_TAGS: &str = "
+    'CREATE SCHEMA', 'CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE VIEW', 'CREATE MATERIALIZED VIEW',
+    'CREATE FOREIGN TABLE', 'IMPORT FOREIGN SCHEMA', 'CREATE SEQUENCE', 'ALTER TABLE', 'REVOKE'";
 
 /// Runs each statement of a query in its own transaction, as the server has room for only a few
 /// thousand locks.
@@ -147,6 +152,10 @@ fn descendants_query(parents: &str, children: &str) -> String {
     DESCENDANTS.replace("{parents}", parents).replace("{children}", children)
 }
 
+fn install_block(name: &str, tags: &str, body: &str) -> String {
+    INSTALL.replace("{name}", name).replace("{tags}", tags).replace("{body}", &literal(body))
+}
+
 fn trigger_body() -> String {
     let schemas = "n.oid = ANY (schemas)";
     let relations = "c.oid = ANY (relations)";
@@ -163,13 +172,21 @@ fn trigger_body() -> String {
 /// no new table is missed.
 pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
     let is_limited = wanted.has_read_only_users.to_string();
-    let mut blocks = vec![
+    let mut blocks = vec![];
+    if let Some(protection) = wanted.protection_sql {
+        // An owner can create the extension again, or in a database that is made from `template0`.
+        let block = format!("BEGIN {protection}; END");
+        let tags = "'CREATE EXTENSION', 'ALTER EXTENSION'";
+        blocks.push(install_block("mainstay_protect_extension", tags, &block));
+        blocks.push(block);
+    }
+    blocks.push(
         LARGE_OBJECTS
             .replace("{is_limited}", &is_limited)
             .replace("{writers}", LARGE_OBJECT_WRITER_ROLE),
-    ];
+    );
     if wanted.has_readers {
-        blocks.push(INSTALL.replace("{body}", &literal(&trigger_body())));
+        blocks.push(install_block("mainstay_grant_reads", READ_TAGS, &trigger_body()));
         let descendants = descendants_query("true", IS_UNMARKED);
         for query in [descendants, grants_query(READ_DATA_ROLE, "true", "true")] {
             blocks.push(with_revocations(&RUN_EACH.replace("{statements}", &query)));

@@ -2,7 +2,7 @@
 //!
 //! `pg_read_all_data` can also read all password verifiers, so only replication users have it.
 //! Other users are members of [`READ_DATA_ROLE`], which is granted access to each table until its
-//! owner revokes that. If Mainstay's roles have no members, nothing is added to the databases.
+//! owner revokes that. If Mainstay's roles have no members, they are not named in the databases.
 
 mod database;
 mod members;
@@ -11,6 +11,7 @@ mod revocations;
 use crate::{
     cells::Cells,
     connect::{Session, connect_admin, connect_admin_to, sql},
+    edition,
     names::Name,
 };
 use database::RequiredPrivileges;
@@ -34,11 +35,15 @@ pub(crate) async fn ensure(node: &Node) -> Result<()> {
     session.batch_execute(LOCK).await.map_err(sql(ACTION))?;
     session.batch_execute(&members::update_members_sql(node)).await.map_err(sql(ACTION))?;
     let row = session.query_one(&members::in_use_query(node), &[]).await.map_err(sql(ACTION))?;
-    let wanted =
-        RequiredPrivileges { has_readers: row.cell(0)?, has_read_only_users: row.cell(1)? };
+    let wanted = RequiredPrivileges {
+        has_readers: row.cell(0)?,
+        has_read_only_users: row.cell(1)?,
+        protection_sql: edition::for_node(node).and_then(|edition| edition.protection_sql),
+    };
     // Databases that were changed once are kept up to date, even if no such user is left.
     let was_updated_before = template_hash(&session).await?.is_some();
-    if wanted.has_readers || wanted.has_read_only_users || was_updated_before {
+    let has_users = wanted.has_readers || wanted.has_read_only_users;
+    if has_users || wanted.protection_sql.is_some() || was_updated_before {
         update_all_databases(&session, node, wanted).await?;
     }
     session.batch_execute(&members::revoke_all_reads_sql()).await.map_err(sql(ACTION))

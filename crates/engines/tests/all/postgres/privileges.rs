@@ -182,3 +182,38 @@ async fn a_revoke_lasts() {
     owner.batch_execute("GRANT SELECT ON customer TO mainstay_read_all_data").await.unwrap();
     assert_eq!(run_as(&node, "analyst", "TABLE customer").await, Ok(()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_owner_drops_a_chunk_of_a_hypertable() {
+    const HYPERTABLE: &str = "
+        CREATE TABLE metrics (at timestamptz NOT NULL); SELECT create_hypertable('metrics', 'at');
+        INSERT INTO metrics SELECT now() - n * interval '30 days' FROM generate_series(1, 5) n";
+    const DROP: &str =
+        "SELECT _timescaledb_functions.drop_chunk(max(c::oid)) FROM show_chunks('metrics') c";
+    const AS_BEFORE: &str = "GRANT EXECUTE ON FUNCTION _timescaledb_functions.drop_chunk TO PUBLIC";
+    let fixture = postgres_fixture().await;
+    let Some(node) = migration::newest_primary(&fixture, "timescaledb", "shop").await else {
+        mainstay_testkit::missing("TimescaleDB is not installed");
+        return;
+    };
+    let owner = client(&node).await;
+    owner.batch_execute("CREATE ROLE analyst LOGIN PASSWORD 'secret'").await.unwrap();
+    owner.batch_execute(HYPERTABLE).await.unwrap();
+    assert_eq!(run_as(&node, "analyst", DROP).await, DENIED);
+
+    admin_in(&node, "shop").await.batch_execute(AS_BEFORE).await.unwrap();
+    fixture.engine.capabilities().maintenance.unwrap().maintain(&node).await.unwrap();
+    assert_eq!(run_as(&node, "analyst", DROP).await, DENIED, "in an existing database");
+    owner.batch_execute(DROP).await.unwrap();
+    owner.batch_execute("SELECT drop_chunks('metrics', interval '45 days')").await.unwrap();
+    assert_eq!(count(&node, "metrics").await, 1);
+
+    owner.batch_execute("CREATE DATABASE bare TEMPLATE template0").await.unwrap();
+    let user = &node.plan.accounts.user;
+    let in_bare = login(&node, &user.user, user.password.reveal(), "bare").await.unwrap();
+    in_bare.batch_execute("CREATE EXTENSION timescaledb").await.unwrap();
+    in_bare.batch_execute(HYPERTABLE).await.unwrap();
+    let analyst = login(&node, "analyst", PASSWORD, "bare").await.unwrap();
+    let refused = analyst.batch_execute(DROP).await.unwrap_err();
+    assert_eq!(refused.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE));
+}
