@@ -344,8 +344,8 @@ fn collect_objections(dir: &Path, lists: &mut Vec<String>, errors: &mut Vec<Stri
     }
 }
 
-/// Updates the extensions, and returns a warning for each one that fails; it then works as before.
-/// An edition's extension is left out, as it is updated at every start.
+/// Updates the extensions, and returns a warning for each one that fails. An edition's extension is
+/// left out, as it is updated at every start.
 async fn update_extensions(node: &Node, session: &Session) -> Result<Vec<Check>> {
     const OUTDATED: &str = "
         SELECT name::text FROM pg_available_extensions
@@ -359,7 +359,12 @@ async fn update_extensions(node: &Node, session: &Session) -> Result<Vec<Check>>
     for name in outdated {
         let updated = session.batch_execute(&upkeep::update_sql(node, &name)).await;
         if let Err(e) = updated.map_err(sql(&format!("updating the extension {name}"))) {
-            let detail = format!("{}; run ALTER EXTENSION … UPDATE yourself", e.message);
+            let advice = if upkeep::RECREATED.contains(&name.as_str()) {
+                "drop the extension and create it again"
+            } else {
+                "run ALTER EXTENSION … UPDATE yourself"
+            };
+            let detail = format!("{}; {advice}", e.message);
             warnings.push(Check::skipped("extensions", detail));
         }
     }

@@ -96,6 +96,19 @@ DELETE FROM pg_init_privs p USING pg_depend d JOIN pg_extension e ON e.oid = d.r
  WHERE (d.classid, d.objid, d.deptype) = (p.classoid, p.objoid, 'e') AND e.extname = {name} AND p.objsubid = 0
    AND p.classoid IN ('pg_proc'::regclass, 'pg_class'::regclass, 'pg_namespace'::regclass, 'pg_foreign_data_wrapper'::regclass);";
 
+/// Drops an extension, and creates it again in the same schema. That fails if anything uses it, and
+/// if its owner has added a table to it, whose rows would be lost.
+const RECREATE: &str = "
+DO $recreate$ DECLARE this pg_extension := (SELECT e FROM pg_extension e WHERE extname = {name}); BEGIN
+    IF EXISTS (SELECT FROM pg_depend d JOIN pg_class c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+                WHERE (d.refclassid, d.refobjid, d.deptype) = ('pg_extension'::regclass, this.oid, 'e') AND c.relkind IN ('r', 'p', 'm', 'S'))
+    THEN
+        RAISE 'a table of a user was added to the extension; take it out with ALTER EXTENSION ... DROP';
+    END IF;
+    EXECUTE format('DROP EXTENSION %I', this.extname);
+    EXECUTE format('CREATE EXTENSION %I SCHEMA %s', this.extname, this.extnamespace::regnamespace);
+END $recreate$;";
+
 /// A database in which extensions are created.
 pub(super) struct Target<'a> {
     pub node: &'a Node,
@@ -117,6 +130,21 @@ struct Needed {
 /// Returns the statement that gives an extension of the superuser to the database's owner.
 pub(crate) fn give_to_owner_sql(name: &str) -> String {
     GIVE_TO_OWNER.replace("{name}", &literal(name))
+}
+
+/// Returns the statements that follow the superuser's `CREATE EXTENSION`.
+fn after_creation_sql(node: &Node, name: &str) -> String {
+    let give = give_to_owner_sql(name);
+    let setup = setup::statements(&node.plan, name);
+    let record = [FORGET_PRIVILEGES, RECORD_PRIVILEGES].concat().replace("{name}", &literal(name));
+    format!("{give} {setup} {record}")
+}
+
+/// Returns the statements that replace an extension with its installed version. Its script must
+/// only declare objects. They need a transaction.
+pub(super) fn recreate_sql(node: &Node, name: &str) -> String {
+    let recreate = RECREATE.replace("{name}", &literal(name));
+    format!("{recreate} {}", after_creation_sql(node, name))
 }
 
 impl Target<'_> {
@@ -183,11 +211,8 @@ impl Target<'_> {
                 format!("DO {}", literal(&block))
             }
         };
-        let give = give_to_owner_sql(name);
-        let setup = setup::statements(&self.node.plan, name);
-        let record =
-            [FORGET_PRIVILEGES, RECORD_PRIVILEGES].concat().replace("{name}", &literal(name));
-        self.run(name, &format!("{create_schema} {create}; {give} {setup} {record}")).await
+        let finish = after_creation_sql(self.node, name);
+        self.run(name, &format!("{create_schema} {create}; {finish}")).await
     }
 
     /// Moves an extension to another schema. Creating it again fails if anything uses it.

@@ -1,8 +1,8 @@
 //! Keeps the extensions of a primary in line with the cluster's settings and with its host.
 
 use super::{
-    creation::give_to_owner_sql,
-    offered::{CRON, HINT_PLAN, OFFERED, Trust, has_library},
+    creation::{give_to_owner_sql, recreate_sql},
+    offered::{AUDIT, CRON, HINT_PLAN, OFFERED, Trust, has_library},
     permissions::{self, PERMISSIONS},
     setup,
 };
@@ -18,6 +18,9 @@ use mainstay_drivers::{
 };
 
 const ACTION: &str = "applying the settings of extensions";
+
+/// These extensions lack scripts that update them, and keep no data. So they are created again.
+pub(crate) const RECREATED: [&str; 2] = ["pg_repack", AUDIT];
 
 /// These statements wait neither for a replica nor long for a user's lock.
 const SESSION_SETTINGS: &str = "SET synchronous_commit = local; SET lock_timeout = '10s'";
@@ -140,7 +143,28 @@ async fn update_database(node: &Node, database: &Name, statements: &[String]) ->
     for statement in statements {
         session.batch_execute(statement).await.map_err(sql(&action))?;
     }
+    // This fails while pg_repack is at work, which must not stop a start.
+    if let Err(e) = recreate_outdated(node, &session).await {
+        tracing::warn!("database {database} of {} has an outdated extension: {e}", node.plan.name);
+    }
     Ok(())
+}
+
+/// The program `pg_repack` refuses an extension of another version than the library's, which also
+/// changes with a package or a build of the same major version.
+async fn recreate_outdated(node: &Node, session: &Session) -> Result<()> {
+    const OUTDATED: &str = "
+        SELECT name::text FROM pg_available_extensions
+        WHERE name::text = ANY ($1::text[]) AND installed_version <> default_version";
+    let names = RECREATED.to_vec();
+    let outdated: Vec<String> =
+        session.query_scalar(OUTDATED, &[&names]).await.map_err(sql("listing the extensions"))?;
+    let mut outcome = Ok(());
+    for name in outdated {
+        let result = session.batch_execute(&recreate_sql(node, &name)).await;
+        outcome = outcome.and(result.map_err(sql(&format!("creating extension {name} again"))));
+    }
+    outcome
 }
 
 /// `pg_upgrade` makes the superuser the owner of all extensions. This gives the offered ones of the
@@ -160,6 +184,9 @@ pub(crate) async fn return_to_owner(node: &Node, session: &Session) -> Result<()
 /// Returns the statements that update an extension to the installed version. An update may replace
 /// functions, so the setup follows in the same transaction.
 pub(crate) fn update_sql(node: &Node, name: &str) -> String {
+    if RECREATED.contains(&name) {
+        return recreate_sql(node, name);
+    }
     let needs_setup =
         OFFERED.iter().any(|offered| offered.name == name && offered.trust != Trust::ByAuthors);
     let setup = if needs_setup { setup::statements(&node.plan, name) } else { String::new() };

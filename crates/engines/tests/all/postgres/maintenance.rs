@@ -189,3 +189,28 @@ async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
     assert!(left.contains("hidden"), "{left}");
     assert!(!left.contains("real"), "{left}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extensions_without_update_scripts_follow_their_library() {
+    const OLDER: &str =
+        "UPDATE pg_extension SET extversion = '1.0' WHERE extname IN ('pg_repack', 'pgaudit')";
+    let fixture = postgres_fixture().await;
+    let Some(node) = migration::primary_of_version(&fixture, "postgres", "17", "shop").await else {
+        return mainstay_testkit::missing("PostgreSQL 17 is not installed");
+    };
+    let extensions = fixture.engine.capabilities().extensions.unwrap();
+    for name in ["pg_repack", "pgaudit"] {
+        extensions.create(&node, None, name).await.unwrap();
+    }
+    admin_in(&node, "shop").await.batch_execute(OLDER).await.unwrap();
+    let outdated = "pg_available_extensions WHERE installed_version <> default_version";
+    assert_eq!(count(&node, outdated).await, 2);
+
+    fixture.engine.capabilities().maintenance.unwrap().maintain(&node).await.unwrap();
+    assert_eq!(count(&node, outdated).await, 0);
+    let owned =
+        "pg_extension WHERE extname IN ('pg_repack', 'pgaudit') AND extowner = 'shop'::regrole";
+    assert_eq!(count(&node, owned).await, 2);
+    let swaps = "pg_proc WHERE proname = 'repack_swap' AND has_function_privilege(oid, 'EXECUTE')";
+    assert_eq!(count(&node, swaps).await, 0, "no administrator has allowed it");
+}

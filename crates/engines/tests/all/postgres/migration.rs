@@ -82,7 +82,7 @@ pub async fn newest_primary(fixture: &Fixture, engine: &str, cluster: &str) -> O
 }
 
 /// Like [`newest_primary`], among the versions that begin with `version`.
-async fn primary_of_version(
+pub async fn primary_of_version(
     fixture: &Fixture,
     engine: &str,
     version: &str,
