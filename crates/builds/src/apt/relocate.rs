@@ -52,14 +52,15 @@ pub(crate) fn relocate(runtime: &dyn Runtime, staging: &Path, home: &Path) -> Re
         )
     };
     let files = dynamic_files(staging)?;
-    let mut by_depth: BTreeMap<usize, Vec<&PathBuf>> = BTreeMap::new();
+    let mut by_path: BTreeMap<String, Vec<&PathBuf>> = BTreeMap::new();
     for (file, _) in &files {
         let depth = file.components().count() - staging.components().count() - 1;
-        by_depth.entry(depth).or_default().push(file);
+        let original = patchelf(&["--print-rpath"], &[file])?;
+        by_path.entry(search_path(&libraries, depth, &original)).or_default().push(file);
     }
-    for (depth, files) in by_depth {
+    for (path, files) in by_path {
         // Unlike DT_RUNPATH, DT_RPATH also counts for the libraries that a library needs.
-        patchelf(&["--force-rpath", "--set-rpath", &search_path(&libraries, depth)], &files)?;
+        patchelf(&["--force-rpath", "--set-rpath", &path], &files)?;
     }
     let programs: Vec<&PathBuf> =
         files.iter().filter(|(_, kind)| *kind == ElfKind::Program).map(|(file, _)| file).collect();
@@ -85,10 +86,18 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-fn search_path(libraries: &Path, depth: usize) -> String {
+/// Returns the search path of a file. The entries of its `original` path that are relative to the
+/// file come first, as a maker's private libraries are found only through them. Any other entry
+/// would lead to the host.
+fn search_path(libraries: &Path, depth: usize, original: &str) -> String {
+    let is_relative = |entry: &&str| entry.starts_with("$ORIGIN") || entry.starts_with("${ORIGIN}");
+    let mut entries: Vec<String> =
+        original.trim().split(':').filter(is_relative).map(String::from).collect();
     let main = format!("$ORIGIN/{}{LIBRARY_DIR}", "../".repeat(depth));
     let others = OTHER_LIBRARY_DIRS.iter().filter(|dir| libraries.join(dir).is_dir());
-    others.fold(main.clone(), |path, dir| format!("{path}:{main}/{dir}"))
+    entries.push(main.clone());
+    entries.extend(others.map(|dir| format!("{main}/{dir}")));
+    entries.join(":")
 }
 
 /// Returns the first line of the loader's list whose library is not below one of `roots`.
@@ -176,6 +185,18 @@ fn link_postgis_controls(staging: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_keeps_its_private_folders_and_loses_those_of_the_host() {
+        let dir = tempfile::tempdir().unwrap();
+        let libraries = dir.path().join(LIBRARY_DIR);
+        let of_build = format!("$ORIGIN/../../{LIBRARY_DIR}");
+        assert_eq!(search_path(&libraries, 2, "\n"), of_build);
+        assert_eq!(
+            search_path(&libraries, 2, "/usr/lib:$ORIGIN/../lib/mysql/private::${ORIGIN}\n"),
+            format!("$ORIGIN/../lib/mysql/private:${{ORIGIN}}:{of_build}")
+        );
+    }
 
     #[test]
     fn a_library_of_the_host_is_found() {
