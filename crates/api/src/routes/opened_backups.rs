@@ -18,7 +18,7 @@ use axum::{
     Extension, Json,
     body::Body as Stream,
     extract::{Path, State},
-    http::header,
+    http::{HeaderMap, header},
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
@@ -93,6 +93,7 @@ pub(crate) async fn file(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    request_headers: HeaderMap,
     query: Query,
 ) -> Answer {
     let name = query.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
@@ -101,7 +102,10 @@ pub(crate) async fn file(
         open::find_opened(&shared.app, &caller.project.id, &id, query.get("database")).await?;
     set_audit_object(&caller, &shared.app.runner.get(&opened.operation).await?);
     let mut chunks = opened.export(&shared.app, name.into(), format).await?;
-    if format == ExportFormat::Csv && !query.is_true("exact") {
+    // The files of the command line are for loading.
+    let user_agent = request_headers.get(header::USER_AGENT);
+    let is_cli = user_agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mainstay/"));
+    if format == ExportFormat::Csv && !is_cli && !query.is_true("exact") {
         chunks = escape_formulas(chunks);
     }
     let extension = if format == ExportFormat::Csv { "csv" } else { "sql" };

@@ -140,7 +140,7 @@ async fn export_to_file(
     }
     let opening = session.send(&routes::open_backup(&source)).await?;
     session.track_operation(&opening.id);
-    let mut query = vec![("name", name), ("as", format), ("exact", "true")];
+    let mut query = vec![("name", name), ("as", format)];
     query.extend(source.database.as_deref().map(|database| ("database", database)));
     let written = match wait_until_open(session, &opening.id).await {
         Ok(partial) => save(session, &routes::export_table(&opening.id).with_query(&query), file)
