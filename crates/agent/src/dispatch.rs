@@ -316,6 +316,7 @@ table! {
     RestoreReplica => restore_replica,
     StageClone => stage_clone,
     VerifyClone => verify_clone,
+    StageRaisedRevision => stage_raised_revision,
     SwapData => swap_data,
     HasInactiveData => has_inactive_data,
     SwapBack => swap_back,

@@ -10,6 +10,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{
+    Error,
     backup::{BackupMetadata, Check},
     node::WalPosition,
 };
@@ -122,6 +123,18 @@ pub trait Backups: Send + Sync {
     /// Removes recovery settings and the isolated configuration, so that the next normal start is
     /// as a primary. Called after the isolated instance has stopped cleanly.
     async fn finish_restore(&self, node: &Node) -> Result<()>;
+
+    /// Fills the new directory `dir` with the data of the running `node`, as a cluster of one node
+    /// whose revision is higher than any that clients have seen. Only for engines with
+    /// [`has_revisions`](crate::engine::EngineInfo::has_revisions).
+    async fn copy_with_raised_revision(
+        &self,
+        _node: &Node,
+        _dir: &Path,
+        _progress: &Progress,
+    ) -> Result<()> {
+        Err(Error::internal("this engine has no revisions"))
+    }
 
     /// The path in the snapshot of the single file, such as a dump, that the command
     /// `backup download` delivers. With `None`, it delivers a tar archive laid out by

@@ -90,6 +90,8 @@ pub struct EngineInfo {
     pub sorts_by_locale: bool,
     /// Whether the data can have scheduled jobs, which the checks of a restore turn off in a copy.
     pub has_jobs: bool,
+    /// Whether clients follow changes by a revision number, which must therefore never go back.
+    pub has_revisions: bool,
     /// How many leading version numbers must match for a newer version to run on an older one's
     /// data: 1 for PostgreSQL's `15.18`.
     pub series_numbers: usize,
@@ -147,6 +149,7 @@ impl EngineInfo {
         partitions_data: false,
         sorts_by_locale: false,
         has_jobs: false,
+        has_revisions: false,
         series_numbers: 1,
         patch_numbers: None,
         end_of_life: &[],

@@ -154,6 +154,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         FetchBundle::NAME | ResolveRecipes::NAME | StoreBundles::NAME => 6,
         CheckStorageReach::NAME | DetachNodeLocally::NAME => 6,
         FindVolatileData::NAME => 7,
+        StageRaisedRevision::NAME => 7,
         TakeOverJobs::NAME => 5,
         CreateExtensionInSchema::NAME | ShortenReplicaBackup::NAME => 6,
         FingerprintDatabase::NAME => 7,

@@ -348,6 +348,7 @@ fn engine_properties(engine: &dyn Engine) -> EngineProperties {
         volatile_data: capabilities.volatile.map(|volatile| volatile.volatile_kind()),
         logs_whole_seconds: info.logs_whole_seconds,
         delays_writes: info.delays_writes,
+        has_revisions: info.has_revisions,
         was_async_only: capabilities.synchronous.is_some_and(|engine| engine.grants().is_some()),
         series_numbers: info.series_numbers,
         patch_numbers: info.patch_numbers,

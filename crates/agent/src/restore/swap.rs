@@ -14,6 +14,7 @@ use crate::{
     agent::{Agent, CallContext},
     host::{files::blocking, owner::Owner},
     node::{
+        heartbeat::with_heartbeat,
         lifecycle::{IfUnknown, staging_lock_key},
         registry::Record,
         volumes::{DATA_DIR_NAME, DirectoryState, Label, Root},
@@ -21,7 +22,9 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{Error, ErrorCode, NodeId, Result};
-use mainstay_rpc::verbs::{Done, HasInactiveData, RemoveInactiveData, SwapBack, SwapData};
+use mainstay_rpc::verbs::{
+    Done, HasInactiveData, RemoveInactiveData, StageRaisedRevision, SwapBack, SwapData,
+};
 
 /// The next step of a swap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +97,23 @@ fn exchange(root: &Root, incoming: &str, outgoing: &str, owner: Option<&Owner>) 
 }
 
 impl Agent {
+    pub(crate) async fn stage_raised_revision(
+        &self,
+        verb: StageRaisedRevision,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let label = Label::parse(&verb.label)?;
+        let progress = &context.progress;
+        let _staging_lock = self.locks.acquire(staging_lock_key(&verb.plan.id), progress).await?;
+        let node = self.running_node(&verb.plan).await?;
+        self.remove_staged_data(&verb.plan, &label).await?;
+        let dir = node.paths.root.join(label.as_str());
+        let copy =
+            self.backups(&verb.plan.engine)?.copy_with_raised_revision(&node, &dir, progress);
+        with_heartbeat(progress, "copying the data with a higher revision", copy).await?;
+        Ok(Done {})
+    }
+
     /// Renames `data` to `verb.aside`, and `verb.label` to `data`. With an empty label, it only
     /// moves `data` aside. The node must be stopped.
     pub(crate) async fn swap_data(&self, verb: SwapData, context: &CallContext) -> Result<Done> {

@@ -332,10 +332,11 @@ pub(crate) async fn undo(
                 .warning(planned.plan.warnings);
             return dry_run.locking(restore.target.as_str()).planned(&shared).await;
         }
-        restores::plan_undo(&shared.app, &restore).await?;
+        let (_, planned) = restores::plan_undo(&shared.app, &restore).await?;
         let emptied_warning = restores::emptied_tables_warning(&shared.app, &restore).await?;
         let lost_slots = slots::data_replacement_warning(&shared.app, &restore.target).await?;
         let dry_run = DryRunPlan::of::<undo_restore::UndoRestore>(summary)
+            .without(&planned.idle_steps())
             .also(kept_note)
             .warning(emptied_warning.into_iter().chain(lost_slots).collect());
         return dry_run.locking(restore.target.as_str()).planned(&shared).await;

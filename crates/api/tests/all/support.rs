@@ -67,6 +67,7 @@ fn facts() -> EngineProperties {
         volatile_data: None,
         logs_whole_seconds: false,
         delays_writes: false,
+        has_revisions: false,
         was_async_only: false,
         series_numbers: 1,
         patch_numbers: Some(1),

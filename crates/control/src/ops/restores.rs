@@ -17,6 +17,7 @@ pub mod restore_delta;
 pub mod restore_group;
 pub mod restore_in_place;
 pub mod restore_new;
+pub(crate) mod revisions;
 pub mod set_recovery_keys;
 pub mod undelete_cluster;
 pub mod undo_restore;

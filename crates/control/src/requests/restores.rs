@@ -516,6 +516,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
     )
     .await?;
     let coverages = Default::default();
+    let raises_revision = engines::has_revisions(app, &cluster.engine).await?;
     let state = undo_restore::State {
         cluster: cluster.id.clone(),
         restore: restore.id.clone(),
@@ -524,6 +525,7 @@ pub async fn plan_undo(app: &App, restore: &Restore) -> Result<(Cluster, undo_re
         voters,
         returning,
         coverages,
+        raises_revision,
     };
     Ok((cluster, state))
 }

@@ -60,6 +60,7 @@ impl Engine for Etcd {
             login_note: Some(
                 "etcdctl ignores the user in a URL: use --endpoints=http://HOST:PORT --user=USER:PASSWORD",
             ),
+            has_revisions: true,
             series_numbers: 2,
             wire: WireProtocol {
                 client_tls: || ClientTls {

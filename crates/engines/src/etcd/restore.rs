@@ -9,15 +9,15 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountManager, Backups, Node},
+    engine::{AccountManager, Backups, Node, NodePaths},
     files::{self, unblocked},
     progress::Progress,
     runtime::ToolCommand,
-    storage::SnapshotSource,
+    storage::{SnapshotSource, SourceEntryKind},
 };
 use mainstay_engine_support::{
     arg, checksummed_source::file_sha256, chown_to_node_user, remove_dir, remove_file,
-    require_backup_not_newer, stderr_summary,
+    require_backup_not_newer, stderr_summary, sync_file_system,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -102,6 +102,24 @@ impl Backups for Etcd {
         Ok(())
     }
 
+    async fn copy_with_raised_revision(
+        &self,
+        node: &Node,
+        dir: &Path,
+        progress: &Progress,
+    ) -> Result<()> {
+        node.put_dir(dir).await?;
+        let source = capture(node, progress).await?;
+        let file = dir.join(SNAPSHOT_FILE);
+        let metadata = tokio::task::spawn_blocking(move || save_snapshot(source, &file))
+            .await
+            .map_err(Error::internal)??;
+        let paths = NodePaths { data: dir.to_path_buf(), ..node.paths.clone() };
+        let copy = Node { paths, ..node.clone() };
+        restore_snapshot(&copy, &metadata).await?;
+        sync_file_system(dir).await
+    }
+
     fn download_file(&self) -> Option<&'static str> {
         Some(SNAPSHOT_FILE)
     }
@@ -122,6 +140,16 @@ impl Backups for Etcd {
             "etcd --data-dir DIR/data".into(),
         ]
     }
+}
+
+/// Writes the one file of a capture to `file`.
+fn save_snapshot(mut source: Box<dyn SnapshotSource>, file: &Path) -> Result<BackupMetadata> {
+    while let Some(entry) = source.next() {
+        if let SourceEntryKind::File { open, .. } = entry?.kind {
+            std::io::copy(&mut open()?, &mut files::create(file)?)?;
+        }
+    }
+    source.finish()
 }
 
 /// Whether the file ends with the SHA-256 of the bytes before it.

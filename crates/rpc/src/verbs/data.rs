@@ -362,6 +362,9 @@ pub struct EngineProperties {
     /// Whether the server can acknowledge a write that is not in its files yet.
     #[serde(default)]
     pub delays_writes: bool,
+    /// Whether clients follow changes by a revision number, which must therefore never go back.
+    #[serde(default)]
+    pub has_revisions: bool,
     /// Whether versions before 0.4.0 had only `async` replication for the engine. Their clusters
     /// have no stored mode, and keep that one.
     #[serde(default)]

@@ -46,6 +46,9 @@ verbs! {
     CheckAssertions { plan: NodePlan, assertions: Vec<Assertion> } -> Done where on plan.id;
     /// Runs a user's assertions on the running node. Returns one check for each, in their order.
     RunAssertions as "Assert" { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
+    /// Copies the data of the running node into the directory `label`, with a revision above all
+    /// that clients have seen, ready for `SwapData`. After an interrupted call it starts over.
+    StageRaisedRevision { plan: NodePlan, label: String } -> Done where on plan.id;
     /// Makes restored data the live data: renames the stopped node's directory `data` to `aside`,
     /// and the staging directory `label` to `data`. Does nothing if `label` is gone and `aside`
     /// exists. With an empty `label`, it only renames `data`.

@@ -18,7 +18,11 @@ pub use state::State;
 use crate::{
     App,
     app::{call_agent, call_agent_on},
-    ops::{backups::child_backup, nodes::node_steps},
+    ops::{
+        backups::child_backup,
+        nodes::{cold_start, node_steps},
+        restores::revisions,
+    },
     plan::clusters::migration,
     services::clusters::{
         preconditions,
@@ -78,6 +82,9 @@ steps! {
     StopWrites = effect(STOP, "Stop writes at the source, or record its state", undo).diverges(),
     Copy = effect("copy", "Copy the data", undo).diverges(),
     Compare = effect("compare", "Compare the data on both sides", no_undo("only looks")).diverges(),
+    StageRaised = effect("stage_raised", "Copy the data with a higher revision", undo).diverges().added(),
+    SwitchToRaised = effect("switch_to_raised", "Start the primary from that copy", undo).diverges().added(),
+    Rejoin = effect("rejoin", "Rebuild the other nodes", no_undo("their previous data is deleted")).no_return().added(),
     DrainSource = effect(DRAIN, "Move the messages from the source to the cluster", no_undo("the cluster has the only copy of moved messages")).no_return().added(),
     OpenEndpoint = effect("open_endpoint", "Allow client connections to the cluster", no_undo(FORWARD)).no_return(),
     FindUsers = effect("find_users", "List the logins that came along", no_undo(FORWARD)).added(),
@@ -108,6 +115,7 @@ impl Operation for Migrate {
             Steps::FindUsers | Steps::RecordUsers | Steps::ApplyUsers => state.options.with_roles,
             Steps::Copy => !state.is_live,
             Steps::StopWrites | Steps::Compare => state.source.is_some(),
+            Steps::StageRaised | Steps::SwitchToRaised | Steps::Rejoin => state.raises_revision,
             Steps::DrainSource => state.drains_source,
             Steps::DropDump => state.source.is_none(),
             _ => true,
@@ -117,6 +125,10 @@ impl Operation for Migrate {
     async fn check(&self, app: &App, state: &State) -> Result<()> {
         let topology = topology::load(app, &state.cluster).await?;
         preconditions::require_not_interrupted(&topology.cluster)?;
+        if state.raises_revision {
+            revisions::require_host(app, &topology)?;
+            preconditions::require_hosts(app, topology.primary_first()).await?;
+        }
         preconditions::require_hosts(app, topology.primaries()).await
     }
 
@@ -163,6 +175,12 @@ impl Operation for Migrate {
             // A live migration has compared the data during its cutover.
             Effect::Compare if state.is_live => Ok(()),
             Effect::Compare => compare(cx, state, plan).await.map(|arrived| state.record(arrived)),
+            Effect::StageRaised => revisions::stage(cx, &topology).await,
+            Effect::SwitchToRaised => revisions::switch(cx, &topology).await,
+            Effect::Rejoin => {
+                revisions::rejoin(cx, &topology).await?;
+                node_steps::wait_running(cx, &state.cluster).await
+            }
             Effect::DrainSource => drain(cx, state, plan).await,
             Effect::OpenEndpoint => open(cx, state, plan).await,
             Effect::FindUsers => users::find(cx, state, &topology).await,
@@ -238,6 +256,11 @@ impl Operation for Migrate {
                 call_agent(cx, AllowSourceWrites { plan, source, before, options }).await.map(drop)
             }
             UndoEffect::Copy => call_agent(cx, EmptyDatabase { plan, options }).await.map(drop),
+            UndoEffect::StageRaised => revisions::undo_stage(cx, &topology).await,
+            UndoEffect::SwitchToRaised => {
+                revisions::undo_switch(cx, &topology).await?;
+                cold_start::start_all(cx, &topology).await
+            }
         }
     }
 
@@ -262,6 +285,10 @@ impl Operation for Migrate {
     ) -> Result<()> {
         if matches!(end, OperationOutcome::Stuck(_)) {
             return Ok(());
+        }
+        let is_raising = cx.may_have_run(Steps::StageRaised) && !cx.has_passed(Steps::Rejoin);
+        if end == OperationOutcome::Abandoned && state.raises_revision && is_raising {
+            revisions::record_leftovers(cx, tx, &state.cluster).await?;
         }
         store::kv::delete(tx, &cutover_key(&cx.operation)).await?;
         store::secrets::delete(tx, state.cluster.as_str(), PASSWORD).await

@@ -12,6 +12,7 @@ use crate::{
         restores::{
             replace_steps,
             replicas::{self, Coverages, OldData},
+            revisions,
         },
         submit::label,
     },
@@ -51,9 +52,17 @@ pub struct State {
     pub returning: Vec<DbUser>,
     #[serde(default)]
     pub coverages: Coverages,
+    /// Whether the revision of the previous data is raised above that of the restored data.
+    #[serde(default)]
+    pub raises_revision: bool,
 }
 
 impl State {
+    /// The steps that have nothing to do, which a dry run leaves out.
+    pub fn idle_steps(&self) -> Vec<&'static str> {
+        UndoRestore.skipped_steps(self)
+    }
+
     fn replacement(&self) -> Replacement<'_> {
         Replacement::Undo { aside: &self.aside }
     }
@@ -72,6 +81,8 @@ steps! {
     Stop = effect("stop", "Stop the nodes", undo),
     Swap = effect("swap", "Switch back to the old data", undo).diverges(),
     Start = effect("start", "Start the primary with the current credentials", undo).diverges(),
+    StageRaised = effect("stage_raised", "Copy the data with a higher revision", undo).diverges().added(),
+    SwitchToRaised = effect("switch_to_raised", "Start the primary from that copy", undo).diverges().added(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
     Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
@@ -90,12 +101,16 @@ impl Operation for UndoRestore {
         .progress("Undoing the restore of {}", "Undid the restore of {}");
     const PREEMPTIBLE: bool = true;
 
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        state.raises_revision || !matches!(step, Steps::StageRaised | Steps::SwitchToRaised)
+    }
+
     async fn check(&self, app: &App, state: &State) -> Result<()> {
-        preconditions::require_hosts(
-            app,
-            topology::load(app, &state.cluster).await?.primary_first(),
-        )
-        .await
+        let topology = topology::load(app, &state.cluster).await?;
+        if state.raises_revision {
+            revisions::require_host(app, &topology)?;
+        }
+        preconditions::require_hosts(app, topology.primary_first()).await
     }
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
@@ -131,12 +146,15 @@ impl Operation for UndoRestore {
                 cold_start::start(cx, &topology, topology.node(&state.node)?).await?;
                 call_agent(cx, EnsureAccounts { plan }).await.map(drop)
             }
+            Effect::StageRaised => revisions::stage(cx, &topology).await,
+            Effect::SwitchToRaised => revisions::switch(cx, &topology).await,
             Effect::Serve => {
                 if topology.cluster.is_sharded() {
                     shard_steps::wait_until_settled(cx, &state.cluster).await?;
                 }
                 replace_steps::serve_replaced_data(cx, &state.cluster, state.replacement()).await
             }
+            Effect::Reseed if state.raises_revision => revisions::rejoin(cx, &topology).await,
             Effect::Reseed if state.voters.is_empty() => {
                 replicas::reseed_by_delta(cx, &topology, OldData::Keep, &state.coverages)
                     .await
@@ -191,6 +209,8 @@ impl Operation for UndoRestore {
                 Ok(())
             }
             UndoEffect::Start => node_steps::stop_nodes(cx, topology.replicas_first()).await,
+            UndoEffect::StageRaised => revisions::undo_stage(cx, &topology).await,
+            UndoEffect::SwitchToRaised => revisions::undo_switch(cx, &topology).await,
         }
     }
 
@@ -240,6 +260,9 @@ impl Operation for UndoRestore {
                 "the undo of a restore was abandoned",
             )
             .await;
+        }
+        if state.raises_revision && !cx.has_passed(Steps::Reseed) {
+            revisions::record_leftovers(cx, tx, &state.cluster).await?;
         }
         replace_steps::begin_history(cx, tx, &state.cluster, state.replacement()).await?;
         if state.voters.is_empty() && !cx.has_passed(Steps::Reseed) {

@@ -180,6 +180,7 @@ async fn check_without_trial(
     let source_effect = source.is_some().then_some(profile.source_effect.known()).flatten();
     let kept_name = source.as_ref().filter(|_| found.keeps_database_name).map(|s| &s.database);
     let database = options.database.as_ref().or(kept_name).cloned();
+    let raises_revision = engines::has_revisions(app, &cluster.engine).await?;
     let state = State {
         trusts_source: request.trusts_source,
         is_live: method == Some(MigrationMethod::Live),
@@ -187,6 +188,7 @@ async fn check_without_trial(
         nouns: Some(profile.nouns.clone()),
         source_effect,
         drains_source: survey.drains_source,
+        raises_revision,
         options: options.clone(),
         has_trial: found.has_trial == Some(true),
         serving_primary: (is_further && found.keeps_serving).then_some(verb.plan.id),

@@ -194,6 +194,11 @@ pub async fn needs_quorum(app: &App, engine: &str) -> Result<bool> {
         .is_some_and(|properties| properties.needs_quorum))
 }
 
+/// Returns whether clients follow the engine's changes by a revision, which must never go back.
+pub async fn has_revisions(app: &App, engine: &str) -> Result<bool> {
+    Ok(properties(app, engine).await?.is_some_and(|properties| properties.has_revisions))
+}
+
 /// Returns the engine's static properties, or `None` if the first host does not know the engine.
 pub async fn properties(app: &App, engine: &str) -> Result<Option<EngineProperties>> {
     Ok(app.first_host_description().await?.engine_properties.remove(engine))

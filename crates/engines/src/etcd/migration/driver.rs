@@ -20,11 +20,6 @@ use mainstay_model::{Error, amount::parse_size, migration::MigrationCheck, text:
 use serde_json::json;
 use std::path::Path;
 
-const REVISIONS_WARNING: &str = "the keys get new and usually lower revisions, without their history, so a \
-                         watch from an old revision misses changes without an error";
-const RESTART_ADVICE: &str = "restart all clients when they switch, or raise the revision before that by \
-                       restoring the backup that the migration makes";
-
 impl SourceStaysWritable for Etcd {}
 
 #[async_trait]
@@ -42,10 +37,7 @@ impl Migrator for Etcd {
                 "create a new cluster for the migration",
             ),
         };
-        let mut checks = vec![
-            target_check,
-            MigrationCheck::warning("revisions", REVISIONS_WARNING, RESTART_ADVICE),
-        ];
+        let mut checks = vec![target_check];
         let Some(source) = source else { return Ok(preflight_with_checks(checks)) };
         checks.extend(check_url(source, &[]));
         let settings = start_parameters::in_force(node).await?;
@@ -69,9 +61,7 @@ impl Migrator for Etcd {
         self.clear_target(node).await?;
         let mut source_store = Store::log_in(source).await?;
         cancellable(progress, "copying the keys", copy(&mut source_store, node, progress)).await?;
-        let mut notes = vec![format!("{REVISIONS_WARNING}; {RESTART_ADVICE}")];
-        notes.extend(source_store.users_note().await);
-        Ok(notes)
+        Ok(Vec::from_iter(source_store.users_note().await))
     }
 
     async fn check_dump(&self, _node: &Node, dump: &Path) -> Result<Vec<MigrationCheck>> {
@@ -90,7 +80,7 @@ impl Migrator for Etcd {
         let loading = file::load(node, dump, progress);
         let loaded = cancellable(progress, "reading the snapshot", loading).await;
         file::remove_temporary_server(node).await?;
-        Ok([vec![format!("{REVISIONS_WARNING}; {RESTART_ADVICE}")], loaded?].concat())
+        loaded
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {

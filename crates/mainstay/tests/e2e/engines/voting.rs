@@ -203,6 +203,16 @@ fn three_nodes_of_rabbitmq_keep_their_writes() {
     three_nodes_keep_their_writes("rabbitmq");
 }
 
+/// The current revision, or `None` for another engine.
+fn etcd_revision(client: &Client) -> Option<u64> {
+    (client.kind == Kind::Etcd).then(|| {
+        let get = ["get", "n/1", "--write-out=json"];
+        let reply = until("it answers", || etcdctl(&client.login, "http", &get));
+        let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+        reply["header"]["revision"].as_u64().unwrap()
+    })
+}
+
 /// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in
 /// place, and that is undone.
 fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
@@ -218,11 +228,16 @@ fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
     restore(m, backup, "--to", "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
     wait_until_running(m, "copy", 3);
+    let restored_revision = etcd_revision(&copy);
     run_when_unlocked(
         m,
         &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"],
     );
     copy.assert_contains(&[1, 2, 3].into());
+    if restored_revision.is_some() {
+        assert!(etcd_revision(&copy) > restored_revision, "the revision has gone back");
+        wait_until_running(m, "copy", 3);
+    }
     run_when_unlocked(m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
     assert_eq!(m.node_and_tmp_entries(), Vec::<String>::new());
 }

@@ -46,6 +46,9 @@ pub struct State {
     /// Whether the source has messages that are yet to be moved to the cluster.
     #[serde(default)]
     pub drains_source: bool,
+    /// Whether the cluster's revision is raised above that of the source.
+    #[serde(default)]
+    pub raises_revision: bool,
     /// Whether roles come along, and which further database gets the data.
     #[serde(default)]
     pub options: MigrationOptions,
@@ -83,6 +86,7 @@ impl State {
             read_only_since: None,
             open_since: None,
             drains_source: false,
+            raises_revision: false,
             options: MigrationOptions::default(),
             has_trial: false,
             serving_primary: None,

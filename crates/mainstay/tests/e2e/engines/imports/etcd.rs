@@ -32,6 +32,17 @@ fn content(login: &Credentials) -> Vec<[Value; 3]> {
     entries.map(|entry| ["key", "value", "lease"].map(|field| entry[field].clone())).collect()
 }
 
+/// A client that has seen the source's last revision must be told to read all keys again.
+fn assert_revision_is_raised(old: &Credentials, new: &Credentials) {
+    let revision = |login: &Credentials| {
+        let reply = ask(login, &["get", "/empty", "--write-out=json"]);
+        serde_json::from_str::<Value>(&reply).unwrap()["header"]["revision"].as_u64().unwrap()
+    };
+    assert!(revision(new) > revision(old));
+    let seen = format!("--rev={}", revision(old));
+    assert_eq!(etcdctl(new, "http", &["get", "/empty", &seen]), None, "it is compacted");
+}
+
 /// Starts and fills a server, and returns the login of its `root`. The client ignores a login until
 /// authentication is on.
 fn start_source(dir: &Path) -> (Server, Credentials) {
@@ -89,11 +100,12 @@ fn keys_are_imported_and_survive_the_machine() {
 
     let done = import.assert_succeeds(&from);
     assert_eq!(done["rows"], ALL_KEYS, "{done}");
-    for word in ["legacy", "revisions", "leases of 1 key"] {
+    for word in ["legacy", "leases of 1 key"] {
         assert!(done["notes"].to_string().contains(word), "{word}: {done}");
     }
     let new = import.m.credentials("new");
     assert_eq!(content(&new), original);
+    assert_revision_is_raised(&old, &new);
     wait_until_running(&import.m, "new", 3);
     let web = import.add_user("/web/");
     assert_limited(&web);
@@ -152,6 +164,7 @@ fn a_snapshot_is_loaded_unless_it_is_damaged_or_too_large() {
     assert_eq!(loaded.code, 0, "{loaded:?}");
     assert!(loaded.out.contains("legacy"), "{loaded:?}");
     assert!(content(&new) == content(&old), "the keys differ");
+    assert_revision_is_raised(&old, &new);
     let running = m.processes();
     assert!(running.iter().all(|(_, line)| !line.contains("migration/data")), "{running:?}");
     let legacy = Credentials { user: "legacy".into(), password: "legacy".into(), ..new };
