@@ -67,6 +67,11 @@ pub(super) fn restore_warnings(metadata: &BackupMetadata) -> Vec<String> {
         "restart all producers and consumers afterwards: the restored cluster has a new id".into(),
         retention_warning,
     ];
+    if let Some((first, others)) = metadata.deleted_meanwhile.split_first() {
+        let more =
+            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        warnings.push(format!("deleted during this backup, and so not restored: {first}{more}"));
+    }
     if !metadata.tools.contains_key(MANIFEST_FORMAT_KEY) {
         warnings.push(
             "this backup is of an earlier Mainstay, and has no settings of groups and no offsets of share groups; set them before consumers \

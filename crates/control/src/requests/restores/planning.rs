@@ -201,6 +201,9 @@ fn base_plan(
                 "this backup will fail the checks of a restore: {damage}; choose an older one"
             ).into()]
             }
+            None if backup.is_incomplete() => {
+                vec!["this backup is incomplete: it lacks data that no running node had".into()]
+            }
             None if suspicious => {
                 vec!["this backup is suspicious: it is very different from the previous one".into()]
             }
