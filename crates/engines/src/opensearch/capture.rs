@@ -364,12 +364,14 @@ async fn capture_unblocked(
 }
 
 /// Builds the request for a snapshot of all indices and data streams. It leaves out the indices of
-/// the server and its plugins, and those that never had a shard.
-async fn snapshot_request(api: &Api, shards: &Shards) -> Result<Value> {
+/// the server and its plugins, and those that never had a shard. It also returns the routing table
+/// that it is based on.
+async fn snapshot_request(api: &Api) -> Result<(Value, Shards)> {
     const ACTION: &str = "listing the indices";
     let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
     let state =
         get(api, ACTION, "/_cluster/state/metadata?filter_path=metadata.indices.*.system").await?;
+    let shards = Shards::read(api).await?;
     let never_assigned = shards.indices_never_assigned();
     let is_wanted = |entry: &&Value| {
         let name = text(&entry["name"]);
@@ -390,8 +392,13 @@ async fn snapshot_request(api: &Api, shards: &Shards) -> Result<Value> {
         wanted.iter().map(|entry| text(&entry["name"])).collect()
     };
     // Only a partial snapshot can skip shards. Any other keeps clients from deleting its indices.
-    let is_partial = !shards.indices_with_unassigned_primaries().is_empty();
-    Ok(json!({ "indices": names, "include_global_state": true, "partial": is_partial }))
+    let unassigned = shards.indices_with_unassigned_primaries();
+    let is_partial = elements(&resolved["indices"]).any(|entry| {
+        let is_included = is_wanted(&entry) || !entry["data_stream"].is_null();
+        is_included && unassigned.contains(text(&entry["name"]))
+    });
+    let request = json!({ "indices": names, "include_global_state": true, "partial": is_partial });
+    Ok((request, shards))
 }
 
 /// Registers the repository, takes the snapshot, and returns the server's report of it with a
@@ -404,8 +411,7 @@ async fn take_snapshot(
     progress: &Progress,
 ) -> Result<(Value, Vec<String>)> {
     const ACTION: &str = "making a snapshot";
-    let shards = Shards::read(api).await?;
-    let request = snapshot_request(api, &shards).await?;
+    let (request, shards) = snapshot_request(api).await?;
     let name = &repository.name;
     // Verification checks that all nodes see the same files, which nodes on other hosts do not.
     let register_path = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
