@@ -199,7 +199,7 @@ mod tests {
         let time = |micros: u64| micros.to_le_bytes()[..7].to_vec();
         let body = [vec![0; 42], time(9_000_000 | HAS_ORIGINAL_TIME), time(3_000_000), vec![0; 8]]
             .concat();
-        let event = |body| Event { offset: 4, second: 5, kind: GTID, server: 1, body };
+        let event = |body| Event { size: 0, offset: 4, second: 5, kind: GTID, server: 1, body };
         assert_eq!(parse_transaction(&event(&body)).unwrap().committed, Time(0).plus_seconds(3));
         assert_eq!(parse_transaction(&event(&[0; 60])).unwrap().committed, Time(0).plus_seconds(5));
     }

@@ -3,7 +3,10 @@
 
 use super::{MARKER, SCRIPT, Shop};
 use crate::support::{clients::run_when_unlocked, decode_output};
-use mainstay_control::ops::restores::{restore_in_place::RestoreInPlace, restore_new::RestoreNew};
+use mainstay_control::ops::{
+    backups::first_backup::FIRST_BACKUP,
+    restores::{restore_in_place::RestoreInPlace, restore_new::RestoreNew},
+};
 use mainstay_operations::{Operation, Step, StepKind};
 use mainstay_testkit::{saw, until};
 use serde_json::Value;
@@ -24,10 +27,12 @@ impl Way {
         if self == Way::Copy { RestoreNew::KIND } else { RestoreInPlace::KIND }
     }
 
-    /// A new copy leaves out no other steps than a refresh does.
+    /// A new copy leaves out the steps that a refresh does, and gets no backup.
     fn steps(self) -> impl Iterator<Item = &'static Step> {
         let all = if self == Way::Copy { RestoreNew::STEPS } else { RestoreInPlace::STEPS };
-        all.iter().filter(|step| !RestoreInPlace::SKIPPED_IN_REFRESH.contains(&step.name))
+        all.iter()
+            .filter(|step| !RestoreInPlace::SKIPPED_IN_REFRESH.contains(&step.name))
+            .filter(move |step| self == Way::Refresh || step.name != FIRST_BACKUP)
     }
 }
 
