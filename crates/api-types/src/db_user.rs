@@ -63,6 +63,11 @@ pub struct DbUser {
     /// Whether an owner may also read the binary log.
     #[serde(default)]
     pub binary_log: bool,
+    /// When the user expires. `null` means never. With a time in the past and without `disabled`,
+    /// Mainstay has not been able to disable the user yet.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub expires_at: Option<Time>,
 }
 
 /// A new database user.
@@ -94,6 +99,10 @@ pub struct CreateDbUser {
     /// changes of all databases. Default: `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary_log: Option<bool>,
+    /// When the user expires, and is disabled: an RFC 3339 time, a duration such as `30d`, or
+    /// `never`. Default: `never`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
 }
 
 /// Changes of a database user. Fields that are absent stay as they are.
@@ -123,6 +132,10 @@ pub struct PatchDbUser {
     /// For an owner in MariaDB and MySQL: whether it may also read the binary log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary_log: Option<bool>,
+    /// When the user expires: an RFC 3339 time, a duration from now such as `30d`, or `never`. A
+    /// user that was disabled at its expiry stays disabled until it is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
 }
 
 /// A new password for a database user.

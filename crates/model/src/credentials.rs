@@ -1,6 +1,6 @@
 //! The credentials of clients, and the accounts that Mainstay itself uses on a node.
 
-use crate::{Secret, db_user::DbAccount};
+use crate::{Secret, Time, db_user::DbAccount};
 use serde::{Deserialize, Serialize};
 
 /// The login of the database user that every cluster has, as `cluster credentials` shows it.
@@ -44,6 +44,13 @@ impl Accounts {
         self.users.retain(|other| other.user.name != name);
         self.users.extend(account);
         self.users.sort_by(|a, b| a.user.name.cmp(&b.user.name));
+    }
+
+    /// Disables the users that have expired.
+    pub fn disable_expired(&mut self, now: Time) {
+        for account in &mut self.users {
+            account.user.disabled |= account.user.has_expired(now);
+        }
     }
 
     /// Whether any managed database user has replication access, for change data capture.

@@ -1,6 +1,6 @@
 //! Databases and users that a cluster has besides its own.
 
-use crate::{Error, Result, Secret, Time, engine::EngineCategory, error::sanitize};
+use crate::{Error, Result, Secret, Time, amount, engine::EngineCategory, error::sanitize};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -13,6 +13,7 @@ const MAX_NAME_BYTES: usize = 255;
 const MAX_CONNECTION_LIMIT: u32 = 100_000;
 const MAX_STATEMENT_TIMEOUT_MS: u32 = 86_400_000;
 const MAX_OVERLAP_SECONDS: u32 = 30 * 86_400;
+const MAX_LIFETIME_DAYS: i64 = 3650;
 
 /// What a database user may do: `read-only` (read all data), `read-write` (also change rows or
 /// keys), `owner` (also create and drop tables) or `replication` (read all data, and follow its
@@ -89,6 +90,9 @@ pub struct DbUser {
     /// remove messages accepts it only so. The privileges are the same, also on an older host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_consumer: bool,
+    /// When logins of the user end. Mainstay then disables it. `None` means never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Time>,
 }
 
 impl DbUser {
@@ -109,6 +113,7 @@ impl DbUser {
             default_database: None,
             binary_log: false,
             is_consumer: false,
+            expires_at: None,
         }
     }
 
@@ -208,6 +213,10 @@ impl DbUser {
             .or(self.statement_timeout_ms)
             .filter(|timeout| *timeout > 0 || had_timeout);
         self
+    }
+
+    pub fn has_expired(&self, now: Time) -> bool {
+        self.expires_at.is_some_and(|at| at <= now)
     }
 
     /// Whether the user has a connection limit or a statement timeout.
@@ -359,6 +368,26 @@ pub fn check_overlap(seconds: u32) -> Result<()> {
     Err(Error::invalid("overlap_seconds", "the overlap must be between 1 second and 30 days"))
 }
 
+/// Parses a user's expiry: a future RFC 3339 time, a duration from `now` with a unit, or `never`.
+pub fn parse_expiry(text: &str, now: Time) -> Result<Option<Time>> {
+    if text == "never" {
+        return Ok(None);
+    }
+    let after_duration = || {
+        let has_unit = text.ends_with(char::is_alphabetic);
+        let milliseconds = amount::parse_duration(text).filter(|_| has_unit)?;
+        let seconds = u32::try_from(milliseconds / 1000).unwrap_or(u32::MAX);
+        Some(now.plus_seconds(seconds.into()))
+    };
+    let why = match Time::parse(text).or_else(after_duration) {
+        None => "use a duration such as 30d, a time such as 2030-01-31T18:00:00Z, or never",
+        Some(at) if at <= now => "it is not in the future; to end access now, disable the user",
+        Some(at) if at > now.plus_days(MAX_LIFETIME_DAYS) => "it is more than 10 years away",
+        Some(at) => return Ok(Some(at)),
+    };
+    Err(Error::invalid("expires", format!("\"{}\" is not a valid expiry: {why}", sanitize(text))))
+}
+
 /// A database of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Database {
@@ -452,6 +481,18 @@ mod tests {
         assert_eq!(second.user.login_name(), "web");
         assert_eq!(passwords(&second), [Some("c".into()), Some("b".into())]);
         assert_eq!(DbAccount::new(second.user, Secret::new("d")).user, web());
+    }
+
+    #[test]
+    fn an_expiry_is_a_future_time_a_duration_or_never() {
+        let now = Time::parse("2030-01-01T00:00:00Z").unwrap();
+        for text in ["2d", "48h", "2030-01-03T01:00:00+01:00"] {
+            assert_eq!(parse_expiry(text, now).unwrap(), Some(now.plus_days(2)), "{text}");
+        }
+        assert_eq!(parse_expiry("never", now).unwrap(), None);
+        for text in ["", "30000", "0s", "-1d", "999999d", "2030-01-01T00:00:00Z", "2030-02-01"] {
+            assert!(parse_expiry(text, now).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@ package provider
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
@@ -12,6 +13,9 @@ import (
 // importedAccess stands for a user that keeps the grants of a migration's source.
 const importedAccess = "imported"
 
+// noExpiry is the expires_at that the API writes as null.
+const noExpiry = "never"
+
 var databaseUserAttributes = inProject(attributes{
 	"cluster_id":           {types.StringType, required | replaces, "ID of the cluster."},
 	"name":                 {types.StringType, required | replaces, "Name of the user."},
@@ -20,6 +24,7 @@ var databaseUserAttributes = inProject(attributes{
 	"keys":                 {stringSet, defaulted, "Patterns or prefixes of the keys, topics or indices that the user is limited to. If empty, it can use all."},
 	"connection_limit":     {types.Int32Type, defaulted, "Most connections to each node. 0 means no limit."},
 	"statement_timeout_ms": {types.Int32Type, defaulted, "Milliseconds after which a statement is cancelled. 0 means no limit."},
+	"expires_at":           {types.StringType, defaulted | normalized, "When the user is disabled, as an RFC 3339 time, or never."},
 }).withLogin()
 
 type databaseUser struct {
@@ -30,6 +35,7 @@ type databaseUser struct {
 	Keys             types.Set    `tfsdk:"keys"`
 	ConnectionLimit  types.Int32  `tfsdk:"connection_limit"`
 	StatementTimeout types.Int32  `tfsdk:"statement_timeout_ms"`
+	ExpiresAt        types.String `tfsdk:"expires_at"`
 }
 
 func (u *databaseUser) creation() api.CreateDbUser {
@@ -42,6 +48,7 @@ func (u *databaseUser) creation() api.CreateDbUser {
 		Keys:               toStrings[string](u.Keys),
 		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, noLimit)),
 		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, noLimit)),
+		Expires:            toString(changed(u.ExpiresAt, types.StringValue(noExpiry))),
 	}
 }
 
@@ -75,6 +82,10 @@ func (u *databaseUser) read(ctx context.Context, s session) error {
 	u.Keys = fromStrings(found.Keys)
 	u.ConnectionLimit = types.Int32Value(orZero(found.ConnectionLimit))
 	u.StatementTimeout = types.Int32Value(orZero(found.StatementTimeoutMs))
+	u.ExpiresAt = types.StringValue(noExpiry)
+	if found.ExpiresAt != nil {
+		u.ExpiresAt = types.StringValue(found.ExpiresAt.UTC().Format(time.RFC3339))
+	}
 	return nil
 }
 
@@ -99,6 +110,7 @@ func (u *databaseUser) change(prior *databaseUser) api.PatchDbUser {
 		Keys:               toStrings[string](changed(u.Keys, prior.Keys)),
 		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, prior.ConnectionLimit)),
 		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, prior.StatementTimeout)),
+		Expires:            toString(changed(u.ExpiresAt, prior.ExpiresAt)),
 	}
 }
 

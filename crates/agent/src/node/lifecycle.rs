@@ -520,8 +520,11 @@ impl Agent {
         let installed =
             self.installed_engine(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let (user, isolation) = self.isolation(plan, installed.user);
+        // No start, promotion or restore may admit a user that the control plane has yet to disable.
+        let mut current_plan = plan.clone();
+        current_plan.accounts.disable_expired((self.config.clock)());
         Ok(Node {
-            plan: plan.clone(),
+            plan: current_plan,
             paths: self.volumes.node_paths(&plan.id),
             installed: InstalledEngine {
                 user,

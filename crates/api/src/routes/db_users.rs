@@ -23,7 +23,7 @@ use mainstay_control::{
 use mainstay_model::{
     amount::format_duration,
     cluster::Cluster,
-    db_user::{DbAccess, DbUser},
+    db_user::{DbAccess, DbUser, parse_expiry},
     error::sanitize,
 };
 
@@ -74,6 +74,7 @@ fn view(user: DbUser) -> dto::DbUser {
         old_password_until: user.old_password_until,
         keeps_grants: user.keeps_grants,
         binary_log: user.binary_log,
+        expires_at: user.expires_at,
     }
 }
 
@@ -90,11 +91,14 @@ pub(crate) async fn show_credentials(
 
 pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
-    let reader = DbUser::new(body.name, DbAccess::ReadOnly, on.shared.app.now());
+    let now = on.shared.app.now();
+    let expiry = body.expires.as_deref().map(|text| parse_expiry(text, now)).transpose()?;
+    let reader = DbUser::new(body.name, DbAccess::ReadOnly, now);
     let user = DbUser {
         databases: body.databases,
         keys: body.keys,
         binary_log: body.binary_log.unwrap_or(false),
+        expires_at: expiry.flatten(),
         ..with_level(reader, body.access)
     };
     let state = db_users::plan_create(
@@ -112,7 +116,10 @@ pub(crate) async fn set(
     Body(body): Body<dto::PatchDbUser>,
 ) -> Answer {
     let cluster = on.cluster().await?;
+    let now = on.shared.app.now();
+    let expiry = body.expires.as_deref().map(|text| parse_expiry(text, now)).transpose()?;
     let patch = move |mut user: DbUser| {
+        user.expires_at = expiry.unwrap_or(user.expires_at);
         if let Some(access) = body.access {
             user = with_level(user, access);
         }
@@ -227,12 +234,18 @@ async fn submit_or_plan(
 /// Describes the change to the user, as the end of a sentence.
 fn describe_change(state: &set_db_user::State) -> String {
     let access = if state.user.is_consumer { "consume" } else { state.user.access.as_str() };
+    let expiry = state.user.expires_at.map(|at| format!("; it expires at {}", at.format_utc()));
+    let expiry = expiry.unwrap_or_default();
     match (state.change, &state.overlap) {
-        (Change::Create, _) => format!("will be created with {access} access"),
+        (Change::Create, _) => format!("will be created with {access} access{expiry}"),
         (Change::Set, _) if state.disconnects => {
-            format!("will get new rights, with {access} access; open connections will be closed")
+            format!(
+                "will get new rights, with {access} access; open connections will be closed{expiry}"
+            )
         }
-        (Change::Set, _) => "will keep its rights; its limits will apply to new connections".into(),
+        (Change::Set, _) => {
+            format!("will keep its rights; its limits will apply to new connections{expiry}")
+        }
         (Change::Rotate, None) => "will get a new password; open connections will be kept".into(),
         (Change::Rotate, Some(overlap)) => {
             let time = format_duration(u64::from(overlap.seconds) * 1000);

@@ -72,6 +72,7 @@ owner with --database, run ALTER TABLE … OWNER TO as the cluster's user.
 
 Examples:
   mainstay db-user create shop analyst --access read-only
+  mainstay db-user create shop contractor --access read-only --expires 30d
   mainstay db-user create shop billing --access owner --database billing
   mainstay db-user create cache web --access read-write --keys 'session:*'
   mainstay db-user create events billing --access read-write --topics billing.
@@ -79,7 +80,7 @@ Examples:
   mainstay db-user create search billing --access read-only --indices 'invoices-*'
   mainstay db-user create config billing --access read-write --prefixes /billing/")]
     Create(Create),
-    /// Change the access or limits of a database user; its password and policies stay
+    /// Change the access, limits or expiry of a database user; its password and policies stay
     #[command(after_help = "\
 What you do not name stays as it is. A change of access, databases or keys closes the user's connections. Limits apply
 to new connections. A user that came with a migration keeps its own grants until you give it an --access.
@@ -148,6 +149,10 @@ pub struct Create {
     pub keys: Vec<String>,
     #[command(flatten)]
     pub limits: UserLimits,
+    /// Disable the user after this long or at this time, such as 30d or '2030-01-31 18:00', or
+    /// `never`
+    #[arg(long, value_name = "WHEN")]
+    pub expires: Option<String>,
     /// Restart the cluster if the user needs that to work
     #[arg(long)]
     pub restart: bool,
@@ -166,7 +171,7 @@ pub struct UserLimits {
 }
 
 /// The options of `db-user set` of which at least one is required.
-const CHANGES: [&str; 9] = [
+const CHANGES: [&str; 10] = [
     "access",
     "binary_log",
     "no_binary_log",
@@ -176,6 +181,7 @@ const CHANGES: [&str; 9] = [
     "all_keys",
     "connection_limit",
     "statement_timeout",
+    "expires",
 ];
 
 #[derive(Debug, Args)]
@@ -208,6 +214,10 @@ pub struct Set {
     pub all_keys: bool,
     #[command(flatten)]
     pub limits: UserLimits,
+    /// Disable the user after this long or at this time, such as 30d or '2030-01-31 18:00', or
+    /// `never`
+    #[arg(long, value_name = "WHEN")]
+    pub expires: Option<String>,
     /// Restart the cluster if the user needs that to work
     #[arg(long)]
     pub restart: bool,

@@ -6,6 +6,7 @@ use crate::{
         UserVerb,
     },
     exit::{Exit, Outcome},
+    input,
     output::{Row, bytes, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
@@ -13,7 +14,10 @@ use mainstay_api_types::{
     Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot,
     RotateDbUser, routes,
 };
-use mainstay_model::{Time, amount::format_duration};
+use mainstay_model::{
+    Time,
+    amount::{format_duration, parse_duration},
+};
 
 /// Runs the verb, and then lists the databases of its cluster.
 pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outcome {
@@ -113,7 +117,7 @@ async fn credentials(session: &Session, target: &DbUserArgs) -> Outcome<()> {
 
 async fn create(
     session: &Session,
-    Create { target, access, binary_log, databases, keys, limits, restart }: Create,
+    Create { target, access, binary_log, databases, keys, limits, expires, restart }: Create,
 ) -> Outcome<()> {
     let body = CreateDbUser {
         name: target.user.clone(),
@@ -123,6 +127,7 @@ async fn create(
         connection_limit: limits.connection_limit,
         statement_timeout_ms: limits.statement_timeout,
         binary_log: binary_log.then_some(true),
+        expires: expiry_for_api(expires)?,
     };
     let Some(result) =
         session.perform_for_result(routes::create_db_user(&target.cluster, &body)).await?
@@ -152,6 +157,7 @@ async fn set(session: &Session, args: Set) -> Outcome<()> {
         connection_limit: args.limits.connection_limit,
         statement_timeout_ms: args.limits.statement_timeout,
         binary_log: (args.binary_log || args.no_binary_log).then_some(args.binary_log),
+        expires: expiry_for_api(args.expires)?,
     };
     let cluster = &args.target.cluster;
     let request = routes::set_db_user(cluster, &args.target.user, &body);
@@ -163,6 +169,17 @@ async fn set(session: &Session, args: Set) -> Outcome<()> {
         note(format!("replication works only after a restart: mainstay cluster restart {cluster}"));
     }
     list(session, cluster).await
+}
+
+/// Converts a time of `--expires`, which may be in this machine's zone. The server reads a duration
+/// and `never` by itself.
+fn expiry_for_api(expires: Option<String>) -> Outcome<Option<String>> {
+    let has_unit = |text: &str| text.ends_with(char::is_alphabetic);
+    let is_duration = |text: &str| has_unit(text) && parse_duration(text).is_some();
+    if expires.as_deref().is_some_and(|text| text == "never" || is_duration(text)) {
+        return Ok(expires);
+    }
+    input::parse_time("--expires", expires)
 }
 
 async fn rotate(session: &Session, Rotate { target, overlap }: Rotate) -> Outcome<()> {
@@ -215,8 +232,14 @@ impl Row for DbUser {
     fn cells(&self) -> Vec<String> {
         let limits = Some([self.databases.as_slice(), &self.keys].concat().join(", "))
             .filter(|limits| !limits.is_empty());
-        let status = if self.disabled { "disabled" } else { "enabled" };
-        let notes = or_dash(user_notes(self, jiff::Timestamp::now().into()), String::from);
+        let now = Time::from(jiff::Timestamp::now());
+        let status = match (self.expires_at.is_some_and(|at| at <= now), self.disabled) {
+            (true, true) => "expired",
+            (true, false) => "expired, not disabled yet",
+            (false, true) => "disabled",
+            (false, false) => "enabled",
+        };
+        let notes = or_dash(user_notes(self, now), String::from);
         vec![
             self.name.clone(),
             if self.keeps_grants { "imported".into() } else { variant_name(&self.access) },
@@ -228,13 +251,14 @@ impl Row for DbUser {
     }
 }
 
-/// Describes the user's login name, old password and limits, if it has any.
+/// Describes the user's expiry, login name, old password and limits, if it has any.
 fn user_notes(user: &DbUser, now: Time) -> Option<String> {
     let old_password = |until: Time| match until > now {
         true => format!("old password until {}", local_time(until)),
         false => format!("old password not removed yet (due {})", local_time(until)),
     };
     let notes = [
+        user.expires_at.map(|at| format!("valid until {}", local_time(at))),
         user.keeps_grants.then(|| "keeps the grants of its source".to_string()),
         user.binary_log.then(|| "reads the binary log".to_string()),
         user.login.as_ref().map(|login| format!("logs in as {login}")),

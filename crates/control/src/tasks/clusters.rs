@@ -2,10 +2,10 @@
 
 pub mod certificates;
 pub mod expire_copies;
+pub mod expire_logins;
 pub mod keep_running;
 pub mod maintenance;
 pub mod maintenance_window;
-pub mod old_passwords;
 pub mod plan_limits;
 pub mod pooling;
 pub mod refresh_copies;

@@ -205,8 +205,8 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("replication_rights", Duration::from_secs(60), |app| async move {
         clusters::replication_rights::all(&app).await
     });
-    tasks.with_state("old_passwords", Duration::from_secs(3), |app, attempts| {
-        Box::pin(clusters::old_passwords::all(app, attempts))
+    tasks.with_state("expire_logins", Duration::from_secs(3), |app, attempts| {
+        Box::pin(clusters::expire_logins::all(app, attempts))
     });
     tasks.every("maintenance", Duration::from_secs(15), |app| async move {
         clusters::maintenance::all(&app).await

@@ -193,8 +193,8 @@ async fn acts_as_another_role(session: &Session, role: &str) -> Result<bool> {
         .map_err(sql("reading the settings of a user"))
 }
 
-/// Sets the connection limit and the expiry of a login. The server expires an old password by
-/// itself, also while Mainstay is stopped.
+/// Sets the connection limit and the expiry of a login. The server expires a user and an old
+/// password by itself, also while Mainstay is stopped.
 async fn set_limits(session: &Session, account: &DbAccount, login: &str) -> Result<()> {
     let user = &account.user;
     let mut options = Vec::from_iter(user.connection_limit.map(|limit| match limit {
@@ -203,11 +203,10 @@ async fn set_limits(session: &Session, account: &DbAccount, login: &str) -> Resu
     }));
     if account.password_of(login).is_none() {
         options.push("NOLOGIN PASSWORD NULL".into());
-    } else if login != user.login_name() {
-        options.extend(
-            user.old_password_until
-                .map(|until| format!("VALID UNTIL {}", literal(&until.to_string()))),
-        );
+    } else {
+        let overlap_end = user.old_password_until.filter(|_| login != user.login_name());
+        let until = overlap_end.into_iter().chain(user.expires_at).min();
+        options.extend(until.map(|until| format!("VALID UNTIL {}", literal(&until.to_string()))));
     }
     if options.is_empty() {
         return Ok(());

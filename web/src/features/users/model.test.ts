@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { DbUser } from '~/api/schema';
-import { formOf, limitsText, patchOf, scopeText } from './model';
+import { formOf, limitsText, patchOf, scopeText, statusText } from './model';
 import { scopeOf } from './scopes';
 
 const user: DbUser = { name: 'web', access: 'read-write', databases: ['shop'], keys: [], disabled: false, created_at: '2026-01-01T00:00:00Z', connection_limit: 5, statement_timeout_ms: 1500 };
@@ -17,6 +17,14 @@ it('sends an access level for an imported user only if one was chosen', () => {
   const form = formOf(imported);
   expect(patchOf(imported, { ...form, connections: 9 })).toEqual({ connection_limit: 9 });
   expect(patchOf(imported, { ...form, keepsGrants: false })).toEqual({ access: 'owner' });
+});
+
+it('sends an expiry only if it was edited, and does not call an expired user disabled', () => {
+  const expiring: DbUser = { ...user, expires_at: '2030-01-31T18:00:30.5Z' };
+  expect(patchOf(expiring, formOf(expiring))).toEqual({});
+  expect(patchOf(expiring, { ...formOf(expiring), expires: '' })).toEqual({ expires: 'never' });
+  expect(patchOf(user, formOf(expiring))).toEqual({ expires: '2030-01-31T18:00:00.000Z' });
+  expect(['2030-01-01', '2030-02-01'].map((day) => statusText(expiring, Date.parse(day)))).toEqual(['Enabled', 'Expired, not disabled yet']);
 });
 
 it('names the limits that a user has', () => {

@@ -2,6 +2,7 @@ import { wordOf, type EnumTable } from '~/api/enums';
 import type { DbAccess, DbUser, PatchDbUser, ReplicationSlot } from '~/api/schema';
 import { isUnreadable } from '~/shared/lib/amounts';
 import { engineBytes } from '~/shared/lib/bytes';
+import { inputValue } from '~/shared/lib/time';
 import type { Scope } from './scopes';
 
 const accessTitles: EnumTable<DbAccess, string> = { 'read-only': 'Read-only', consume: 'Consume', 'read-write': 'Read-write', owner: 'Owner', replication: 'Replication' };
@@ -13,6 +14,12 @@ export const accessText = (user: DbUser): string => (user.keeps_grants ? 'Import
 
 /** Lists the databases or key patterns that a user is limited to, or says that the user has all. */
 export const scopeText = (user: DbUser, { field, things }: Scope): string => user[field].join(field === 'keys' ? ' ' : ', ') || (user.keeps_grants ? 'As granted' : `All ${things}`);
+
+/** Says whether a user can log in. An expired user may still be able to, until Mainstay has disabled it. */
+export function statusText(user: DbUser, now: number): string {
+  if (user.expires_at && Date.parse(user.expires_at) <= now) return user.disabled ? 'Expired' : 'Expired, not disabled yet';
+  return user.disabled ? 'Disabled' : 'Enabled';
+}
 
 export function limitsText({ connection_limit: connections, statement_timeout_ms: timeout }: DbUser): string {
   const limits = [connections ? `${connections} ${connections === 1 ? 'connection' : 'connections'}` : '', timeout ? `${timeout / 1000} s per statement` : ''];
@@ -30,9 +37,14 @@ export interface UserForm {
   patterns: string;
   connections: number | string;
   timeoutSeconds: number | string;
+  /** The value of a `datetime-local` input. Empty means never. */
+  expires: string;
 }
 
-export const emptyForm: UserForm = { access: 'read-only', keepsGrants: false, binaryLog: false, databases: [], patterns: '', connections: '', timeoutSeconds: '' };
+/** Stands for a date without its time, which the browser reports as an empty value. */
+export const INCOMPLETE_TIME = 'incomplete';
+
+export const emptyForm: UserForm = { access: 'read-only', keepsGrants: false, binaryLog: false, databases: [], patterns: '', connections: '', timeoutSeconds: '', expires: '' };
 
 export const formOf = (user: DbUser): UserForm => ({
   access: user.access,
@@ -42,10 +54,14 @@ export const formOf = (user: DbUser): UserForm => ({
   patterns: user.keys.join(' '),
   connections: user.connection_limit ?? '',
   timeoutSeconds: user.statement_timeout_ms ? user.statement_timeout_ms / 1000 : '',
+  expires: user.expires_at ? inputValue(Date.parse(user.expires_at)).slice(0, 16) : '',
 });
 
 /** Why the form cannot be sent, or nothing. */
-export const formFault = (form: UserForm): string | undefined => (isUnreadable(form.timeoutSeconds) ? 'Enter a statement timeout such as 30, 500ms or 5 min.' : undefined);
+export function formFault(form: UserForm): string | undefined {
+  if (form.expires === INCOMPLETE_TIME) return 'Enter the date and the time of the expiry, or neither.';
+  return isUnreadable(form.timeoutSeconds) ? 'Enter a statement timeout such as 30, 500ms or 5 min.' : undefined;
+}
 
 /** The fields of a request, in which 0 means no limit. A replication user cannot be limited to databases or keys. */
 export function requestOf(form: UserForm) {
@@ -58,6 +74,7 @@ export function requestOf(form: UserForm) {
     keys: replicates ? [] : form.patterns.split(/\s+|,(?![^{[\s]*[}\]])/).filter(Boolean),
     connection_limit: Number(form.connections),
     statement_timeout_ms: Math.round(Number(form.timeoutSeconds) * 1000),
+    expires: form.expires ? (new Date(form.expires).toJSON() ?? form.expires) : 'never',
   };
 }
 

@@ -295,6 +295,7 @@ fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
         keeps_grants,
         binary_log,
         is_consumer,
+        expires_at,
         ..
     } = wanted;
     DbAccount {
@@ -307,6 +308,7 @@ fn with_rights_and_limits(before: DbAccount, wanted: DbUser) -> DbAccount {
             keeps_grants,
             binary_log,
             is_consumer,
+            expires_at,
             ..before.user
         },
         ..before

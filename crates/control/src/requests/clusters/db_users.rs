@@ -17,7 +17,7 @@ use crate::{
         },
         hosts::{
             engines,
-            placement::{IMPORT_OPTIONS_PROTOCOL, USER_OPTIONS_PROTOCOL},
+            placement::{IMPORT_OPTIONS_PROTOCOL, USER_EXPIRY_PROTOCOL, USER_OPTIONS_PROTOCOL},
         },
     },
 };
@@ -138,6 +138,20 @@ fn require_special_grants(app: &App, topology: &Topology, user: &DbUser) -> Resu
     })
 }
 
+/// Fails if the user expires, and a host is so old that it would ignore that.
+fn require_expiry(app: &App, topology: &Topology, user: &DbUser) -> Result<()> {
+    let mut nodes = topology.nodes.iter().filter(|_| user.expires_at.is_some());
+    nodes.try_for_each(|node| app.agent.require_protocol(node.host.as_ref(), USER_EXPIRY_PROTOCOL))
+}
+
+/// The error for enabling a user that has expired.
+fn expired(cluster: &Cluster, name: &str) -> Error {
+    let extend = ActionKind::ChangeDbUser.on(&cluster.name).target(name).with_args("--expires 30d");
+    Error::conflict(ErrorCode::NotAllowed, format!("user {} has expired", sanitize(name)))
+        .with_hint(format!("change its expiry first, for example with {extend}"))
+        .with_action(extend)
+}
+
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
     user.validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
     let topology = load_if_all_hosts_answer(app, cluster).await?;
@@ -154,6 +168,7 @@ pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<s
         require_user_options(app, &topology)?;
     }
     require_special_grants(app, &topology, &user)?;
+    require_expiry(app, &topology, &user)?;
     app.agent.call(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
     with_replication_settings(
         app,
@@ -195,13 +210,18 @@ pub async fn plan_set(
         .validate(engines::get(app, &cluster.engine).await?.category.known().unwrap_or_default())?;
     require_special_grants(app, &topology, &before)?;
     require_special_grants(app, &topology, &after)?;
+    require_expiry(app, &topology, &after)?;
+    let stays_disabled = after.disabled && after.expires_at != before.expires_at;
     let replaces_grants = before.keeps_grants && !after.keeps_grants;
     let disconnects = !before.has_same_rights(&after);
     let did_replicate = before.is_replication_user();
-    let notes = app
+    let mut notes = app
         .agent
         .call(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() })
         .await?;
+    if stays_disabled {
+        notes.push(format!("user {} stays disabled until you enable it", sanitize(name)));
+    }
     let state = set_db_user::State {
         disconnects,
         replaces_grants,
@@ -264,6 +284,7 @@ pub async fn plan_change(
                 })
                 .await?
         }
+        Change::Enable if user.has_expired(app.now()) => return Err(expired(cluster, name)),
         // A masked copy inherits its users, and the engine may not admit each of them there.
         Change::Enable if cluster.is_masked() && user.is_replication_user() => {
             app.agent

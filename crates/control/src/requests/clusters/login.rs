@@ -71,6 +71,9 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
                 [enable],
             )
         });
+        if user.has_expired(app.now()) {
+            disabled_note = Some(Message::from("this user has expired".to_string()));
+        }
         let login = user.login_name().to_string();
         accounts.user = Credentials {
             user: login,

@@ -35,6 +35,8 @@ pub(crate) const USER_OPTIONS_PROTOCOL: u32 = 4;
 /// Hosts of an earlier protocol ignore the options of a migration, and give each database user the
 /// privileges of its access level.
 pub(crate) const IMPORT_OPTIONS_PROTOCOL: u32 = 6;
+/// Hosts of an earlier protocol ignore the expiry of a database user.
+pub(crate) const USER_EXPIRY_PROTOCOL: u32 = 7;
 
 /// Chooses hosts for `count` more nodes of the cluster. `named` are the host names that the user
 /// gave, if any. `leaving` is a node that the new ones replace: its host is not chosen.
@@ -245,6 +247,11 @@ async fn load_candidates(
         topology.accounts.users.iter().any(|account| account.user.has_special_grants())
     }) {
         exclude_older_hosts(app, &mut candidates, IMPORT_OPTIONS_PROTOCOL);
+    }
+    if cache.get(&cluster.id).is_some_and(|topology| {
+        topology.accounts.users.iter().any(|account| account.user.expires_at.is_some())
+    }) {
+        exclude_older_hosts(app, &mut candidates, USER_EXPIRY_PROTOCOL);
     }
     let release = (cluster.engine.as_str(), cluster.version.as_str());
     let protocol = engines::protocol_for_settings(app, release, &cluster.settings).await;

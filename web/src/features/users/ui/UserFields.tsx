@@ -1,3 +1,4 @@
+import { useState } from 'react';
 import { Checkbox, NumberInput, Radio, Stack, Textarea, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { DbAccess } from '~/api/schema';
@@ -5,7 +6,7 @@ import { clusterQuery, useEngine } from '~/features/clusters';
 import { secondsOf } from '~/shared/lib/amounts';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { Sentence } from '~/shared/ui/Sentence';
-import { accessTitle, type UserForm } from '../model';
+import { accessTitle, INCOMPLETE_TIME, type UserForm } from '../model';
 import { databasesQuery, type Place } from '../queries';
 import type { Scope } from '../scopes';
 
@@ -31,6 +32,9 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
   // A user can be limited to a database that was deleted since.
   const databases = [...new Set([...known.map((database) => database.name), ...form.databases])];
   const set = (changed: Partial<UserForm>) => onChange({ ...form, ...changed });
+  const [firstExpiry] = useState(form.expires);
+  // A partly filled input fires no change, so it is also read after each key and when it is left.
+  const readExpiry = ({ currentTarget: input }: { currentTarget: HTMLInputElement }) => set({ expires: input.validity.badInput ? INCOMPLETE_TIME : input.value });
   return (
     <>
       <Radio.Group label="Access" description={form.keepsGrants ? 'This user keeps the grants of its source until you choose an access level.' : undefined} value={form.keepsGrants ? '' : form.access} onChange={(next) => set({ access: next as DbAccess, keepsGrants: false })}>
@@ -64,6 +68,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
           <AmountInput label="Statement timeout in seconds" description={engine === 'mysql' ? 'Leave empty. MySQL cannot set a timeout for one user.' : 'Leave empty for no timeout.'} read={secondsOf} value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
         </>
       ) : null}
+      <TextInput type="datetime-local" label="Expires" description="The user is disabled at this time, in your time zone. Leave empty for never." defaultValue={firstExpiry} onChange={readExpiry} onKeyUp={readExpiry} onBlur={readExpiry} />
     </>
   );
 }

@@ -10,7 +10,7 @@ import { parse } from '~/shared/lib/time';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Time } from '~/shared/ui/Time';
-import { accessText, limitsText, scopeText } from '../model';
+import { accessText, limitsText, scopeText, statusText } from '../model';
 import { useRefreshAfterOperations, usersQuery, type Change } from '../queries';
 import { scopeOf } from '../scopes';
 import { CreateUserDialog } from './CreateUserDialog';
@@ -24,7 +24,7 @@ export function UsersPage() {
   return <EngineTab title="Users" needs="users" page={Users} />;
 }
 
-const status = (user: DbUser) => (user.disabled ? 'Disabled' : 'Enabled');
+const status = (user: DbUser) => statusText(user, serverNow());
 
 /** The name to log in with, and whether an old password works too. */
 function Login({ user }: { user: DbUser }) {
@@ -46,6 +46,7 @@ function Login({ user }: { user: DbUser }) {
 function Users({ project, cluster }: TabProps) {
   const place = { project, cluster: cluster.name };
   const scope = scopeOf(useEngine(project, cluster));
+  useNow(10_000);
   useRefreshAfterOperations(project, cluster.name);
   const query = useQuery(usersQuery(place.project, place.cluster));
   const [dialog, setDialog] = useState<Change | { verb: 'create' } | { verb: 'edit'; user: DbUser } | { verb: 'credentials'; name: string }>();
@@ -78,6 +79,7 @@ function Users({ project, cluster }: TabProps) {
                 { id: 'access', head: 'Access', cell: (u) => accessText(u) },
                 { id: 'scope', head: scope.things.charAt(0).toUpperCase() + scope.things.slice(1), cell: (u) => scopeText(u, scope) },
                 { id: 'status', head: 'Status', cell: status },
+                { id: 'expires', head: 'Expires', sort: (u) => parse(u.expires_at), cell: (u) => (u.expires_at ? <Time at={u.expires_at} /> : 'Never') },
                 ...(scope.hasLimits ? [{ id: 'limits', head: 'Limits', cell: limitsText }] : []),
                 { id: 'login', head: 'Login', cell: (u) => <Login user={u} /> },
                 { id: 'created', head: 'Created', sort: (u) => parse(u.created_at), cell: (u) => <Time at={u.created_at} as="age" /> },

@@ -6,6 +6,7 @@ mod change_capture;
 mod debezium;
 mod disk_space;
 mod dumps;
+mod expiry;
 mod health;
 mod keys;
 mod marked_values;
