@@ -37,8 +37,35 @@ pub struct SetTls {
 pub struct ConnectionLog {
     /// Entries of all hosts, newest first.
     pub entries: Vec<ConnectionEntry>,
+    /// Successful logins on all hosts, newest first. `null` if no host records the logins of this
+    /// cluster, as for other than the SQL engines.
+    #[serde(default)]
+    pub logins: Option<Vec<LoginEntry>>,
     /// Hosts whose entries are missing, one sentence each.
     pub warnings: Vec<String>,
+}
+
+/// The logins of one hour that differ only in their time.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct LoginEntry {
+    /// Time of the first of these logins.
+    #[schema(value_type = String, format = DateTime)]
+    pub first_at: Time,
+    /// Time of the last of these logins.
+    #[schema(value_type = String, format = DateTime)]
+    pub last_at: Time,
+    /// Number of logins.
+    pub count: u64,
+    /// The name that the client logged in with. `null` if the name and the success are unknown, as
+    /// for a client of MariaDB or MySQL that uses TLS.
+    pub user: Option<String>,
+    /// IP address of the client.
+    pub address: String,
+    /// The endpoint that the client connected to.
+    #[schema(value_type = EndpointKind)]
+    pub endpoint: OpenEnum<EndpointKind>,
+    /// Name of the host of that endpoint.
+    pub host: String,
 }
 
 /// The connections of one hour that differ only in their time.

@@ -68,6 +68,17 @@ pub struct DbUser {
     #[serde(default)]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub expires_at: Option<Time>,
+    /// The last login through an endpoint of the cluster that was recorded. `null` if there is none.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_login_at: Option<Time>,
+    /// IP address of the client of that login.
+    #[serde(default)]
+    pub last_login_address: Option<String>,
+    /// `false` if the user may have logged in later: a host does not answer, the engine's logins are
+    /// not recorded, or a client of MariaDB or MySQL has used TLS since.
+    #[serde(default)]
+    pub last_login_certain: bool,
 }
 
 /// A new database user.

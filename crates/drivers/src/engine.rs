@@ -37,7 +37,10 @@ pub use crate::{
         NOT_THERE, NodeCertificates, WriteBarrier, WriteHold,
     },
     failover::{FailoverControl, SalvagedWal, WritesStopped},
-    info::{Chunking, ClientRouting, EngineInfo, ExtraEndpoint, WireProtocol},
+    info::{
+        Chunking, ClientRouting, EngineInfo, ExtraEndpoint, LoginProgress, LoginReader,
+        WireProtocol,
+    },
     node::{
         ClusterPeer, Exposure, InstalledEngine, Isolation, Node, NodePaths, NodePlan,
         PROBE_TIMEOUT, ServiceSpec, ShardPlan, TargetCluster,

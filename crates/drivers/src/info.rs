@@ -234,6 +234,23 @@ pub struct WireProtocol {
     pub plain_text_refusal: fn(&str) -> Vec<u8>,
     /// How clients negotiate TLS. The gateway terminates it; the nodes get plain text.
     pub client_tls: fn() -> ClientTls,
+    /// `None` if the gateway does not record the logins of this protocol.
+    pub read_login: Option<LoginReader>,
+}
+
+/// Reads a login from the first bytes of a session: those that the client has sent so far, and
+/// those that the node has. Either may end within a message, and a greeting may be missing.
+pub type LoginReader = fn(&[u8], &[u8]) -> LoginProgress;
+
+/// What the first bytes of a session say about its login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoginProgress {
+    Pending,
+    /// The server has accepted the user with this name.
+    Accepted(String),
+    Refused,
+    /// The user or the outcome cannot be known, for example because only the node decrypts them.
+    Unreadable,
 }
 
 impl WireProtocol {
@@ -243,6 +260,7 @@ impl WireProtocol {
         refusal: |_| vec![],
         plain_text_refusal: |_| vec![],
         client_tls: ClientTls::default,
+        read_login: None,
     };
     /// HTTP/1.1. Where TLS is required, a plain-text client gets a 403 response.
     pub const HTTP: WireProtocol = WireProtocol {

@@ -59,6 +59,10 @@ pub struct ConnectionReport {
     pub log: Vec<LoggedConnections>,
     /// The connections that other hosts have forwarded to this host's nodes, through TLS tunnels.
     pub tunnels: Vec<TunnelEnd>,
+    /// The recent logins, and the last one of each user. `None` if the gateway does not record the
+    /// logins of this cluster.
+    #[serde(default)]
+    pub logins: Option<Vec<LoggedLogins>>,
 }
 
 /// A connection to a cluster's endpoint that a gateway is forwarding now.
@@ -112,6 +116,24 @@ pub struct LoggedConnections {
     /// The time of the last of these connections.
     pub last_at: Time,
     /// The number of connections in this entry.
+    pub count: u64,
+}
+
+/// An entry of the log of logins: all logins within one hour that differ only in their time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoggedLogins {
+    /// The name that the server has accepted. `None` if the gateway could not read the login, so
+    /// that its success is unknown too.
+    pub user: Option<String>,
+    /// The client's IP address.
+    pub address: IpAddr,
+    /// The endpoint that the client connected to.
+    pub endpoint: EndpointKind,
+    /// The time of the first of these logins.
+    pub first_at: Time,
+    /// The time of the last of these logins.
+    pub last_at: Time,
+    /// The number of logins in this entry.
     pub count: u64,
 }
 

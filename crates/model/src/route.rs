@@ -59,6 +59,9 @@ pub struct ClusterRoute {
     /// that they can move to another node. `None` if they cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
+    /// The name of the engine whose logins the gateway records. `None` if it cannot read them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login_protocol: Option<String>,
 }
 
 /// Password verifiers by user name. The gateway needs them to repeat the logins of sessions that it

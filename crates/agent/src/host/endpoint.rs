@@ -127,6 +127,7 @@ impl Agent {
             .and_then(|engine| engine.capabilities().sessions)
             .filter(|_| verb.route.nodes.is_empty());
         let protocol = sessions.map(|_| verb.engine.clone());
+        let login_protocol = wire.read_login.map(|_| verb.engine.clone());
         // A route without a pooled port stops the cluster's pooler, once the route is applied.
         let unpooled_cluster = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
@@ -136,6 +137,7 @@ impl Agent {
                 refusal,
                 plain_text_refusal,
                 protocol,
+                login_protocol,
                 extra,
                 ..verb.route
             })

@@ -141,6 +141,7 @@ async fn routes_are_passed_on() {
         hold_ms: 8_000,
         cancel_request_code: None,
         protocol: None,
+        login_protocol: None,
         pooled: None,
         extra: None,
         nodes: vec![],

@@ -126,7 +126,7 @@ const ROWS: &[(&str, &str)] = &[
     ),
     (
         "showConnectionLog",
-        "Each host keeps its newest 1,500 entries for 30 days. Logins and user names are not in this log.",
+        "Each host keeps its newest 1,500 entries and 2,000 entries of logins for 30 days, and the last login of each user. Failed logins are not in this log.",
     ),
     (
         "setPooling",

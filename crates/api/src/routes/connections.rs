@@ -27,7 +27,7 @@ use mainstay_control::{
 };
 use mainstay_model::{
     ActionKind, Error, Message,
-    connection::{LoggedConnections, PlainTextClient},
+    connection::{LoggedConnections, LoggedLogins, PlainTextClient},
     open_enum::OpenEnum,
     text::pluralize,
 };
@@ -136,9 +136,25 @@ pub(crate) async fn log(
         only_refused: query.is_true("refused"),
         limit: query.number("lines")?.unwrap_or(100),
     };
-    let (entries, warnings) = connections::log(&shared.app, &cluster, filter).await?;
-    Ok(Json(dto::ConnectionLog { entries: entries.into_iter().map(entry).collect(), warnings })
-        .into_response())
+    let found = connections::log(&shared.app, &cluster, filter).await?;
+    let response = dto::ConnectionLog {
+        entries: found.entries.into_iter().map(entry).collect(),
+        logins: found.logins.map(|logins| logins.into_iter().map(login_entry).collect()),
+        warnings: found.warnings,
+    };
+    Ok(Json(response).into_response())
+}
+
+fn login_entry((host, logged): (String, LoggedLogins)) -> dto::LoginEntry {
+    dto::LoginEntry {
+        first_at: logged.first_at,
+        last_at: logged.last_at,
+        count: logged.count,
+        user: logged.user,
+        address: logged.address.to_string(),
+        endpoint: OpenEnum::Known(logged.endpoint),
+        host,
+    }
 }
 
 fn entry((host, logged): (String, LoggedConnections)) -> dto::ConnectionEntry {

@@ -18,7 +18,11 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::clusters::set_db_user::{self, Change, SetDbUser},
-    requests::clusters::{self, db_users},
+    plan::monitoring::connections::LastDbLogin,
+    requests::{
+        clusters::{self, db_users},
+        monitoring::connections,
+    },
 };
 use mainstay_model::{
     amount::format_duration,
@@ -36,8 +40,14 @@ pub(crate) async fn list(
     Path(id): Path<String>,
     query: Query,
 ) -> Answer {
-    let users = db_users::list(&shared.app, &find(&shared, &caller, &id).await?).await?;
-    let users: Vec<dto::DbUser> = users.into_iter().map(view).collect();
+    let cluster = find(&shared, &caller, &id).await?;
+    let stored = db_users::list(&shared.app, &cluster).await?;
+    let last_logins = connections::last_logins(&shared.app, &cluster).await?;
+    let mut users: Vec<dto::DbUser> = vec![];
+    for user in stored {
+        let last_login = last_logins.get(&user.name).copied().unwrap_or_default();
+        users.push(view(user, last_login));
+    }
     Ok(part(&query, users, |user| &user.name)?.into_response())
 }
 
@@ -51,7 +61,7 @@ fn with_level(user: DbUser, level: dto::AccessLevel) -> DbUser {
     DbUser { is_consumer: level == dto::AccessLevel::Consume, ..user.with_access(access) }
 }
 
-fn view(user: DbUser) -> dto::DbUser {
+fn view(user: DbUser, last_login: LastDbLogin) -> dto::DbUser {
     let access = match user.access {
         // Released clients know only the levels, so an imported user has the highest that it may reach.
         _ if user.keeps_grants => dto::AccessLevel::Owner,
@@ -75,6 +85,9 @@ fn view(user: DbUser) -> dto::DbUser {
         keeps_grants: user.keeps_grants,
         binary_log: user.binary_log,
         expires_at: user.expires_at,
+        last_login_at: last_login.recorded.map(|(at, _)| at),
+        last_login_address: last_login.recorded.map(|(_, address)| address.to_string()),
+        last_login_certain: last_login.is_certain,
     }
 }
 

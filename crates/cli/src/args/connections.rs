@@ -27,10 +27,11 @@ pub enum TlsMode {
     Allow,
 }
 
-/// Show the log of connections: time, address, endpoint, TLS, and why a connection was refused
+/// Show the log of connections: time, address, endpoint, TLS, why a connection was refused, and who logged in
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Connections of one hour that differ only in their time share a line. Each host keeps its newest lines for 30 days.
+Logins are recorded for the SQL engines. In MariaDB and MySQL, the user of a client with TLS is unknown.
 
 Examples:
   mainstay cluster connections shop

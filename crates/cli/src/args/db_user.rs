@@ -90,7 +90,7 @@ Examples:
   mainstay db-user set shop analyst --connection-limit 5 --statement-timeout 30s
   mainstay db-user set shop billing --all-databases --connection-limit none")]
     Set(Set),
-    /// List the database users of a cluster
+    /// List the database users of a cluster, with their last logins
     #[command(after_help = "Example:\n  mainstay db-user list shop")]
     List(ParentClusterArgs),
     /// Show the password and URL of a database user (access is recorded in the audit log)

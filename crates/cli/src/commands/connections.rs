@@ -8,7 +8,8 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    ClusterTls, ConnectionEntry, ConnectionLog, ConnectionOutcome, PlainTextClient, SetTls, routes,
+    ClusterTls, ConnectionEntry, ConnectionLog, ConnectionOutcome, LoginEntry, PlainTextClient,
+    SetTls, routes,
 };
 
 pub(crate) async fn tls(session: &Session, args: Tls) -> Outcome {
@@ -77,25 +78,52 @@ impl Show for ClusterTls {
 
 impl Show for ConnectionLog {
     fn to_text(&self) -> String {
-        if self.entries.is_empty() {
-            return "no matching connections are in the log".into();
+        let connections = connections_table(&self.entries);
+        match self.logins.as_deref() {
+            None => format!("{connections}\n\nthe logins of this cluster are not recorded"),
+            Some([]) => connections,
+            Some(logins) => format!("{connections}\n\nlogins:\n{}", logins_table(logins)),
         }
-        let cells = |entry: &ConnectionEntry| {
-            vec![
-                local_time(entry.last_at),
-                entry.count.to_string(),
-                entry.address.clone(),
-                variant_name(&entry.endpoint).replace('_', "-"),
-                entry.host.clone(),
-                or_dash(entry.tls, yes_no),
-                entry.outcome.text(describe_outcome).into(),
-            ]
-        };
-        grid(
-            &["last at", "connections", "address", "endpoint", "host", "TLS", "result"],
-            self.entries.iter().map(cells),
-        )
     }
+}
+
+fn logins_table(logins: &[LoginEntry]) -> String {
+    let cells = |entry: &LoginEntry| {
+        vec![
+            local_time(entry.last_at),
+            entry.count.to_string(),
+            or_dash(entry.user.clone(), String::from),
+            entry.address.clone(),
+            variant_name(&entry.endpoint).replace('_', "-"),
+            entry.host.clone(),
+            String::from(if entry.user.is_some() { "logged in" } else { "unknown" }),
+        ]
+    };
+    grid(
+        &["last at", "logins", "user", "address", "endpoint", "host", "result"],
+        logins.iter().map(cells),
+    )
+}
+
+fn connections_table(entries: &[ConnectionEntry]) -> String {
+    if entries.is_empty() {
+        return "no matching connections are in the log".into();
+    }
+    let cells = |entry: &ConnectionEntry| {
+        vec![
+            local_time(entry.last_at),
+            entry.count.to_string(),
+            entry.address.clone(),
+            variant_name(&entry.endpoint).replace('_', "-"),
+            entry.host.clone(),
+            or_dash(entry.tls, yes_no),
+            entry.outcome.text(describe_outcome).into(),
+        ]
+    };
+    grid(
+        &["last at", "connections", "address", "endpoint", "host", "TLS", "result"],
+        entries.iter().map(cells),
+    )
 }
 
 fn describe_outcome(outcome: ConnectionOutcome) -> &'static str {

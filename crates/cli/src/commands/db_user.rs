@@ -228,7 +228,7 @@ impl Row for DbUser {
     const EMPTY_MESSAGE: &'static str =
         "no users besides the cluster's own; create one with `mainstay db-user create`";
     const HEADER: &'static [&'static str] =
-        &["user", "access", "limited to", "status", "created", "notes"];
+        &["user", "access", "limited to", "status", "last login", "created", "notes"];
     fn cells(&self) -> Vec<String> {
         let limits = Some([self.databases.as_slice(), &self.keys].concat().join(", "))
             .filter(|limits| !limits.is_empty());
@@ -245,9 +245,19 @@ impl Row for DbUser {
             if self.keeps_grants { "imported".into() } else { variant_name(&self.access) },
             or_dash(limits, String::from),
             status.into(),
+            last_login(self),
             local_time(self.created_at),
             notes,
         ]
+    }
+}
+
+fn last_login(user: &DbUser) -> String {
+    match (user.last_login_at.zip(user.last_login_address.as_ref()), user.last_login_certain) {
+        (Some((at, address)), true) => format!("{} from {address}", local_time(at)),
+        (Some((at, address)), false) => format!("{} from {address}, or later", local_time(at)),
+        (None, true) => "none recorded".into(),
+        (None, false) => "unknown".into(),
     }
 }
 

@@ -1,12 +1,18 @@
 //! The wire protocol that MariaDB and MySQL share, and the differences that the code for both must
 //! handle.
 
+use crate::login_reader;
 use mainstay_drivers::engine::{Node, WireProtocol};
 use mainstay_engine_support::Row;
 use mainstay_model::route::{ClientTls, TlsFlag};
 
-pub(super) const WIRE: WireProtocol =
-    WireProtocol { refusal, plain_text_refusal, client_tls, ..WireProtocol::PLAIN };
+pub(super) const WIRE: WireProtocol = WireProtocol {
+    refusal,
+    plain_text_refusal,
+    client_tls,
+    read_login: Some(login_reader::read),
+    ..WireProtocol::PLAIN
+};
 
 /// The template of a connection URL that verifies the server's certificate. It has two sets of
 /// options, because clients share none for TLS. mysql2 and Knex read `ssl` as JSON, here

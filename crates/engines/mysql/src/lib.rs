@@ -45,6 +45,7 @@ mod health;
 mod joined_deletes;
 mod log_format;
 mod login_file;
+mod login_reader;
 mod mask;
 mod memory_tables;
 mod migration;

@@ -5,8 +5,8 @@
 
 use crate::{
     Postgres, bootstrap, config, configure, connect, discover, edition,
-    extensions::parameters::TIMESCALE_WORKERS, parameters, probe, replicate, sizing, slots,
-    standby_limits,
+    extensions::parameters::TIMESCALE_WORKERS, login_reader, parameters, probe, replicate, sizing,
+    slots, standby_limits,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -46,6 +46,7 @@ const WIRE: WireProtocol = WireProtocol {
     refusal: refusal_message,
     plain_text_refusal: refusal_message,
     client_tls,
+    read_login: Some(login_reader::read),
 };
 
 /// Builds an `ErrorResponse` with the SQLSTATE `invalid_authorization_specification`, as the server

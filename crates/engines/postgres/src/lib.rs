@@ -36,6 +36,7 @@ mod grants;
 mod health;
 mod icu;
 mod log_format;
+mod login_reader;
 mod login_role;
 mod maintenance;
 mod mask;

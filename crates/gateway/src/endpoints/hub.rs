@@ -202,7 +202,11 @@ impl Hub {
             .find(id)
             .map(|found| (found.cluster.connections.items(), found.cluster.log.entries()))
             .unwrap_or_default();
-        ConnectionReport { has_certificate, open, log, tunnels }
+        let logins = self
+            .find(id)
+            .filter(|found| found.cluster.login_reader().is_some())
+            .map(|found| found.cluster.log.logins());
+        ConnectionReport { has_certificate, open, log, tunnels, logins }
     }
 
     /// Saves the connection logs for as long as it is polled.

@@ -13,7 +13,7 @@ use crate::{
     certificates::server::Certificates, system::registry::Registry, transport::tunnels::Network,
 };
 use mainstay_drivers::{
-    engine::Engine,
+    engine::{Engine, LoginReader},
     sessions::{SessionTracker, TrackerFactory},
 };
 use mainstay_model::{
@@ -66,6 +66,7 @@ pub(crate) struct Cluster {
     last_handshake_warning: Mutex<Option<Instant>>,
     engines: Arc<[Arc<dyn Engine>]>,
     tracker_factory: std::sync::OnceLock<Option<TrackerFactory>>,
+    login_reader: std::sync::OnceLock<Option<LoginReader>>,
     /// See [`SessionTracker::connected`].
     epoch: AtomicU64,
     /// The last target of read-write sessions, except a hold that they outlive.
@@ -107,6 +108,7 @@ impl Cluster {
             last_handshake_warning: Mutex::default(),
             engines,
             tracker_factory: Default::default(),
+            login_reader: Default::default(),
             move_counts: Mutex::default(),
         })
     }
@@ -165,6 +167,17 @@ impl Cluster {
             )
         };
         self.tracker_factory.get_or_init(find_factory).as_ref().map(|factory| factory())
+    }
+
+    /// Returns `None` if the cluster's logins are not recorded. Only the first call with a route
+    /// that names an engine looks it up.
+    pub(crate) fn login_reader(&self) -> Option<LoginReader> {
+        let policy = self.policy.borrow().clone();
+        // A route that was saved before an upgrade has only `protocol`.
+        let name = policy.route.login_protocol.as_deref().or(policy.route.protocol.as_deref())?;
+        *self.login_reader.get_or_init(|| {
+            self.engines.iter().find(|engine| engine.info().name == name)?.info().wire.read_login
+        })
     }
 
     pub(crate) fn epoch(&self) -> u64 {

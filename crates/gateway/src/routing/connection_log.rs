@@ -2,18 +2,24 @@
 //!
 //! Connections of one hour that differ only in their time share an entry, so a client that connects
 //! for each request does not fill the log. Refused connections, those with TLS and those without
-//! have a limit each, so that a scanner cannot push out the others.
+//! have a limit each, so that a scanner cannot push out the others. Logins are saved in a
+//! second file.
 
+use super::logins::LoginLog;
 use crate::system::files::write_atomically;
 use mainstay_model::{
     Time,
-    connection::{ConnectionAttempt, ConnectionOutcome, LoggedConnections},
+    connection::{
+        ConnectionAttempt, ConnectionOutcome, EndpointKind, LoggedConnections, LoggedLogins,
+    },
 };
 use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::BTreeMap,
     fs, io,
-    path::PathBuf,
+    net::IpAddr,
+    path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
@@ -30,6 +36,7 @@ pub(crate) struct ConnectionLog {
     clock: fn() -> Time,
     /// The accepted connections with TLS, those without TLS, and the refused ones, in this order.
     parts: Mutex<[Part; 3]>,
+    logins: Mutex<LoginLog>,
     is_unsaved: AtomicBool,
     /// Locked while the file is written, so that a file that was deleted does not come back.
     is_deleted: Mutex<bool>,
@@ -38,24 +45,43 @@ pub(crate) struct ConnectionLog {
 impl ConnectionLog {
     /// Opens the log with its saved entries.
     pub(crate) fn open(file: PathBuf, clock: fn() -> Time) -> Self {
-        let saved = fs::read(&file)
-            .and_then(|bytes| Ok(serde_json::from_slice::<Vec<LoggedConnections>>(&bytes)?));
         let log = ConnectionLog {
             file,
             clock,
             parts: Mutex::default(),
+            logins: Mutex::default(),
             is_unsaved: AtomicBool::new(false),
             is_deleted: Mutex::new(false),
         };
-        match saved {
-            Ok(entries) => entries.into_iter().for_each(|entry| log.add(entry)),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => tracing::warn!(
-                "the connection log {} cannot be read, and starts empty: {e}",
-                log.file.display()
-            ),
+        for entry in load::<LoggedConnections>(&log.file) {
+            log.add(entry);
+        }
+        for entry in load::<LoggedLogins>(&log.logins_file()) {
+            log.logins.lock().add(entry);
         }
         log
+    }
+
+    fn logins_file(&self) -> PathBuf {
+        self.file.with_extension("logins.json")
+    }
+
+    pub(crate) fn record_login(
+        &self,
+        user: Option<String>,
+        address: IpAddr,
+        endpoint: EndpointKind,
+    ) {
+        let now = (self.clock)();
+        let entry = LoggedLogins { user, address, endpoint, first_at: now, last_at: now, count: 1 };
+        self.logins.lock().add(entry);
+        self.is_unsaved.store(true, Relaxed);
+    }
+
+    /// Returns the logins of the last [`RETENTION_DAYS`] days, and the last one of each user.
+    pub(crate) fn logins(&self) -> Vec<LoggedLogins> {
+        let oldest = (self.clock)().plus_days(-RETENTION_DAYS);
+        self.logins.lock().entries(oldest)
     }
 
     pub(crate) fn record(&self, attempt: ConnectionAttempt) {
@@ -95,31 +121,54 @@ impl ConnectionLog {
             .collect()
     }
 
-    /// Writes the file, and blocks meanwhile. The next call retries after a failure.
+    /// Writes the files, and blocks meanwhile. The next call retries after a failure.
     pub(crate) fn save(&self) {
         let is_deleted = self.is_deleted.lock();
         if *is_deleted || !self.is_unsaved.swap(false, Relaxed) {
             return;
         }
-        let bytes = serde_json::to_vec(&self.entries()).map_err(io::Error::from);
-        if let Err(e) = bytes.and_then(|bytes| write_atomically(&self.file, &bytes)) {
+        let logins = self.logins();
+        let mut saved = store(&self.file, &self.entries());
+        if !logins.is_empty() {
+            saved = saved.and(store(&self.logins_file(), &logins));
+        }
+        if let Err(e) = saved {
             self.is_unsaved.store(true, Relaxed);
             tracing::warn!("the connection log {} cannot be saved: {e}", self.file.display());
         }
     }
 
-    /// Removes the file, and turns later calls of `save` into no-ops.
+    /// Removes the files, and turns later calls of `save` into no-ops.
     pub(crate) fn delete(&self) {
         *self.is_deleted.lock() = true;
         // A cluster that had no client usually has no file.
         let _ = fs::remove_file(&self.file);
+        let _ = fs::remove_file(self.logins_file());
     }
+}
+
+fn load<T: DeserializeOwned>(file: &Path) -> Vec<T> {
+    let saved = fs::read(file).and_then(|bytes| Ok(serde_json::from_slice::<Vec<T>>(&bytes)?));
+    match saved {
+        Ok(entries) => entries,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => vec![],
+        Err(e) => {
+            tracing::warn!(
+                "the connection log {} cannot be read, and starts empty: {e}",
+                file.display()
+            );
+            vec![]
+        }
+    }
+}
+
+fn store<T: Serialize>(file: &Path, entries: &[T]) -> io::Result<()> {
+    write_atomically(file, &serde_json::to_vec(entries)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use mainstay_model::connection::EndpointKind;
     use std::net::Ipv4Addr;
 
     const NOW: Time = Time::from_micros(1_000 * 24 * HOUR_MICROS);
@@ -148,6 +197,30 @@ mod tests {
             .partition(|e| e.attempt.outcome == ConnectionOutcome::Accepted);
         assert_eq!(accepted.iter().map(|entry| entry.count).collect::<Vec<_>>(), [1, 2_000]);
         assert_eq!(refused.len(), MAX_ENTRIES);
+    }
+
+    #[test]
+    fn the_last_login_of_a_user_outlasts_other_users_a_restart_and_its_age() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("log.json");
+        let log = ConnectionLog::open(file.clone(), || NOW);
+        let log_in = |user: &str, address: u32| {
+            let address = IpAddr::from(Ipv4Addr::from(address));
+            log.record_login(Some(user.into()), address, EndpointKind::ReadWrite);
+        };
+        log_in("ann", 1);
+        log_in("ann", 1);
+        for address in 0..3_000 {
+            log_in("web", address);
+        }
+        assert_eq!(log.logins().len(), 2_001);
+        log.save();
+        let kept = ConnectionLog::open(file, || NOW.plus_days(400)).logins();
+        let counts: Vec<_> =
+            kept.iter().map(|entry| (entry.user.as_deref(), entry.count)).collect();
+        assert_eq!(counts, [(Some("ann"), 2), (Some("web"), 1)]);
+        log.delete();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 pub(crate) mod connection_log;
 pub(crate) mod gauge;
+mod logins;
 pub(crate) mod pause;
 pub(crate) mod policy;
 pub(crate) mod state_file;

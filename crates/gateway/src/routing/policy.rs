@@ -273,6 +273,7 @@ mod tests {
             hold_ms: 8_000,
             cancel_request_code: None,
             protocol: None,
+            login_protocol: None,
             pooled: None,
             extra: None,
             nodes: vec![],

@@ -21,6 +21,7 @@ use crate::{
     },
     transport::{
         backend::{self, Backend, connect},
+        login_watch::LoginWatch,
         tls::{self, EofTolerant, HandshakeFailure},
     },
 };
@@ -185,8 +186,23 @@ impl Session {
             self.tls = Some(has_tls);
             self.cluster.record(self.role, self.peer, self.tls, ConnectionOutcome::Accepted);
             self.register(backend, target);
+            self.watch_login(backend);
         }
         Ok(channel)
+    }
+
+    /// Records the login that follows. The pooler is not a client, and the extra endpoint speaks
+    /// another protocol.
+    fn watch_login(&self, backend: &mut Backend) {
+        if matches!(self.role, EndpointRole::FromPooler | EndpointRole::Extra) {
+            return;
+        }
+        let Some(read) = self.cluster.login_reader() else { return };
+        let cluster = self.cluster.clone();
+        let address = self.peer;
+        let endpoint = self.role.kind();
+        let record = move |user: Option<String>| cluster.log.record_login(user, address, endpoint);
+        backend.watch_login(LoginWatch::new(read, Box::new(record)));
     }
 
     async fn handshake<'a>(

@@ -1,6 +1,7 @@
 //! A session's connection to its node, on this host or through a tunnel.
 
 use super::{
+    login_watch::LoginWatch,
     meters::Meter,
     tunnels::{Network, tunnel_id},
 };
@@ -30,9 +31,22 @@ pub(crate) struct Backend {
     /// Counts from the node's point of view: the bytes that are read here are those that it has
     /// sent.
     meter: Arc<Meter>,
+    /// This is set only during a login.
+    login: Option<Box<LoginWatch>>,
 }
 
 impl Backend {
+    pub(crate) fn watch_login(&mut self, watch: LoginWatch) {
+        self.login = Some(Box::new(watch));
+    }
+
+    #[inline]
+    fn observe_login(&mut self, from_client: &[u8], from_node: &[u8]) {
+        if self.login.as_mut().is_some_and(|watch| watch.observe(from_client, from_node)) {
+            self.login = None;
+        }
+    }
+
     /// Identifies this connection as the node sees it. Returns `None` if it has ended already.
     pub(crate) fn link(&self) -> Option<NodeLink> {
         match &self.stream {
@@ -53,6 +67,7 @@ impl AsyncRead for Backend {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         self.meter.sent.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        self.observe_login(&[], &buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }
@@ -65,6 +80,7 @@ impl AsyncWrite for Backend {
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.meter.received.fetch_add(written as u64, Relaxed);
+        self.observe_login(&bytes[..written], &[]);
         Poll::Ready(Ok(written))
     }
 
@@ -97,7 +113,7 @@ pub(crate) async fn connect(
             Either::Right(Box::new(BufReader::with_capacity(1, stream)))
         }
     };
-    Some(Backend { stream, meter: network.meters.get(at) })
+    Some(Backend { stream, meter: network.meters.get(at), login: None })
 }
 
 /// Returns `None` for a host name. Only IP addresses have gates and tunnels.

@@ -2,6 +2,7 @@
 
 pub(crate) mod backend;
 pub(crate) mod gates;
+pub(crate) mod login_watch;
 mod meters;
 pub(crate) mod tls;
 pub(crate) mod tunnels;

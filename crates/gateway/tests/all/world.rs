@@ -134,6 +134,7 @@ pub fn route(listen: SocketAddress, target: RouteTarget) -> ClusterRoute {
         hold_ms: 5_000,
         cancel_request_code: None,
         protocol: None,
+        login_protocol: None,
         pooled: None,
         extra: None,
         nodes: vec![],

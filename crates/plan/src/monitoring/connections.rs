@@ -3,6 +3,7 @@
 use mainstay_model::{
     Time,
     connection::{ConnectionOutcome, ConnectionReport, NodeLink, PlainTextClient, SessionClient},
+    db_user::DbAccount,
     open_enum::OpenEnum,
 };
 use std::{
@@ -67,6 +68,44 @@ pub fn plain_text_clients(reports: &[HostConnections], now: Time) -> Vec<PlainTe
     let mut clients: Vec<_> = clients.into_values().collect();
     clients.sort_by_key(|client| std::cmp::Reverse((client.open, client.last_at)));
     clients
+}
+
+/// What the gateways know about the last login of a database user.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LastDbLogin {
+    /// The time and the address of the last login that was recorded.
+    pub recorded: Option<(Time, IpAddr)>,
+    /// Whether no later login can be missing from the reports.
+    pub is_certain: bool,
+}
+
+/// Whether the gateway has had clients, and does not record their logins.
+pub fn lacks_logins(report: &ConnectionReport) -> bool {
+    report.logins.is_none() && !report.log.is_empty()
+}
+
+/// Finds the user's last login, with either of its names. Logins from before its creation are those
+/// of a deleted user with the same name.
+pub fn last_login(reports: &[HostConnections], account: &DbAccount) -> LastDbLogin {
+    let names = account.logins();
+    let mut recorded: Option<(Time, IpAddr)> = None;
+    let mut last_unreadable: Option<Time> = None;
+    let entries = reports.iter().filter_map(|(_, report)| report.logins.as_ref()).flatten();
+    for entry in entries.filter(|entry| entry.last_at >= account.user.created_at) {
+        match entry.user.as_deref() {
+            None => last_unreadable = last_unreadable.max(Some(entry.last_at)),
+            Some(name) if names.contains(&name) => {
+                recorded = recorded.max(Some((entry.last_at, entry.address)));
+            }
+            Some(_) => {}
+        }
+    }
+    let is_recording = reports.iter().any(|(_, report)| report.logins.is_some())
+        && !reports.iter().any(|(_, report)| lacks_logins(report));
+    LastDbLogin {
+        recorded,
+        is_certain: is_recording && last_unreadable <= recorded.map(|(at, _)| at),
+    }
 }
 
 #[cfg(test)]

@@ -106,6 +106,7 @@ pub fn build_route(
         hold_ms,
         cancel_request_code: None,
         protocol: None,
+        login_protocol: None,
         pooled: cluster.setup.pooling.as_ref().map(|pooling| pooling.route.clone()),
         extra: cluster.extra_endpoint().map(ExtraRoute::new),
         refusal: vec![],

@@ -2,7 +2,7 @@ import { useState, type FormEvent } from 'react';
 import { Button, Checkbox, Group, Stack, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { wordOf, type EnumTable } from '~/api/enums';
-import type { ConnectionEntry } from '~/api/schema';
+import type { ConnectionEntry, LoginEntry } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { parse } from '~/shared/lib/time';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
@@ -37,7 +37,19 @@ const columns: Column<ConnectionEntry>[] = [
   { id: 'outcome', head: 'Result', cell: (e) => wordOf(outcomes, e.outcome) },
 ];
 
-/** The table of a cluster's accepted and refused connections, which can be filtered by the client's address. */
+const userOf = (e: LoginEntry) => e.user ?? 'Unknown';
+const loginKey = (e: LoginEntry) => JSON.stringify([e.host, e.first_at, e.address, e.endpoint, e.user]);
+
+const loginColumns: Column<LoginEntry>[] = [
+  { id: 'at', head: 'Last login', sort: (e) => parse(e.last_at), cell: (e) => <Time at={e.last_at} /> },
+  { id: 'count', head: 'Logins', number: true, sort: (e) => e.count, cell: (e) => e.count },
+  { id: 'user', head: 'User', name: true, text: userOf, cell: (e) => (e.user ? <code>{e.user}</code> : userOf(e)) },
+  { id: 'address', head: 'Client', name: true, text: (e) => e.address, cell: (e) => <code>{e.address}</code> },
+  { id: 'endpoint', head: 'Endpoint', cell: (e) => wordOf(endpoints, e.endpoint) },
+  { id: 'host', head: 'Host', name: true, cell: (e) => e.host },
+];
+
+/** The tables of a cluster's connections and logins, which can be filtered by the client's address. */
 export function ConnectionLog({ project, cluster }: { project: string; cluster: string }) {
   const [typed, setTyped] = useState('');
   const [address, setAddress] = useState('');
@@ -60,7 +72,7 @@ export function ConnectionLog({ project, cluster }: { project: string; cluster: 
         </Group>
       </form>
       <Loaded query={query} things="the log of connections">
-        {({ entries, warnings }) => (
+        {({ entries, logins, warnings }) => (
           <>
             {(query.error ? [query.error.message, ...warnings] : warnings).map((warning) => (
               <Sentence key={warning} tone="warn">
@@ -72,6 +84,13 @@ export function ConnectionLog({ project, cluster }: { project: string; cluster: 
             ) : (
               <DataTable caption={`Connections to ${cluster}`} table="connections" rows={entries} ownFilters partial={entries.length >= LOG_LINES} columns={columns} id={entryKey} name={(e) => `connections from ${e.address}`} card={(e) => <Summary entry={e} />} />
             )}
+            {logins?.length ? (
+              <>
+                <h3 className={classes.title}>Logins</h3>
+                <DataTable caption={`Logins to ${cluster}`} table="logins" rows={logins} ownFilters partial={logins.length >= LOG_LINES} columns={loginColumns} id={loginKey} name={(e) => `logins from ${e.address}`} card={(e) => <LoginSummary entry={e} />} />
+                {logins.some((e) => !e.user) ? <Sentence tone="idle">If a client of MariaDB or MySQL uses TLS, its user is unknown, and so is whether its login succeeded.</Sentence> : null}
+              </>
+            ) : null}
             <Text size="xs" c="dimmed">
               Connections of one hour that differ only in their time share a row. At most the newest {LOG_LINES} rows are shown.
             </Text>
@@ -79,6 +98,19 @@ export function ConnectionLog({ project, cluster }: { project: string; cluster: 
         )}
       </Loaded>
     </Stack>
+  );
+}
+
+function LoginSummary({ entry: e }: { entry: LoginEntry }) {
+  return (
+    <div>
+      <strong>
+        {userOf(e)} · {e.address}
+      </strong>
+      <Text size="xs" c="dimmed">
+        {[count(e.count, 'login'), wordOf(endpoints, e.endpoint), e.host].join(' · ')} · <Time at={e.last_at} />
+      </Text>
+    </div>
   );
 }
 

@@ -43,6 +43,16 @@ function Login({ user }: { user: DbUser }) {
   );
 }
 
+function LastLogin({ user }: { user: DbUser }) {
+  if (!user.last_login_at) return <>{user.last_login_certain ? 'None recorded' : 'Unknown'}</>;
+  return (
+    <>
+      <Time at={user.last_login_at} /> from {user.last_login_address}
+      {user.last_login_certain ? null : ', or later'}
+    </>
+  );
+}
+
 function Users({ project, cluster }: TabProps) {
   const place = { project, cluster: cluster.name };
   const scope = scopeOf(useEngine(project, cluster));
@@ -82,6 +92,7 @@ function Users({ project, cluster }: TabProps) {
                 { id: 'expires', head: 'Expires', sort: (u) => parse(u.expires_at), cell: (u) => (u.expires_at ? <Time at={u.expires_at} /> : 'Never') },
                 ...(scope.hasLimits ? [{ id: 'limits', head: 'Limits', cell: limitsText }] : []),
                 { id: 'login', head: 'Login', cell: (u) => <Login user={u} /> },
+                { id: 'last-login', head: 'Last login', sort: (u) => parse(u.last_login_at), cell: (u) => <LastLogin user={u} /> },
                 { id: 'created', head: 'Created', sort: (u) => parse(u.created_at), cell: (u) => <Time at={u.created_at} as="age" /> },
               ]}
               id={nameOf}

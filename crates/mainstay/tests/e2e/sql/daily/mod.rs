@@ -9,6 +9,7 @@ mod dumps;
 mod expiry;
 mod health;
 mod keys;
+mod logins;
 mod marked_values;
 mod overlap;
 mod privileges;
