@@ -23,6 +23,7 @@ pub struct SetRehearsalSchedule {
 pub struct RehearsalReport {
     /// Suggested name of the file.
     pub file_name: String,
-    /// The report in Markdown.
+    /// The report in Markdown. It ends with the object locks and the list of who has access, as they
+    /// were at the end of the rehearsal.
     pub markdown: String,
 }

@@ -39,6 +39,7 @@ pub mod leader;
 pub mod locale;
 pub mod maintenance;
 pub mod manual;
+pub mod markdown;
 pub mod message;
 pub mod metrics;
 pub mod migration;

@@ -1,7 +1,7 @@
 //! The report of a rehearsal: a disaster recovery from the kit and the off-site storages, whose
 //! result is checked and deleted.
 
-use crate::{Action, RehearsalId, Time, backup::Check, open_enum::OpenEnum};
+use crate::{Action, RehearsalId, Time, backup::Check, markdown::escape, open_enum::OpenEnum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -57,6 +57,10 @@ pub struct Rehearsal {
     pub clusters: Vec<RehearsedCluster>,
     /// What a real recovery would warn about, one sentence each.
     pub warnings: Vec<String>,
+    /// The last sections of the document, in Markdown: the object locks, and who has access. They
+    /// can be long, so they are stored apart, and are no part of the list of rehearsals.
+    #[serde(skip)]
+    pub appendix: Option<String>,
 }
 
 /// Result of a trial disaster recovery for one cluster: `passed`; `failed` (it was not restored, or
@@ -140,23 +144,16 @@ impl Rehearsal {
             format!("- Result: **{}**", if self.passed { "passed" } else { "failed" }),
             format!("- Started: {}", self.started_at),
             format!("- Duration: {:.0} s", self.seconds),
-            format!(
-                "- Run by: Mainstay {} on {} ({})",
-                self.version,
-                escape_markdown(&self.host),
-                self.id
-            ),
+            format!("- Run by: Mainstay {} on {} ({})", self.version, escape(&self.host), self.id),
         ];
         if let Some((storage, at)) = self.storage.as_ref().zip(self.control_plane_as_of) {
             lines.push(format!(
                 "- Mainstay's own data: the backup of {at} in storage {}",
-                escape_markdown(storage)
+                escape(storage)
             ));
         }
-        lines.extend(self.error.iter().map(|why| format!("- Error: {}", escape_markdown(why))));
-        lines.extend(
-            self.warnings.iter().map(|warning| format!("- Warning: {}", escape_markdown(warning))),
-        );
+        lines.extend(self.error.iter().map(|why| format!("- Error: {}", escape(why))));
+        lines.extend(self.warnings.iter().map(|warning| format!("- Warning: {}", escape(warning))));
         lines.extend(
             [
                 "",
@@ -169,6 +166,7 @@ impl Rehearsal {
         lines.push("|---|---|---|---|---|---|---|".into());
         lines.extend(self.clusters.iter().map(RehearsedCluster::table_row));
         lines.extend(self.clusters.iter().flat_map(RehearsedCluster::section));
+        lines.extend(self.appendix.iter().map(|appendix| format!("\n{}", appendix.trim_end())));
         lines.join("\n") + "\n"
     }
 }
@@ -182,7 +180,8 @@ impl RehearsedCluster {
         let seconds =
             |value: Option<f64>| value.map_or("-".into(), |seconds| format!("{seconds:.0} s"));
         let at = self.data_as_of.map_or("-".into(), |at| at.to_string());
-        let names = format!("{} | {} | {}", self.project, self.cluster, self.engine);
+        let names =
+            [&self.project, &self.cluster, &self.engine].map(|name| escape(name)).join(" | ");
         format!(
             "| {names} | {} | {at} | {} | {} |",
             self.result.text(RehearsalResult::as_str),
@@ -196,17 +195,15 @@ impl RehearsedCluster {
             String::new(),
             format!(
                 "## {}/{}: {}",
-                self.project,
-                self.cluster,
+                escape(&self.project),
+                escape(&self.cluster),
                 self.result.text(RehearsalResult::as_str)
             ),
             String::new(),
         ];
         lines.extend(self.backup.iter().map(|backup| format!("- Backup: {backup}")));
-        lines.extend(
-            self.reason.iter().map(|reason| format!("- Reason: {}", escape_markdown(reason))),
-        );
-        lines.extend(self.notes.iter().map(|note| format!("- Note: {}", escape_markdown(note))));
+        lines.extend(self.reason.iter().map(|reason| format!("- Reason: {}", escape(reason))));
+        lines.extend(self.notes.iter().map(|note| format!("- Note: {}", escape(note))));
         for check in &self.checks {
             let outcome = match (check.ok, check.optional) {
                 (true, _) => "passed",
@@ -215,17 +212,10 @@ impl RehearsedCluster {
             };
             lines.push(format!(
                 "- Check {}, {outcome}: {}",
-                escape_markdown(&check.name),
-                escape_markdown(&check.detail)
+                escape(&check.name),
+                escape(&check.detail)
             ));
         }
         lines
     }
-}
-
-/// Escapes text from a database or a storage, so that it cannot add lines or markup to the report.
-/// People hand the report on, so it has no sensitive text.
-fn escape_markdown(text: &str) -> String {
-    let text = crate::sensitive::hide(text);
-    text.replace(|c: char| c.is_control(), " ").replace('<', "&lt;").replace('|', "\\|")
 }

@@ -30,6 +30,9 @@ pub struct User {
     /// When the user was last active. `None` if never.
     #[serde(default)]
     pub last_seen_at: Option<Time>,
+    /// When the user last signed in. `None` if that was before Mainstay recorded it.
+    #[serde(default)]
+    pub signed_in_at: Option<Time>,
     /// The user's dashboard preferences. The server does not interpret them.
     #[serde(default)]
     pub preferences: Map<String, Value>,
@@ -42,8 +45,9 @@ pub struct User {
 const MAX_ADDRESSES: usize = 20;
 
 impl User {
-    /// Puts the address first in `signed_in_from`, and keeps the newest 20.
-    pub fn record_sign_in(&mut self, from: IpAddr) {
+    /// Records the time, puts the address first in `signed_in_from`, and keeps the newest 20.
+    pub fn record_sign_in(&mut self, from: IpAddr, at: Time) {
+        self.signed_in_at = Some(at);
         self.signed_in_from.retain(|known| *known != from);
         self.signed_in_from.insert(0, from);
         self.signed_in_from.truncate(MAX_ADDRESSES);

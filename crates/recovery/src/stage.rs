@@ -15,6 +15,7 @@ use mainstay_control::{
     requests::restores::{
         disaster::{Options, coverage, prepare},
         reconcile::{self, Origin, findings::ReconcileReport},
+        rehearsals::appendix,
     },
     services::backups::{
         control_plane_key::{self, UsedKey},
@@ -48,6 +49,8 @@ pub struct StagedSelfBackup {
     pub warnings: Vec<String>,
     /// When the installation last wrote to a storage.
     pub last_seen: Time,
+    /// For a rehearsal's report: the object locks and who had access, as the backup has them.
+    pub appendix: Option<String>,
 }
 
 impl StagedSelfBackup {
@@ -100,6 +103,13 @@ pub async fn stage(
     let mut survey = Survey::of_kit(storages, kit, now).await;
     let (candidates, own, database) = fetch_newest(storages, request, &mut survey).await?;
     let made_at = own.backup.created_at;
+    // This comes before the recovery revokes a token and forgets storages.
+    let appendix = match request.is_rehearsal {
+        true => {
+            Some(Box::pin(appendix::render(&database, appendix::Source::OwnBackup, made_at)).await)
+        }
+        false => None,
+    };
     let is_refused_elsewhere =
         detect_replaced_key(storages, request, &survey, &own, &database).await?;
     own_history::begin_recovery(
@@ -143,7 +153,10 @@ pub async fn stage(
             .await?;
     let last_seen = coverage::last_upload(&database).await?.map_or(made_at, |at| at.max(made_at));
     let OwnBackup { backup, storage, .. } = own;
-    Ok((StagedSelfBackup { store: database, backup, storage, warnings, last_seen }, report))
+    Ok((
+        StagedSelfBackup { store: database, backup, storage, warnings, last_seen, appendix },
+        report,
+    ))
 }
 
 /// Downloads the newest backup of Mainstay itself, and opens its database. A kit may be older than

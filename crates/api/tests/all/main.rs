@@ -22,6 +22,7 @@ mod pages;
 mod people;
 mod plans;
 mod random_access;
+mod rehearsal_report;
 mod requests;
 mod required_tls;
 mod retention;

@@ -32,7 +32,8 @@ pub enum Verb {
         /// ID of the rehearsal
         #[arg(value_name = "REHEARSAL", default_value = "latest")]
         id: String,
-        /// Also write the report to this file, in Markdown; an existing file is not overwritten
+        /// Also write the report to this file, in Markdown, with the object locks and who has
+        /// access; an existing file is not overwritten
         #[arg(long, value_name = "FILE")]
         report: Option<PathBuf>,
     },

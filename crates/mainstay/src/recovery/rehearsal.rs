@@ -92,6 +92,7 @@ fn blank_report(started_at: Time) -> Rehearsal {
         clusters: vec![],
         warnings: vec![],
         error_actions: vec![],
+        appendix: None,
     }
 }
 
@@ -122,6 +123,7 @@ async fn rehearse(
     let (staged, _) = mainstay_recovery::stage(&opened.storages, &stage).await?;
     let storage = staged.storage_name().await;
     report.storage = Some(storage.clone());
+    report.appendix.clone_from(&staged.appendix);
     report.control_plane_as_of = Some(staged.backup.created_at);
     watcher.note(&format!(
         "Mainstay's own data of {} comes from storage {storage}",

@@ -304,6 +304,7 @@ async fn create_user(
         disabled_at: None,
         last_seen_at: Some(app.now()),
         preferences: Default::default(),
+        signed_in_at: None,
         signed_in_from: vec![],
     };
     store::users::insert(tx, &user, hash).await?;

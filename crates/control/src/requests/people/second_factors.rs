@@ -16,7 +16,7 @@ use mainstay_identity::{
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, UserId, user::User};
 use mainstay_operations::Tx;
-use mainstay_store as store;
+use mainstay_store::{self as store, Sealer};
 
 pub use mainstay_identity::second_factor::CodeKind;
 
@@ -234,14 +234,20 @@ async fn enrolment(app: &App, user: &User, setup: Setup) -> Result<Enrolment> {
     Ok(Enrolment { setup, uri, qr_svg })
 }
 
-async fn is_required(conn: &mut Tx) -> Result<bool> {
+pub(crate) async fn is_required(conn: &mut Tx) -> Result<bool> {
     Ok(store::kv::get(conn, REQUIRED_KEY).await?.is_some())
 }
 
+pub(crate) async fn is_enabled(sealer: &Sealer, conn: &mut Tx, user: &UserId) -> Result<bool> {
+    Ok(unseal(sealer, conn, user).await?.is_enabled())
+}
+
 async fn load(app: &App, conn: &mut Tx, user: &UserId) -> Result<SecondFactor> {
-    let Some(stored) =
-        store::secrets::get(conn, app.store.sealer(), user.as_str(), SECRET_KIND).await?
-    else {
+    unseal(app.store.sealer(), conn, user).await
+}
+
+async fn unseal(sealer: &Sealer, conn: &mut Tx, user: &UserId) -> Result<SecondFactor> {
+    let Some(stored) = store::secrets::get(conn, sealer, user.as_str(), SECRET_KIND).await? else {
         return Ok(SecondFactor::default());
     };
     // The parser's message could quote the secret.

@@ -75,7 +75,7 @@ pub(crate) async fn begin(
     };
     store::sessions::insert(tx, &session, &tokens::hash(secret.reveal())).await?;
     let mut user = store::users::get(tx, user).await?;
-    user.record_sign_in(from);
+    user.record_sign_in(from, now);
     store::users::update(tx, &user).await?;
     Ok((session, secret))
 }

@@ -286,6 +286,7 @@ async fn create_user(app: &App, tx: &mut Tx, identity: &Identity) -> Result<User
         disabled_at: None,
         last_seen_at: Some(app.now()),
         preferences: Default::default(),
+        signed_in_at: None,
         signed_in_from: vec![],
     };
     store::users::insert(tx, &user, NO_PASSWORD).await?;

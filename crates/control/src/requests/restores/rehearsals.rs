@@ -1,6 +1,11 @@
 //! Disaster recovery rehearsals while Mainstay is running: their schedule and reports. The process
 //! that hosts the control plane runs them.
 
+pub mod appendix;
+mod cluster_access;
+mod locks;
+mod people;
+
 use crate::{
     Actor, App,
     ops::backups::restore_test::Scope,
@@ -22,6 +27,8 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging};
 
 const STORE_KEY: &str = "rehearsals";
+/// With the ID of a rehearsal, the key of its appendix.
+const APPENDIX_PREFIX: &str = "rehearsal_appendix/";
 const REPORTS_KEPT: usize = 24;
 const MAX_DAYS: u32 = 366;
 
@@ -53,16 +60,35 @@ pub async fn list(app: &App) -> Result<Rehearsals> {
     read(&mut *app.store.read().await?).await
 }
 
-/// Returns the report with this ID, or the newest one for `latest`.
+/// Returns the report with this ID, or the newest one for `latest`, with its appendix.
 pub async fn get(app: &App, id: &str) -> Result<Rehearsal> {
     let is_meant =
         |report: &Rehearsal| mainstay_model::restore::is_latest(id) || report.id.as_str() == id;
-    list(app)
-        .await?
-        .items
-        .into_iter()
-        .find(is_meant)
-        .ok_or_else(|| Error::no_such_id("rehearsal", id, ActionKind::ShowRehearsals.action()))
+    let report =
+        list(app).await?.items.into_iter().find(is_meant).ok_or_else(|| {
+            Error::no_such_id("rehearsal", id, ActionKind::ShowRehearsals.action())
+        })?;
+    let appendix = app.stored_value(&appendix_key(&report)).await?;
+    Ok(Rehearsal { appendix, ..report })
+}
+
+fn appendix_key(report: &Rehearsal) -> String {
+    format!("{APPENDIX_PREFIX}{}", report.id)
+}
+
+/// Stores the locks and the access as they are now, which is newer than the backup that the
+/// rehearsal has seen. Deletes the appendices of reports that are no longer kept.
+async fn save_appendix(app: &App, report: &Rehearsal) -> Result<()> {
+    let text = appendix::render(&app.store, appendix::Source::Live, app.now()).await;
+    let mut tx = app.store.begin_write().await?;
+    let kept: Vec<String> = read(&mut tx).await?.items.iter().map(appendix_key).collect();
+    for key in store::kv::keys(&mut tx, APPENDIX_PREFIX).await? {
+        if !kept.contains(&key) {
+            store::kv::delete(&mut tx, &key).await?;
+        }
+    }
+    store::kv::put(&mut tx, &appendix_key(report), &text).await?;
+    store::commit(tx).await
 }
 
 async fn require_offsite_storage(app: &App) -> Result<()> {
@@ -275,6 +301,7 @@ pub async fn record(app: &App, mut report: Rehearsal) -> Result<()> {
             sentence,
         )
     });
+    save_appendix(app, &report).await?;
     change(app, |rehearsals| {
         rehearsals.requested_at = None;
         rehearsals.started_at = None;

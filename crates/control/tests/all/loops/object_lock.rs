@@ -1,7 +1,8 @@
 //! Object lock: which backups and parts of the WAL archive are locked, for how long, and when locks
 //! are extended.
 use mainstay_control::{
-    App, requests,
+    App,
+    requests::{self, restores::rehearsals::appendix},
     services::{self, backups::new_backup::NewBackup},
     tasks::backups::{archive_wal, object_lock, self_backup},
 };
@@ -170,6 +171,33 @@ async fn a_storage_that_does_not_lock_now_is_asked_again() {
     assert_eq!(fixture.run_lock_task(&kept).await.0, 0, "not at once");
     fixture.advance_hours(1);
     assert_eq!(fixture.run_lock_task(&kept).await, (1, Some(72)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rehearsals_report_counts_only_locks_that_hold() {
+    let fixture = Fixture::new().await;
+    let app = fixture.app();
+    let row = async || {
+        let text = appendix::render(&app.store, appendix::Source::Live, app.now()).await;
+        let row = text.lines().find(|line| line.starts_with("| default/shop |"));
+        row.unwrap_or_else(|| panic!("{text}")).to_string()
+    };
+    assert_eq!(row().await, "| default/shop | - | no backup | - | - |");
+    let first = fixture.back_up(NewBackup::default()).await;
+    object_lock::lock_all(app).await.unwrap();
+    let locked = services::backups::get(app, &first.id).await.unwrap();
+    let until = locked.locked_until(app.now()).unwrap().format_utc();
+    let expected = format!("| default/shop | local | locked until {until} | 1 of 1 | - |");
+    assert_eq!(row().await, expected);
+
+    fixture.back_up(NewBackup::default()).await;
+    let away = mainstay_model::Error::unavailable("away".into(), "it does not answer");
+    fixture.world.fakes.faults.fail("storage.lock", 1, away);
+    object_lock::lock_all(app).await.unwrap();
+    let failed = row().await;
+    assert!(failed.contains("| not locked | 1 of 2; the last attempt failed for 1 |"), "{failed}");
+    fixture.advance_hours(73);
+    assert!(row().await.contains("| 0 of 2"));
 }
 
 /// A part that grows no more is locked for as long as the window reaches back, and then with what

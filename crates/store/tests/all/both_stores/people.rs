@@ -82,6 +82,7 @@ fn user(name: &str) -> User {
         created_at: NOW,
         disabled_at: None,
         last_seen_at: None,
+        signed_in_at: None,
         signed_in_from: vec![],
         preferences: Default::default(),
     }

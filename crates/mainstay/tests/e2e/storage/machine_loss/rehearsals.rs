@@ -50,9 +50,16 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     let file = m.dir.join("report.md");
     let passed = recover(&m, &["--rehearse", "--report", file.to_str().unwrap()]);
     assert_eq!((passed.code, minio.versions()), (0, before), "{passed:?}");
-    assert!(
-        std::fs::read_to_string(file).unwrap().contains("| default | shop | postgres | passed |")
-    );
+    let document = std::fs::read_to_string(file).unwrap();
+    for part in [
+        "| default | shop | postgres | passed |",
+        "from Mainstay's own backup of that time",
+        "| default/local | local |",
+        "| administrator | valid |",
+        "### default/shop\n\n- Endpoint: ",
+    ] {
+        assert!(document.contains(part), "{part}: {document}");
+    }
     assert!(!m.data().join("rehearsal").exists());
     assert!(m.processes().iter().all(|(_, line)| !line.contains("rehearsal")));
 
