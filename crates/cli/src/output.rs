@@ -62,22 +62,24 @@ pub fn show<T: Show>(value: &T, format: Format) -> Outcome<()> {
     write(&text)
 }
 
-/// Formats JSON with all control characters escaped. They can occur only inside strings, so the
-/// meaning stays the same.
 fn to_json<T: Serialize>(value: &T) -> Outcome<String> {
-    let text = serde_json::to_string_pretty(value).map_err(Error::internal)?;
-    Ok(text
-        .chars()
-        .map(|c| if controls_terminal(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() })
-        .collect())
+    Ok(clean_json(&serde_json::to_string_pretty(value).map_err(Error::internal)?))
 }
 
-/// Writes to standard output, and ends the line.
+/// Escapes the characters of a JSON text that control a terminal. They can occur only inside
+/// strings, so the meaning stays the same.
+pub(crate) fn clean_json(json: &str) -> String {
+    json.chars()
+        .map(|c| if controls_terminal(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() })
+        .collect()
+}
+
+/// Writes to standard output without the characters that control a terminal, and ends the line.
 pub fn write(text: &str) -> Outcome<()> {
     if text.is_empty() {
         return Ok(());
     }
-    write_raw(format!("{}\n", text.trim_end()))
+    write_raw(format!("{}\n", clean_keeping_tabs(text.trim_end())))
 }
 
 /// Writes to standard output unchanged. The bytes must be safe for a terminal, or not go to one.
@@ -100,6 +102,11 @@ pub fn note(text: impl AsRef<str>) {
 /// Replaces the characters that control a terminal. Line breaks stay.
 pub fn clean(text: &str) -> String {
     text.chars().map(|c| if controls_terminal(c) { '\u{fffd}' } else { c }).collect()
+}
+
+/// Cleans the text but keeps its tabs, which may separate columns.
+pub(crate) fn clean_keeping_tabs(text: &str) -> String {
+    text.split('\t').map(clean).collect::<Vec<_>>().join("\t")
 }
 
 /// Whether the character is a control character other than a line break, a mark that changes the

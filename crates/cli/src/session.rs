@@ -471,6 +471,7 @@ async fn require_typed_name(name: &str) -> Outcome<()> {
 }
 
 async fn read_answer(prompt: String) -> Outcome<String> {
+    let prompt = output::clean(&prompt);
     let input = tokio::task::spawn_blocking(move || {
         dialoguer::Input::<String>::new().with_prompt(prompt).allow_empty(true).interact_text()
     });

@@ -290,7 +290,7 @@ impl ConsolePrinter {
             return (
                 self.statement
                     .push(event)
-                    .map(|json| format!("{json}\n").into())
+                    .map(|json| output::clean_json(&format!("{json}\n")).into())
                     .unwrap_or_default(),
                 stderr,
             );
@@ -366,6 +366,17 @@ mod tests {
             "1\t\u{fffd}\u{fffd}\n".as_bytes(),
             "a terminal is not steered"
         );
+    }
+
+    #[test]
+    fn a_value_in_json_does_not_control_the_terminal() {
+        let value = "a\u{9b}2J\u{202e}b";
+        let mut printer = printer_for(Format::Json, true);
+        printer.split_output(ConsoleOutput::Text { text: value.into() });
+        let (stdout, _) = printer.split_output(done("SELECT 1", None));
+        assert!(stdout.is_ascii() && stdout.ends_with(b"\n"), "{stdout:?}");
+        let parsed: serde_json::Value = serde_json::from_slice(&stdout).unwrap();
+        assert_eq!(parsed["text"][0], value);
     }
 
     #[test]

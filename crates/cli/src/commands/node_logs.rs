@@ -4,7 +4,7 @@ use crate::{
     args::{inspect::Logs as Args, node::NodeArgs},
     exit::{Exit, Outcome},
     input,
-    output::{Format, Show, clean, note, write, write_raw},
+    output::{Format, Show, clean, clean_json, note, write, write_raw},
     session::Session,
 };
 use futures::StreamExt;
@@ -70,7 +70,7 @@ async fn follow(
         match session.format() {
             Format::Table => session.show(&logs)?,
             _ => logs.entries.iter().try_for_each(|entry| {
-                write(&serde_json::to_string(entry).map_err(Error::internal)?)
+                write(&clean_json(&serde_json::to_string(entry).map_err(Error::internal)?))
             })?,
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;

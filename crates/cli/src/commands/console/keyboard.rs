@@ -1,7 +1,7 @@
 //! Line editing for the console. The history is kept in memory only. The line editor blocks, so it
 //! runs on its own thread.
 
-use crate::exit::Outcome;
+use crate::{exit::Outcome, output};
 use mainstay_model::{Error, ErrorCode};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use rustyline::{Config, Editor, error::ReadlineError, history::MemHistory};
@@ -42,7 +42,8 @@ impl Keyboard {
             Editor::<(), MemHistory>::with_history(config, MemHistory::new()).map_err(unusable)?;
         std::thread::spawn(move || {
             for prompt in prompt_receiver {
-                let input = match editor.readline(&prompt) {
+                // The prompt has the name of a database, which a client may have chosen.
+                let input = match editor.readline(&output::escaped(&prompt)) {
                     Ok(line) => {
                         let _ = editor.add_history_entry(&line);
                         KeyboardInput::Line(line)

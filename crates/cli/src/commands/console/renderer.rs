@@ -1,7 +1,7 @@
 //! Renders console output as text: rows as a table, and replies as `redis-cli` shows them. Control
 //! characters in values never reach the terminal.
 
-use crate::output::{self, escaped, nullable};
+use crate::output::{self, clean_keeping_tabs, escaped, nullable};
 use mainstay_api_types::{ConsoleColumn, ConsoleError, ConsoleOutput, ConsoleValue};
 use unicode_width::UnicodeWidthStr;
 
@@ -102,11 +102,6 @@ impl ConsoleRenderer {
 
 fn header_rule(widths: &[usize]) -> String {
     widths.iter().map(|width| "-".repeat(width + 2)).collect::<Vec<_>>().join("+")
-}
-
-/// Cleans the text but keeps its tabs, which separate the columns of `COPY`.
-fn clean_keeping_tabs(text: &str) -> String {
-    text.split('\t').map(output::clean).collect::<Vec<_>>().join("\t")
 }
 
 /// Formats an error with its code, a `^` below its position in the statement, and its hints.
