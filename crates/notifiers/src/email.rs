@@ -286,9 +286,7 @@ impl EmailNotifier {
         }
         let cluster_line =
             notification.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
-        let text = reformat_times(&notification.text, Time::format_utc)
-            .replace("\r\n", "\n")
-            .replace('\n', "\r\n");
+        let text = to_mail_lines(&reformat_times(&notification.text, Time::format_utc));
         let link = notification.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
         let manual = notification
             .manual_link
@@ -416,6 +414,13 @@ fn supports_utf8(connection: &AsyncSmtpConnection) -> bool {
 
 fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
+}
+
+/// Ends each line with CRLF, and replaces other control characters. Some servers refuse a message
+/// with a bare CR or a NUL, and others take a dot between two CRs for its end.
+fn to_mail_lines(text: &str) -> String {
+    let clean = |line: &str| line.replace(|c: char| c.is_control() && c != '\t', " ");
+    text.lines().map(clean).collect::<Vec<_>>().join("\r\n")
 }
 
 fn capitalize(word: &str) -> String {
@@ -569,7 +574,7 @@ mod tests {
             object: "bk_1".into(),
             needs_no_action: false,
             title: "shop\r\nBcc: evil@example.com\r\n\r\n<b>naïve</b>".into(),
-            text: "down since 2026-12-23T16:50:22.155316Z\n.\nsecond".into(),
+            text: "down since 2026-12-23T16:50:22.155316Z\n.\nsecond\r.\r\0\x1bthird".into(),
         };
         let notifier = opened(spec()).unwrap();
         let text = String::from_utf8(
@@ -589,7 +594,7 @@ mod tests {
         assert!(head.contains("Content-Type: text/plain; charset=utf-8"), "{head}");
         assert!(head.contains(&format!("Message-ID: <{}@mainstay>", notification.id)), "{head}");
         assert!(body.contains("down since 2026-12-23 16:50:22 UTC"), "{body}");
-        assert!(body.contains("second"), "{body}");
+        assert!(body.contains("second .   third"), "{body:?}");
         assert!(body.contains("Manual: http://db1/docs/run/alerts#node_down"), "{body}");
     }
 }
