@@ -149,12 +149,19 @@ fn to_csv(rows: &[dto::AuditEntry]) -> String {
     output
 }
 
-/// Spreadsheets run cells that start like a formula. An apostrophe makes them text.
+/// Spreadsheets run cells that start like a formula. An apostrophe makes them text. In many
+/// countries a spreadsheet splits at semicolons, so it misses the quotes, and begins a cell after
+/// each semicolon and line break in the text.
 fn csv_cell(text: &str) -> String {
-    let is_formula =
-        text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r', '\n']);
-    let prefix = if is_formula { "'" } else { "" };
-    format!("\"{prefix}{}\"", text.replace('"', "\"\""))
+    let mut cell = String::new();
+    for part in text.split_inclusive([';', '\r', '\n']) {
+        let start = part.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
+        if start.starts_with(['=', '+', '-', '@']) {
+            cell.push('\'');
+        }
+        cell.push_str(part);
+    }
+    format!("\"{}\"", cell.replace('"', "\"\""))
 }
 
 #[cfg(test)]
@@ -172,6 +179,9 @@ mod tests {
             ("@SUM(A1)", "\"'@SUM(A1)\""),
             (" =1", "\"' =1\""),
             ("\t=1", "\"'\t=1\""),
+            ("a;=1;b; c", "\"a;'=1;b; c\""),
+            ("a;\"=1", "\"a;'\"\"=1\""),
+            ("a\r\n@b", "\"a\r\n'@b\""),
         ] {
             assert_eq!(csv_cell(text), expected);
         }
