@@ -5,10 +5,13 @@ use crate::{
     support::{Served, serve},
 };
 use mainstay_control::{
-    requests::people::tokens::{self, NewToken},
+    requests::people::{
+        link_info,
+        tokens::{self, NewToken},
+    },
     services::people::earlier_credentials,
 };
-use mainstay_model::{AuditEntry, Role};
+use mainstay_model::{AuditEntry, Role, user::OneTimeLink};
 use mainstay_store as store;
 use serde_json::{Value, json};
 
@@ -112,6 +115,46 @@ async fn a_token_of_an_earlier_release_gets_the_creator_of_the_token_that_made_i
     store::commit(tx).await.unwrap();
     assert!(!token_works(&s, secrets[0].reveal()).await);
     assert!(token_works(&s, secrets[1].reveal()).await);
+}
+
+#[tokio::test]
+async fn a_link_of_an_earlier_release_ends_with_its_creators_rights() {
+    let s = serve().await;
+    let ada = first(&s).await;
+    let bob = member(&ada, "default", "bob", "owner").await;
+    let path = "/projects/default/invitations";
+    let invite = |name: &str| json!({ "email": format!("{name}@db.example"), "role": "owner" });
+    let one = owner_token(&bob, "one").await;
+    // Two people have a token of this name, so either could have made the link.
+    let shared = owner_token(&bob, "shared").await;
+    owner_token(&ada, "shared").await;
+    let links = [
+        bob.json("POST", path, invite("by-bob")).await,
+        post_with(&s, &one, path, invite("by-token")).await,
+        post_with(&s, &shared, path, invite("by-either")).await,
+        ada.json("POST", path, invite("by-ada")).await,
+        s.admin("POST", path, invite("by-administrator")).await.1,
+    ];
+    let working = async || {
+        let mut all = vec![];
+        for link in &links {
+            all.push(link_info(&s.app, &link_secret(link)).await.is_ok());
+        }
+        all
+    };
+
+    let mut tx = s.app.store.begin_write().await.unwrap();
+    for link in store::links::list(&mut tx, s.app.now()).await.unwrap() {
+        let earlier = OneTimeLink { creator: None, token: None, ..link };
+        store::links::update(&mut tx, &earlier).await.unwrap();
+    }
+    store::kv::delete(&mut tx, "credential_creators_inferred").await.unwrap();
+    earlier_credentials::infer_once(&mut tx, s.app.now()).await.unwrap();
+    store::commit(tx).await.unwrap();
+    assert_eq!(working().await, [true, true, false, true, true]);
+
+    ada.json("DELETE", "/projects/default/members/bob", Value::Null).await;
+    assert_eq!(working().await, [false, false, false, true, true]);
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ mod extract;
 mod fails_over;
 mod groups;
 mod history;
+mod host_tokens;
 mod last_writes;
 mod long_retention;
 mod machines;
