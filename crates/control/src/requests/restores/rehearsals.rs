@@ -79,7 +79,7 @@ fn appendix_key(report: &Rehearsal) -> String {
 /// Stores the locks and the access as they are now, which is newer than the backup that the
 /// rehearsal has seen. Deletes the appendices of reports that are no longer kept.
 async fn save_appendix(app: &App, report: &Rehearsal) -> Result<()> {
-    let text = appendix::render(&app.store, appendix::Source::Live, app.now()).await;
+    let text = appendix::render(&app.store, appendix::Source::Live(app), app.now()).await;
     let mut tx = app.store.begin_write().await?;
     let kept: Vec<String> = read(&mut tx).await?.items.iter().map(appendix_key).collect();
     for key in store::kv::keys(&mut tx, APPENDIX_PREFIX).await? {

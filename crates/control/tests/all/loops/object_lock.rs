@@ -178,7 +178,7 @@ async fn a_rehearsals_report_counts_only_locks_that_hold() {
     let fixture = Fixture::new().await;
     let app = fixture.app();
     let row = async || {
-        let text = appendix::render(&app.store, appendix::Source::Live, app.now()).await;
+        let text = appendix::render(&app.store, appendix::Source::Live(app), app.now()).await;
         let row = text.lines().find(|line| line.starts_with("| default/shop |"));
         row.unwrap_or_else(|| panic!("{text}")).to_string()
     };

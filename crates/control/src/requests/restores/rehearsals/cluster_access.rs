@@ -1,8 +1,16 @@
 //! Lists who can connect to each cluster for a rehearsal's report: the allow-list, the TLS rule
 //! and the database users.
 
+use crate::{
+    App,
+    plan::monitoring::connections::{HostConnections, last_login},
+    services::clusters::gateways,
+};
 use mainstay_model::{
-    AllowEntry, Result, Time, allow_list, cluster::Cluster, credentials::Accounts, db_user::DbUser,
+    AllowEntry, Result, Time, allow_list,
+    cluster::Cluster,
+    credentials::Accounts,
+    db_user::{DbAccess, DbAccount, DbUser},
     markdown,
 };
 use mainstay_store::{self as store, Store};
@@ -12,11 +20,23 @@ const SCOPE: &str = "These are the database users that Mainstay manages, besides
     for example with SQL, are not listed.";
 const ATTACHED: &str = "Mainstay only backs this cluster up, and does not know who can connect.";
 
-pub(super) async fn describe(database: &Store, as_of: Time) -> Result<String> {
-    let mut conn = database.read().await?;
-    let clusters = store::clusters::all_alive(&mut conn).await?;
+/// What the gateways of a cluster have recorded. The default is that nothing is known.
+#[derive(Default)]
+struct Logins {
+    reports: Vec<HostConnections>,
+    have_all_answered: bool,
+}
+
+/// Without a `running` Mainstay, the last logins are unknown: no backup has them.
+pub(super) async fn describe(
+    database: &Store,
+    running: Option<&App>,
+    as_of: Time,
+) -> Result<String> {
+    let clusters = store::clusters::all_alive(&mut *database.read().await?).await?;
+    let projects = store::projects::list(&mut *database.read().await?).await?;
     let mut paragraphs = vec![SCOPE.to_string()];
-    for project in store::projects::list(&mut conn).await? {
+    for project in &projects {
         for cluster in clusters.iter().filter(|cluster| cluster.project == project.id) {
             let name = format!("{}/{}", project.name, cluster.name);
             paragraphs.push(format!("### {}", markdown::escape(&name)));
@@ -25,14 +45,21 @@ pub(super) async fn describe(database: &Store, as_of: Time) -> Result<String> {
                 continue;
             }
             paragraphs.push(describe_network(cluster));
+            let logins = load_logins(running, cluster).await.unwrap_or_default();
+            let mut conn = database.read().await?;
             let accounts = store::accounts::get(&mut conn, database.sealer(), &cluster.id).await;
             paragraphs.push(match accounts {
-                Ok(accounts) => list_users(&accounts, as_of),
+                Ok(accounts) => list_users(cluster, &accounts, &logins, as_of),
                 Err(e) => format!("**Database users unknown:** {}", markdown::escape(&e.message)),
             });
         }
     }
     Ok(paragraphs.join("\n\n"))
+}
+
+async fn load_logins(running: Option<&App>, cluster: &Cluster) -> Option<Logins> {
+    let (reports, warnings) = gateways::connections(running?, &cluster.id).await.ok()?;
+    Some(Logins { reports, have_all_answered: warnings.is_empty() })
 }
 
 fn describe_network(cluster: &Cluster) -> String {
@@ -59,10 +86,21 @@ fn describe_network(cluster: &Cluster) -> String {
     )
 }
 
-fn list_users(accounts: &Accounts, as_of: Time) -> String {
-    let own = [accounts.user.user.as_str(), "the cluster's own user", "-", "enabled", "never"];
-    let mut rows = vec![own.map(String::from)];
-    for user in accounts.users.iter().map(|account| &account.user) {
+fn list_users(cluster: &Cluster, accounts: &Accounts, logins: &Logins, as_of: Time) -> String {
+    let own = DbUser::new(accounts.user.user.clone(), DbAccess::Owner, cluster.created_at);
+    let own = DbAccount::new(own, accounts.user.password.clone());
+    let own_login = describe_last_login(logins, &own);
+    let own_row = [
+        own.user.name.as_str(),
+        "the cluster's own user",
+        "-",
+        "enabled",
+        "never",
+        own_login.as_str(),
+    ];
+    let mut rows = vec![own_row.map(String::from)];
+    for account in &accounts.users {
+        let user = &account.user;
         let scopes = [user.databases.as_slice(), user.keys.as_slice()].concat();
         rows.push([
             user.name.clone(),
@@ -70,9 +108,21 @@ fn list_users(accounts: &Accounts, as_of: Time) -> String {
             if scopes.is_empty() { "-".into() } else { scopes.join(", ") },
             describe_state(user, as_of),
             user.expires_at.map_or_else(|| "never".into(), Time::format_utc),
+            describe_last_login(logins, account),
         ]);
     }
-    markdown::table(["database user", "access", "limited to", "state", "expires"], &rows)
+    let header = ["database user", "access", "limited to", "state", "expires", "last login"];
+    markdown::table(header, &rows)
+}
+
+fn describe_last_login(logins: &Logins, account: &DbAccount) -> String {
+    let last = last_login(&logins.reports, account);
+    match (last.recorded, last.is_certain && logins.have_all_answered) {
+        (Some((at, address)), true) => format!("{} from {address}", at.format_utc()),
+        (Some((at, address)), false) => format!("{} from {address}, or later", at.format_utc()),
+        (None, true) => "none recorded".into(),
+        (None, false) => "unknown".into(),
+    }
 }
 
 fn describe_access(user: &DbUser) -> String {

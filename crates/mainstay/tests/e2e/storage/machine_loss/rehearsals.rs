@@ -39,6 +39,10 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     assert_eq!(report["passed"], true, "{report}");
     assert!(report["clusters"][1]["checks"].to_string().contains("has-rows"), "{report}");
     assert!(report["clusters"][1]["loss_seconds"].as_f64().unwrap() < 60.0, "{report}");
+    let live = m.dir.join("live.md");
+    m.cli(&["rehearsal", "show", "--report", live.to_str().unwrap()]);
+    let live = std::fs::read_to_string(live).unwrap();
+    assert!(live.contains(" UTC from 127."), "the writer's login is missing: {live}");
     let summary = &m.cli(&["cluster", "show", "shop"])["recoverability"];
     assert_eq!(summary["last_drill_seconds"], report["clusters"][1]["seconds"], "{summary}");
     assert!(summary["last_drill_at"].is_string(), "{summary}");
