@@ -101,7 +101,7 @@ impl Tail {
         Ok(copies)
     }
 
-    /// Copies the logs to where the replica's tools can read them, and stops its replication.
+    /// Copies the logs to where the replica's tools can read them, and prepares the server.
     pub async fn stage(self, node: &Node, session: &mut Session) -> Result<Vec<PathBuf>> {
         let dir = staging_dir(node);
         remove_dir(&dir).await?;
@@ -113,7 +113,6 @@ impl Tail {
         // A reader's lock would keep DDL waiting.
         session.kill_clients().await?;
         let statements = [
-            format!("STOP {}", replica_keyword(node)),
             "SET @packet = @@GLOBAL.max_allowed_packet".into(),
             "SET GLOBAL max_allowed_packet = 1073741824".into(),
         ];
@@ -126,17 +125,14 @@ fn staging_dir(node: &Node) -> PathBuf {
     node.paths.run.join("salvaged-logs")
 }
 
-fn replica_keyword(node: &Node) -> &'static str {
-    sides(dialect(node).vendor).1
-}
-
-/// Undoes [`Tail::stage`], as the promotion may still be undone. `status` is the one before.
+/// Undoes [`Tail::stage`] and starts replication again, as the promotion may still be undone.
+/// `status` is the one before.
 pub(crate) async fn resume(node: &Node, session: &mut Session, status: &NamedRow) -> Result<()> {
     let was_receiving = status.get("Slave_IO_Running").is_some_and(|state| state != "No");
     let threads = if was_receiving { "" } else { " SQL_THREAD" };
     let statements = [
         "SET GLOBAL max_allowed_packet = @packet".into(),
-        format!("START {}{threads}", replica_keyword(node)),
+        format!("START {}{threads}", sides(dialect(node).vendor).1),
     ];
     session.run_all(ACTION, &statements).await?;
     remove_dir(&staging_dir(node)).await
@@ -182,6 +178,7 @@ pub(crate) async fn mariadb(node: &Node, lost: &Path) -> Result<Option<SalvagedW
     }
     let mode = session.scalar(ACTION, "SELECT @@GLOBAL.slave_exec_mode").await?;
     tail.stage(node, &mut session).await?;
+    session.run(ACTION, "STOP SLAVE").await?;
     let replayed = replay::apply_all(node, &mut session, &staging_dir(node), applied).await;
     let statements = [
         format!("SET GLOBAL slave_exec_mode = {}", literal(&mode)),

@@ -4,7 +4,7 @@ use super::{
     MySql, disk_state, gtid, login_cache,
     role::{apply_role, replica_of, require_no_errant_transactions, write_pending_replica_role},
     salvage,
-    status::replica_status,
+    status::{replica_status, stop_replication},
 };
 use crate::{
     MariaDb,
@@ -127,7 +127,7 @@ impl FailoverControl for MySql {
         }
         session.run("stopping replication", "STOP REPLICA IO_THREAD").await?;
         apply_relay_log(node, &mut session).await?;
-        session.run("stopping replication", "STOP REPLICA").await?;
+        stop_replication(&mut session).await?;
         apply_role(node, &mut session, "becoming primary", &Role::Primary).await?;
         // The last changes that it applied may have altered an account.
         login_cache::fill(node).await;
@@ -148,7 +148,7 @@ impl FailoverControl for MySql {
         // The role file is written before the steps that may fail, so that the node never starts as
         // a primary again.
         write_pending_replica_role(node, &node.paths.data, &role).await?;
-        session.run("stopping replication", "STOP REPLICA").await?;
+        stop_replication(&mut session).await?;
         require_no_errant_transactions(node, &mut session, upstream.address, upstream.port).await?;
         apply_role(node, &mut session, "following its primary", &role).await
     }

@@ -1,6 +1,10 @@
 //! MySQL's part of [`crate::binlog::salvage`]. The server itself skips the transactions that it has.
 
-use super::{binary_log, disk_state, events, gtid::highest_number, status::replica_status};
+use super::{
+    binary_log, disk_state, events,
+    gtid::highest_number,
+    status::{replica_status, stop_replication},
+};
 use crate::{
     binlog::{
         salvage::{ACTION, Tail, read_log_end, resume},
@@ -39,6 +43,7 @@ pub(super) async fn run(node: &Node, lost: &Path) -> Result<Option<SalvagedWal>>
         return Ok(Some(salvaged));
     }
     let logs = tail.stage(node, &mut session).await?;
+    stop_replication(&mut session).await?;
     let replayed = binary_log::apply(node, &logs, None).await;
     resume(node, &mut session, &status).await?;
     replayed.map(|()| Some(salvaged))

@@ -497,7 +497,9 @@ fn write_ahead_of_replica(pair: &Pair) {
 fn loses_nothing_with_a_readable_log(engine: &'static str) {
     let Some(pair) = Pair::create(engine) else { return };
     write_ahead_of_replica(&pair);
-    let done = pair.m.try_cli(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"]);
+    // MySQL alone would wait a minute for the rest of the transaction that it has begun to receive.
+    let promote = "node promote shop shop-2 --allow-data-loss --yes --timeout 55";
+    let done = pair.m.try_cli(&Vec::from_iter(promote.split(' ')));
     assert_eq!(done.code, 0, "{done:?}");
     let rows = pair.client(engine, &["-Ne", "select n, length(v), w from u order by n"]);
     assert_eq!(rows, "1\t6\t7\n3\t12000000\t7\n4\t12000000\t7\n5\t9\t8\n", "{done:?}");
