@@ -18,7 +18,7 @@ use mainstay_drivers::{
     runtime::{ToolOutput, ToolStreams},
     wal_archive::replay_error,
 };
-use mainstay_engine_support::{arg, remove_dir, stderr_summary};
+use mainstay_engine_support::{arg, private_file, remove_dir, remove_file, stderr_summary};
 use mainstay_model::{Error, ErrorCode, Time};
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,7 @@ use std::{
     io::{self, BufRead, BufReader, Read},
     ops::Range,
     os::fd::OwnedFd,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 /// The errors with which `pg_waldump` reports the end of the WAL, before and after a first record.
@@ -70,9 +70,24 @@ pub(super) async fn settings(
 ) -> Result<String> {
     node.put_dir(scratch).await?;
     let wal = link_segments(node, segments, timeline, scratch).await?;
-    let target = find_target(node, &wal, until).await?;
+    let (target, time) = find_target(node, &wal, until).await?;
     remove_dir(scratch).await?;
+    let time = time.map(|time| time.to_string()).unwrap_or_default();
+    node.put_files(vec![private_file(target_time_path(node), time)]).await?;
     Ok(target)
+}
+
+/// The file that has the time of the target's transaction during the replay.
+fn target_time_path(node: &Node) -> PathBuf {
+    node.paths.data.join("mainstay_target_time")
+}
+
+/// Returns when the transaction ended at which the replay has stopped, if it has stopped at one.
+/// The server cannot tell: it stops at a target LSN before it notes the time of that record.
+pub(super) async fn take_target_time(node: &Node) -> Result<Option<Time>> {
+    let text = unblocked::read_to_string(target_time_path(node)).await?;
+    remove_file(&target_time_path(node)).await?;
+    Ok(Time::parse(text.trim()))
 }
 
 async fn link_segments<'a>(
@@ -102,9 +117,14 @@ async fn link_segments<'a>(
     Ok(LinkedWal { dir, timeline, segment_bytes, range: backup_end..last_begin + segment_bytes })
 }
 
-async fn find_target(node: &Node, wal: &LinkedWal<'_>, until: Time) -> Result<String> {
+/// Returns the settings of the target, and the time of its transaction if it is one.
+async fn find_target(
+    node: &Node,
+    wal: &LinkedWal<'_>,
+    until: Time,
+) -> Result<(String, Option<Time>)> {
     if wal.range.is_empty() {
-        return Ok(String::new());
+        return Ok((String::new(), None));
     }
     let (found, output) = scan(node, wal, until).await?;
     if !found.has_later {
@@ -113,11 +133,13 @@ async fn find_target(node: &Node, wal: &LinkedWal<'_>, until: Time) -> Result<St
     let (lsn, inclusive) = match found.last {
         Some(last) => (last.lsn, "on"),
         // Recovery fails if it does not reach its target, and no record follows the backup.
-        None if output.stderr.contains(NO_RECORD) => return Ok(String::new()),
+        None if output.stderr.contains(NO_RECORD) => return Ok((String::new(), None)),
         None => (wal.range.start, "off"),
     };
     let lsn = format_lsn(lsn);
-    Ok(format!("recovery_target_lsn = '{lsn}'\nrecovery_target_inclusive = {inclusive}\n"))
+    let target =
+        format!("recovery_target_lsn = '{lsn}'\nrecovery_target_inclusive = {inclusive}\n");
+    Ok((target, found.last.map(|last| last.time)))
 }
 
 /// Reads the WAL up to the first transaction after `until`. The tool then ends at its closed pipe.

@@ -236,11 +236,12 @@ impl WalArchiver for Postgres {
     async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
         const LAST: &str = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::float8";
         let session = wait_for_recovery(node).await?;
-        let last: Option<f64> = session
+        let reported: Option<f64> = session
             .query_one_scalar(LAST, &[])
             .await
             .map_err(sql("reading how far the WAL was replayed"))?;
-        let last = last.map(|seconds| Time((seconds * 1e6).round() as i64));
+        let reported = reported.map(|seconds| Time((seconds * 1e6).round() as i64));
+        let last = reported.max(recovery_target::take_target_time(node).await?);
         let mut detail = match last {
             Some(last) => format!("replayed to {goal}: the last transaction is from {last}"),
             None => format!("replayed to {goal}: no transaction finished since the backup"),
