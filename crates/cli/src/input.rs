@@ -70,13 +70,19 @@ pub fn parse_time(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     Ok(Some(mainstay_model::Time::from(time.timestamp()).to_string()))
 }
 
-/// Refuses `--from-cluster` with only the ID of a backup, because the server would ignore the
-/// cluster.
+/// Requires a backup or a point in time. Refuses `--from-cluster` with only the ID of a backup,
+/// because the server would ignore the cluster.
 pub(crate) fn check_source(
     backup: Option<&str>,
     until: Option<&str>,
     from_cluster: Option<&str>,
 ) -> Outcome<()> {
+    if backup.is_none() && until.is_none() {
+        return Err(Failure::usage(
+            "name what to restore from: a point in time, such as --until '5 minutes ago', the ID of \
+             a backup, or `latest` for the newest backup",
+        ));
+    }
     if from_cluster.is_some()
         && until.is_none()
         && !backup.is_some_and(mainstay_model::restore::is_latest)

@@ -88,7 +88,7 @@ Example:
 pub struct RestoreOptions {
     /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest
     /// backup before --until]
-    #[arg(value_name = "BACKUP|latest", required_unless_present = "until")]
+    #[arg(value_name = "BACKUP|latest")]
     pub backup: Option<String>,
     /// Point in time to restore to, such as '2026-11-30 14:05:00', 'yesterday 14:05' or '5 minutes
     /// ago'
@@ -141,7 +141,7 @@ pub struct RestoreOptions {
 pub struct Extract {
     /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest
     /// backup before --until]
-    #[arg(value_name = "BACKUP|latest", required_unless_present = "until")]
+    #[arg(value_name = "BACKUP|latest")]
     pub backup: Option<String>,
     /// Table to restore, with or without its schema, such as orders or 'old."Orders"'; with
     /// --missing-rows, repeat it for related tables

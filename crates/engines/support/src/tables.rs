@@ -106,6 +106,17 @@ fn missing_table_error<Id>(typed: &str, tables: &[Table<Id>]) -> Error {
     Error::not_found("table", typed).with_field("table").with_hint(hint)
 }
 
+/// Explains the error for a table or database that a backup does not have.
+pub fn not_in_backup(error: Error) -> Error {
+    const ADVICE: &str = "if it was created after the backup or dropped before it, choose another \
+                          backup, or use --until with a time at which it existed";
+    let mut error = error.context("in the backup");
+    if error.code == ErrorCode::NotFound {
+        error.message = format!("{} ({ADVICE})", error.message);
+    }
+    error
+}
+
 pub fn table_exists(name: &str) -> Error {
     let message = format!(
         "the cluster has a table {} already; give the copy another name, or replace the table",

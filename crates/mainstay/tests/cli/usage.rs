@@ -33,7 +33,6 @@ fn wrong_usage_is_2_and_says_so_on_standard_error() {
         "schedule set abc --hours 24",
         "backup create abc --keep --retention-days 3",
         "restore run bk",
-        "restore run --to a",
         "restore run bk --from-cluster b --to a --server http://127.0.0.1:1 --token t",
         "cluster pitr maybe abc --server http://127.0.0.1:1 --token t",
         "cluster pitr on --server http://127.0.0.1:1 --token t",
@@ -52,6 +51,16 @@ fn wrong_usage_is_2_and_says_so_on_standard_error() {
         assert!(s.code == 2, "{line}: {} {} {}", s.code, s.out, s.err);
         assert!(s.out.is_empty(), "{line}: {} {} {}", s.code, s.out, s.err);
         assert!(!s.err.is_empty(), "{line}: {} {} {}", s.code, s.out, s.err);
+    }
+}
+
+#[test]
+fn a_restore_without_a_source_names_each_kind_of_source() {
+    for verb in ["plan", "run", "extract --table orders"] {
+        let s =
+            run(&words(&format!("restore {verb} --to a --server http://127.0.0.1:1 --token t")));
+        assert!(s.code == 2, "{verb}: {} {}", s.code, s.err);
+        assert!(s.err.contains("--until") && s.err.contains("`latest`"), "{verb}: {}", s.err);
     }
 }
 

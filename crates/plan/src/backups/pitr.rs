@@ -418,7 +418,11 @@ fn no_source_error(
         );
         return refuse(ErrorCode::NoWindow, why).with_action(enable);
     };
-    let range = format!("the earliest possible time is {}, the latest is {}", first.from, last.to);
+    let mut range =
+        format!("the earliest possible time is {}, the latest is {}", first.from, last.to);
+    if until <= last.to && will_reach(bases, parts, chain, last.to) {
+        range += " and moves on within seconds while the WAL is archived";
+    }
     if until < first.from {
         return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::tables::Table;
+use mainstay_engine_support::tables::{Table, not_in_backup};
 use mainstay_model::backup_contents::{BackupContents, BackupItem, ExportFormat};
 use std::{borrow::Cow, fs::File};
 use tokio::io::{AsyncWriteExt, BufWriter};
@@ -68,7 +68,7 @@ pub(super) async fn export(
 ) -> Result<()> {
     let mut session = backup_session(source).await?;
     let candidates = list_tables(&mut session, None).await?;
-    let table = find_table(name, &candidates, default_database(source))?;
+    let table = find_table(name, &candidates, default_database(source)).map_err(not_in_backup)?;
     match format {
         ExportFormat::Csv => export_csv(&mut session, table, output).await,
         ExportFormat::Sql => export_sql(&mut session, source, table, output).await,

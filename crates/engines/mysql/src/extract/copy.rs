@@ -25,7 +25,7 @@ use mainstay_drivers::{
     extract::{CopiedItem, ExtractSpec},
     progress::Progress,
 };
-use mainstay_engine_support::tables::{database_exists, unlinked_note};
+use mainstay_engine_support::tables::{database_exists, not_in_backup, unlinked_note};
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -164,9 +164,8 @@ async fn select_tables(
             .map(|(number, table)| names(number, &table.name, &table.name))
             .collect();
         if tables.is_empty() {
-            return Err(Error::not_found("database", database)
-                .with_field("database")
-                .with_hint("the backup has no tables in it"));
+            let missing = Error::not_found("database", database).with_field("database");
+            return Err(not_in_backup(missing.with_hint("there are no tables in it")));
         }
         return Ok((database.into(), database.into(), tables));
     };
@@ -175,7 +174,9 @@ async fn select_tables(
             let final_name = spec.rename.as_deref().unwrap_or(&table.name);
             Ok((table.full(), table.schema.clone(), vec![names(0, &table.name, final_name)]))
         }
-        Err(missing) => Err(view_error(backup, typed).await?.unwrap_or(missing)),
+        Err(missing) => {
+            Err(view_error(backup, typed).await?.unwrap_or_else(|| not_in_backup(missing)))
+        }
     }
 }
 

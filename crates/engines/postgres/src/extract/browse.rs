@@ -9,7 +9,7 @@ use super::{
 use crate::{cells::Cells, connect::list_databases, names::Name, reader::Reader};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, runtime::ToolStreams};
-use mainstay_engine_support::stderr_summary;
+use mainstay_engine_support::{stderr_summary, tables::not_in_backup};
 use mainstay_model::{
     Error, ErrorCode, Sensitive,
     backup_contents::{BackupContents, BackupItem, ExportFormat},
@@ -67,7 +67,7 @@ pub(super) async fn export(
 ) -> Result<()> {
     let session = connect_admin_by_name(source, database(source)).await?;
     let all_tables = list_tables(&session).await?;
-    let table = find_table(name, &all_tables)?;
+    let table = find_table(name, &all_tables).map_err(not_in_backup)?;
     match (table_kind(&session, table).await?, format) {
         (_, ExportFormat::Csv) => {
             copy_out(

@@ -23,6 +23,7 @@ use mainstay_drivers::{
     extract::{CopiedItem, ExtractSpec},
     progress::Progress,
 };
+use mainstay_engine_support::tables::not_in_backup;
 use mainstay_model::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -209,7 +210,7 @@ async fn move_to_staging(
             .unwrap_or_else(|_| Origin { name: stored.clone(), ..Origin::default() }));
     }
     let all_tables = list_tables(session).await?;
-    let table = find_table(table_name, &all_tables)?;
+    let table = find_table(table_name, &all_tables).map_err(not_in_backup)?;
     require_plain_table(session, table).await?;
     let rename = spec.rename.as_ref().filter(|name| **name != table.name);
     let origin = Origin {

@@ -23,7 +23,7 @@ use mainstay_drivers::{
     extract::{CopiedItem, ExtractAction, ExtractSpec},
     progress::Progress,
 };
-use mainstay_engine_support::tables::{database_exists, database_replaced};
+use mainstay_engine_support::tables::{database_exists, database_replaced, not_in_backup};
 use mainstay_model::{ActionKind, Error, ErrorCode};
 use tokio_postgres::error::SqlState;
 
@@ -84,8 +84,8 @@ pub(super) async fn copy(
         .query_opt(UNDER_EITHER_NAME, &[&name, &stage])
         .await
         .map_err(sql("looking for the database"))?;
-    let found: String =
-        row.ok_or_else(|| Error::not_found("database", name).with_field("database"))?.cell(0)?;
+    let missing = || not_in_backup(Error::not_found("database", name).with_field("database"));
+    let found: String = row.ok_or_else(missing)?.cell(0)?;
     // An interrupted call may have renamed it.
     if found != stage {
         let rename = format!("ALTER DATABASE {} RENAME TO {}", ident(name), ident(stage));

@@ -26,6 +26,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::tables::{
     missing_rows::{children_note, not_in_cluster, rows_busy, rows_do_not_fit},
+    not_in_backup,
     parents::parent_key_taken,
 };
 use mainstay_model::{backup_contents::MissingRows, error::sanitize};
@@ -133,8 +134,7 @@ impl Comparison {
         for (number, live) in live_tables.into_iter().enumerate() {
             let name = live.table.full();
             let originals = list_tables(&mut backup, Some(&live.table.schema)).await?;
-            find_table(&name, &originals, &live.table.schema)
-                .map_err(|e| e.context("in the backup"))?;
+            find_table(&name, &originals, &live.table.schema).map_err(not_in_backup)?;
             progress.start_phase(&format!("comparing the rows of {}", sanitize(&name)));
             let prefix = format!("{}_{number}", spec.stage);
             let mut table = StagedTable::new(&mut backup, live, &prefix).await?;

@@ -31,6 +31,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::tables::{
     missing_rows::{children_note, not_in_cluster, rows_do_not_fit},
+    not_in_backup,
     parents::parent_key_taken,
 };
 use mainstay_model::{backup_contents::MissingRows, error::sanitize};
@@ -165,7 +166,7 @@ impl Comparison {
         let mut problems = vec![];
         for (number, live) in live_tables.into_iter().enumerate() {
             let name = live.table.full();
-            let original = find_table(&name, &originals).map_err(|e| e.context("in the backup"))?;
+            let original = find_table(&name, &originals).map_err(not_in_backup)?;
             require_own_rows(&backup, original).await?;
             let mut table =
                 StagedTable::new(&backup, &found.cluster, live, original, number).await?;
