@@ -70,10 +70,18 @@ pub(super) async fn save(
 }
 
 /// Creates a temporary file in the same directory, which only its owner can read.
-fn temp_file_beside(file: &Path) -> Outcome<NamedTempFile> {
+pub(super) fn temp_file_beside(file: &Path) -> Outcome<NamedTempFile> {
     let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let created = tempfile::Builder::new().prefix(".mainstay-").suffix(".part").tempfile_in(dir);
-    created.map_err(|e| Failure::usage(format!("cannot write to directory {}: {e}", dir.display())))
+    created.map_err(|e| {
+        // The error's own text names the temporary file, which the user does not know.
+        let reason = if dir.is_dir() { e.kind().to_string() } else { "no such directory".into() };
+        let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
+        Failure::usage(format!(
+            "cannot write to {} ({reason}); name a file elsewhere",
+            dir.display()
+        ))
+    })
 }
 
 /// Writes the download to `file` and returns its size. Fails if that is not the announced size.

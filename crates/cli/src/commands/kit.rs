@@ -16,7 +16,8 @@ use std::{
 const DEFAULT_PROJECT: &str = "default";
 
 /// Writes the kit to the file that the user has named, or else to a new one in the current
-/// directory. The storage was added, so only a named file can fail the command.
+/// directory. Only a named file can fail the command: without one, all that was asked for is done,
+/// and a script that repeated the command would be told that the storage exists.
 pub(super) async fn hand_over(session: &Session, named: Option<PathBuf>) -> Outcome<()> {
     let time = jiff::Zoned::now().strftime("%Y%m%d-%H%M%S");
     let file = named.clone().unwrap_or_else(|| format!("mainstay-{time}.kit").into());
@@ -30,7 +31,7 @@ pub(super) async fn hand_over(session: &Session, named: Option<PathBuf>) -> Outc
     };
     let message = format!(
         "the storage was added, but its backups cannot be recovered without a kit, and none was \
-         written ({}); to save one: mainstay {command}",
+         written: {}. To save a kit: mainstay {command}",
         failure.message
     );
     if named.is_some() {
@@ -68,7 +69,9 @@ async fn write(session: &Session, project: &str, file: &Path, is_noticed: bool) 
         session.send(&routes::confirm_control_plane_kit(&saved)).await?;
     } else if is_recovery_kit {
         note(
-            "it counts as saved only if you name its file: mainstay backup control-plane --save-kit FILE",
+            "this kit is complete, but without a terminal Mainstay cannot tell that anybody knows of \
+             it, and keeps warning that no kit is saved; to end the warning, write the kit again to \
+             a new file of your choice: mainstay backup control-plane --save-kit NEW_FILE",
         );
     }
     Ok(())

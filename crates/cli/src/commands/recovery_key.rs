@@ -1,5 +1,6 @@
 //! `mainstay project recovery-key …`
 
+use super::download::temp_file_beside;
 use crate::{
     args::project::RecoveryKey as RecoveryKeyArgs,
     exit::{Exit, Failure, Outcome},
@@ -158,13 +159,10 @@ pub(super) fn warn_if_in_data_dir(session: &Session, file: &Path) {
 
 /// Writes the file atomically with the mode 0600, and never replaces another file.
 pub(super) fn write_key(file: &Path, key: &str) -> Outcome<()> {
-    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let written =
-        tempfile::Builder::new().prefix(".mainstay-").tempfile_in(dir).and_then(|mut temp| {
-            writeln!(temp, "{key}")?;
-            temp.as_file().sync_all()?;
-            temp.persist_noclobber(file).map_err(|e| e.error)
-        });
+    let mut temp = temp_file_beside(file).map_err(|e| Failure::new(Exit::Failed, e.message))?;
+    let written = writeln!(temp.as_file_mut(), "{key}")
+        .and_then(|()| temp.as_file().sync_all())
+        .and_then(|()| temp.persist_noclobber(file).map_err(|e| e.error));
     written.map(drop).map_err(|e| Error::from(e).context(file.display()).into())
 }
 

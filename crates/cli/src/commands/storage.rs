@@ -197,7 +197,11 @@ fn describe_health(last: Option<&LastHealthCheck>) -> String {
 }
 
 async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
-    args.save_kit.as_deref().map(super::recovery_key::refuse_existing).transpose()?;
+    if let Some(file) = &args.save_kit {
+        // A file that cannot be written is refused before the storage is added.
+        super::recovery_key::refuse_existing(file)?;
+        super::download::temp_file_beside(file)?;
+    }
     let body = AddStorage {
         offsite: args.offsite,
         cover: args.no_cover.then_some(false),
