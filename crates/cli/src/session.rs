@@ -317,20 +317,20 @@ impl Session {
         })
     }
 
-    /// Requires `--yes` or the typed name before a destructive request, and shows its plan before
-    /// the prompt. `request` must already contain the name as its confirmation.
+    /// Requires `--yes` or the typed name before a destructive request, and shows its plan unless
+    /// `--yes` is given. `request` must already contain the name as its confirmation.
     pub(crate) async fn confirm(&self, request: &RawRequest, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run {
             return Ok(());
         }
         if !is_interactive() {
+            let plan = self.try_plan(request).await;
+            if let Ok(plan) = &plan {
+                note(plan.to_text());
+            }
             // --yes would agree to a download too.
-            let offer = self
-                .try_plan(request)
-                .await
-                .err()
-                .and_then(|e| e.install)
-                .filter(|offer| offer.download_bytes() > 0);
+            let offer =
+                plan.err().and_then(|e| e.install).filter(|offer| offer.download_bytes() > 0);
             let download = offer
                 .map(|offer| format!(", which also downloads and installs {}", offer.label()))
                 .unwrap_or_default();
@@ -383,8 +383,11 @@ impl Session {
         request: &RawRequest,
         name: &str,
     ) -> Outcome<()> {
-        if self.common.yes || !is_interactive() {
+        if self.common.yes {
             self.print_warnings(request).await?;
+        } else if !self.common.dry_run && !is_interactive() {
+            // A refusal comes first, so that the user is not told to add --yes in vain.
+            self.plan(request).await?;
         }
         self.confirm(request, name).await
     }

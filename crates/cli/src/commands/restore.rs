@@ -12,7 +12,7 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
-use mainstay_model::ErrorCode;
+use mainstay_model::{ErrorCode, restore::RestoreStatus};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
@@ -156,7 +156,20 @@ async fn undo(session: &Session, id: &str) -> Outcome<()> {
     let started = Instant::now();
     let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
     let duration = started.elapsed();
-    session.show(&UndoReport { restore: get(session, result.restore.as_str()).await?, duration })
+    let report = UndoReport { restore: get(session, result.restore.as_str()).await?, duration };
+    session.show(&report)?;
+    let was_undone = restore.status == RestoreStatus::Undone || restore.undoes.is_some();
+    let since = if was_undone { "the previous undo" } else { "the restore" };
+    let way_back = report.restore.previous_data_until.map(|until| {
+        let command = format!("mainstay restore undo {}", report.restore.id);
+        format!("; it is kept until {}; to return to it: {command}", local_time(until))
+    });
+    note(format!(
+        "the data written since {since} is no longer in cluster {}{}",
+        restore.target_cluster,
+        way_back.unwrap_or_default()
+    ));
+    Ok(())
 }
 
 /// The result of an undo. JSON and YAML have the restore that was undone. The text shows how long

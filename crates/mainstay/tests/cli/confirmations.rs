@@ -16,6 +16,22 @@ fn a_dangerous_verb_without_a_terminal_needs_yes() {
     }
 }
 
+#[test]
+fn the_plan_is_shown_before_yes_is_asked_for() {
+    let server = mock_server(|request| {
+        if !request.contains("dry_run=true") {
+            return (200, CLUSTER.into());
+        }
+        let plan = json!({ "kind": "immediate", "summary": ["this will happen"], "steps": [], "warnings": ["this is lost"] });
+        (200, plan.to_string())
+    });
+    for line in ["cluster delete abc", "cluster stop abc", "cluster resync abc"] {
+        let s = run(&[&words(line)[..], &["--server", &server, "--token", "t"]].concat());
+        assert!(s.code == 2 && s.out.is_empty(), "{line}: {} {}", s.code, s.err);
+        assert!(s.err.contains("this will happen\nwarning: this is lost"), "{line}: {}", s.err);
+    }
+}
+
 /// Runs `disk free abc --replaced-data` against a disk with these uses. The server frees 2 bytes
 /// with the replaced data, otherwise 1.
 fn free_replaced_data(uses: Value, flags: &[&str]) -> CommandOutput {

@@ -50,7 +50,10 @@ fn postgres() {
     assert_eq!(m.psql("pg-two", sum), before);
     assert_eq!(m.credentials("pg-two").database, "pg_two");
 
-    m.cli(&["restore", "undo", restore["id"].as_str().unwrap(), "--yes"]);
+    let restore_id = restore["id"].as_str().unwrap();
+    let undone = m.try_cli(&["restore", "undo", restore_id, "--yes"]);
+    let way_back = format!("to return to it: mainstay restore undo {restore_id}");
+    assert!(undone.code == 0 && undone.err.contains(&way_back), "{undone:?}");
     assert_eq!(m.psql("pg-one", "select count(*) from t"), "101");
     assert_roles(&m, "pg-one");
     // And that again.
