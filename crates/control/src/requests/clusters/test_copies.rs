@@ -82,12 +82,17 @@ fn next_refresh(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
 
 async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
     let good = app.last_good_backup(&source.id).await?;
+    let reason = if good.is_some() {
+        ": its latest good backup was made while the cluster was still empty"
+    } else {
+        ""
+    };
     let good = good.filter(|backup| source.setup.empty_backup.as_ref() != Some(&backup.id));
     let name = &source.name;
     let back_up = ActionKind::BackUp.on(name);
     let latest = ActionKind::OptionCopyLatest.on(name);
     let sentence = format!(
-        "cluster {name} has no backup with data to copy; run {back_up} first, or make a copy with {}",
+        "cluster {name} has no backup with data to copy{reason}; run {back_up} first, or make a copy with {}",
         latest.command
     );
     good.ok_or_else(|| {

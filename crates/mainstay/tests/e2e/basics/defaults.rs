@@ -56,10 +56,29 @@ fn the_first_writes_to_a_new_and_to_a_restored_cluster_come_back() {
     let moment = fill_and_drop(&m, "shop", "orders");
     let empty = m.try_cli(&["cluster", "copy", "shop", "--new", "staging", "--yes"]);
     assert!(empty.code == 4 && empty.err.contains("--latest"), "{empty:?}");
+    assert!(empty.err.contains("while the cluster was still empty"), "{empty:?}");
+    let older = m.try_cli(&["restore", "extract", "latest", "--table", "orders", "--to", "shop"]);
+    assert!(older.err.contains("in the backup: ") && older.err.contains("--until"), "{older:?}");
+    let early = m.try_cli(&["restore", "plan", "--until", "2 days ago", "--to", "shop"]);
+    assert!(early.err.contains("moves on within seconds"), "{early:?}");
 
     m.cli(&["cluster", "protect", "shop", "on"]);
     m.cli(&["schedule", "pause", "shop"]);
-    m.cli(&["restore", "run", "--until", &moment, "--from-cluster", "shop", "--new", "next"]);
+    let restored = m.try_cli(&[
+        "restore",
+        "run",
+        "--until",
+        &moment,
+        "--from-cluster",
+        "shop",
+        "--new",
+        "next",
+    ]);
+    // The only transaction since the backup is the one at which the replay stops.
+    assert!(
+        restored.code == 0 && restored.err.contains("last transaction is from"),
+        "{restored:?}"
+    );
     assert_protected(&m, "next", true);
     assert_eq!(m.cli(&["cluster", "show", "next"])["protected"], true);
     assert_eq!(m.psql("next", "select count(*) from orders"), "100");
@@ -89,6 +108,25 @@ fn each_default_can_be_turned_off() {
     add_offsite(&m, &["--no-cover"]);
     assert_eq!(m.cli(&["cluster", "show", "shop"])["storages"], json!(["local"]));
     assert_eq!(kits(&m), Vec::<String>::new());
+}
+
+#[test]
+fn a_kit_that_cannot_be_written_says_where_and_what_to_do() {
+    let m = Mainstay::start().with_default_protection();
+    let far = m.dir.join("far");
+    let path = far.to_str().unwrap();
+    let add = ["storage", "add", "far", "--kind", "local", "--offsite", "yes", "--path", path];
+    // Not even root can create a file in /proc.
+    let named = m.try_cli(&[&add[..], &["--save-kit", "/proc/recovery.kit"]].concat());
+    assert_eq!(named.code, 2, "{named:?}");
+    assert_eq!(m.try_cli(&["storage", "show", "far"]).code, 3);
+    let output = m.command(&add).current_dir("/proc").output().unwrap();
+    let unnamed = crate::support::decode_output(output);
+    assert_eq!(unnamed.code, 0, "{unnamed:?}");
+    for err in [&named.err, &unnamed.err] {
+        assert!(err.contains("cannot write to /proc") && !err.contains(".mainstay-"), "{err}");
+        assert!(err.contains("name a file elsewhere"), "{err}");
+    }
 }
 
 fn add_offsite(m: &Mainstay, flags: &[&str]) -> Value {
