@@ -93,8 +93,8 @@ it('leads from an alert that arrives in the stream to the logs of its node', asy
 
 // The primary is still down.
 it.each([
-  ['remove', 'Remove shop-2', 'Remove even if writes may be lost'],
-  ['promote', 'Promote shop-2', 'Promote even if recent writes may be lost'],
+  ['remove', 'Remove shop-2', 'Remove even if data may be lost'],
+  ['promote', 'Promote shop-2', 'Promote even if data may be lost'],
 ])('names the checkbox of its own dialog when it refuses to %s a node', async (dialog, title, checkbox) => {
   const page = await nonsensePage();
   await page.goto(`/p/default/clusters/shop/nodes?dialog=${dialog}&subject=shop-2`);

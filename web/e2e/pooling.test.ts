@@ -43,7 +43,7 @@ it('turns pooling on, and the pooled port follows a forced promotion', async () 
   await page.getByRole('button', { name: 'More actions for shop-2' }).click();
   await page.getByRole('menuitem', { name: /Promote…/ }).click();
   const ask = new Asking(page, 'Promote shop-2');
-  const force = ask.dialog.getByRole('checkbox', { name: 'Promote even if recent writes may be lost' });
+  const force = ask.dialog.getByRole('checkbox', { name: 'Promote even if data may be lost' });
   await force.waitFor();
   expect(await ask.button('Promote shop-2').isDisabled()).toBe(true);
   await force.check();

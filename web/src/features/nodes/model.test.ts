@@ -1,9 +1,16 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
-import { edge, promoteBlocked, removeBlocked } from './model';
+import { edge, promoteBlocked, promotionHint, removeBlocked } from './model';
 
 const node = (name: string, more: Partial<Node> = {}): Node => ({ name, role: 'replica', host: 'a', status: 'running', lag_bytes: 0, ...more }) as Node;
 const cluster = (...nodes: Node[]): Cluster => ({ nodes }) as Cluster;
+
+it('warns of the old primary’s host unless the promotion is a planned one', () => {
+  expect(promotionHint(undefined, 'would_lose_data')).toMatch(/not replicated/);
+  expect(promotionHint('promote', undefined)).toMatch(/not replicated/);
+  expect(promotionHint(undefined, 'primary_unreachable')).toMatch(/machine is off/);
+  expect(promotionHint('force_promote', 'would_lose_data')).toMatch(/machine is off/);
+});
 
 it('keeps the primary and the last node', () => {
   const primary = node('x-1', { role: 'primary' });

@@ -20,6 +20,13 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   return ['running', 'verifying', 'lagging', 'ahead'].includes(nodeStatus(n)) ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
 
+/** What to mind before a loss is accepted, by the kind of the planned operation, or else by the code of the refusal. */
+export function promotionHint(kind: string | undefined, code: string | undefined): string {
+  // A planned promotion hands over from a primary that answers, and loses only what is not replicated.
+  const isPlanned = kind ? kind === 'promote' : code === 'would_lose_data';
+  return isPlanned ? 'What is not replicated is lost, however old it is.' : 'If the host of the primary does not answer, make sure that this machine is off.';
+}
+
 /** What the resync dialog says about a node, so that one that needs a resync stands out. */
 export function resyncNote(c: Cluster, n: Node): string {
   if (n.status === 'fenced') return 'Fenced: this former primary serves no clients until it is resynced.';

@@ -27,7 +27,7 @@ interface Act {
   size?: NodeSize;
   /** The machine to rent for a new node, in place of `host` and `size`. */
   machine?: MachineOrder;
-  /** Promote or remove even if recent writes may be lost. */
+  /** Promote or remove even if data may be lost. */
   force?: boolean;
   /** After a removal, destroy the node's rented machine. */
   destroy?: boolean;

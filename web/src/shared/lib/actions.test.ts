@@ -30,8 +30,8 @@ it.each(kinds)('has a label for %s, and leads to a route that exists', (kind) =>
 });
 
 it.each([
-  ['option_remove_with_data_loss', 'Remove even if writes may be lost'],
-  ['option_promote_with_data_loss', 'Promote even if recent writes may be lost'],
+  ['option_remove_with_data_loss', 'Remove even if data may be lost'],
+  ['option_promote_with_data_loss', 'Promote even if data may be lost'],
 ])('names the checkbox of %s, whatever the refusal says', (kind, checkbox) => {
   const actions = [action(kind, { command: '--allow-data-loss', target: 'shop-2' })];
   const refusal = (detail: string) => new ApiProblem(409, { detail, actions }).message;

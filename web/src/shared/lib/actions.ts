@@ -82,8 +82,8 @@ const settings = tab('/settings');
 const activity = tab('/activity');
 
 export const ALLOW_DATA_LOSS = 'Allow the loss of this data';
-const PROMOTE_ANYWAY = 'Promote even if recent writes may be lost';
-const REMOVE_ANYWAY = 'Remove even if writes may be lost';
+export const PROMOTE_ANYWAY = 'Promote even if data may be lost';
+export const REMOVE_ANYWAY = 'Remove even if data may be lost';
 const STOP_NODES = 'Stop all nodes to back up messages';
 const HOST_GONE = 'The machine is gone for good';
 const DELTA = 'Delta restore';

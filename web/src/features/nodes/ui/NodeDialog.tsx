@@ -10,6 +10,7 @@ import { HostSelect } from '~/features/hosts/ui/HostSelect';
 import { isSizeUnreadable, NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import { MachinePicker, monthlyText, useFreshPrices, useProviders, useReloadProviders, useRented, type MachineDraft } from '~/features/providers';
+import { PROMOTE_ANYWAY, REMOVE_ANYWAY } from '~/shared/lib/actions';
 import { count } from '~/shared/lib/bytes';
 import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
 import { useStanding } from '~/shared/lib/role';
@@ -20,6 +21,7 @@ import { lagAmount } from '~/shared/ui/Lag';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
+import { promotionHint } from '../model';
 import { nodePlanQuery, useNodeAct, type NodeVerb } from '../queries';
 
 interface Props {
@@ -32,11 +34,11 @@ interface Props {
 
 const titles: Record<NodeVerb, string> = { add: 'Add a node to', move: 'Move', promote: 'Promote', reboot: 'Restart', remove: 'Remove' };
 
-/** Says how far a replica is behind its primary. */
+/** Says how far a replica is behind its primary. Only the server knows whether data would be lost, as not all data is replicated. */
 function lagSentence(node?: Node): string {
   if (!node || node.lag_bytes === null || node.lag_bytes === undefined) return 'The replication lag is unknown.';
-  const lag = `${lagAmount(node)} (${duration(node.lag_seconds ?? 0)}) behind`;
-  return node.lag_bytes === 0 ? `The replica is ${lag}: no data is lost.` : `The replica is ${lag}. It catches up before it is promoted.`;
+  if (node.lag_bytes === 0) return 'The replica has no lag.';
+  return `The replica is ${lagAmount(node)} (${duration(node.lag_seconds ?? 0)}) behind. It catches up before it is promoted.`;
 }
 
 /** Describes an action in a sharded cluster. Returns `undefined` if the general description applies. */
@@ -112,6 +114,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const button = verb === 'add' ? 'Add node' : `${titles[verb]} ${target}`;
   if (destroying) return <OperationDialog project={project} operation={destroying} onEnd={reloadProviders} onClose={onClose} />;
   const plan = data?.plan;
+  const refusal = [error, run.error].find((e) => isProblem(e));
   const mayHaveOnlyCopy = [error, run.error].some((e) => isProblem(e) && ['only_copy', 'coverage_unknown', 'would_lose_data'].includes(e.code));
   return (
     <ConfirmDialog
@@ -158,16 +161,16 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       {lacksSize ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || offersHosts || inShard || force || act.destroy || size !== undefined} /> : <ActError error={error} />}
       {verb === 'promote' && (force || error || mayHaveOnlyCopy) ? (
         <Checkbox
-          label="Promote even if recent writes may be lost"
-          description="If the host of the primary does not answer, make sure that this machine is off."
+          label={PROMOTE_ANYWAY}
+          description={promotionHint(plan?.kind, refusal?.code)}
           checked={force}
           onChange={(event) => setForce(event.currentTarget.checked)}
         />
       ) : null}
       {verb === 'remove' && (force || mayHaveOnlyCopy) ? (
         <Checkbox
-          label="Remove even if writes may be lost"
-          description="Writes that only this node has are deleted permanently."
+          label={REMOVE_ANYWAY}
+          description="Data that only this node has is deleted permanently."
           checked={force}
           onChange={(event) => {
             run.reset();
