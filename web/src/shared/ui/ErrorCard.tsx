@@ -1,6 +1,7 @@
 import { Anchor, Button, Card, Group, Stack, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
+import { CheckAgain } from './CheckAgain';
 import { CopyButton } from './CopyField';
 import { InstallButton } from './InstallButton';
 import { ErrorMessage } from './Message';
@@ -60,19 +61,22 @@ export function ActError({ error }: { error: unknown }) {
   }
   const stale = problem?.status === 412 ? 'This item changed after you opened it. Review the current state and apply again. ' : '';
   return (
-    <div role="alert">
-      <Sentence tone="bad" banner>
-        {stale}
-        {error instanceof Error ? <ErrorMessage error={error} /> : 'An error occurred on this page. No request was sent to Mainstay.'}
-        {problem?.requestId ? (
-          <details>
-            <summary>Details</summary>
-            <code>
-              {problem.code} · {problem.requestId}
-            </code>
-          </details>
-        ) : null}
-      </Sentence>
-    </div>
+    <>
+      <div role="alert">
+        <Sentence tone="bad" banner>
+          {stale}
+          {error instanceof Error ? <ErrorMessage error={error} /> : 'An error occurred on this page. No request was sent to Mainstay.'}
+          {problem?.requestId ? (
+            <details>
+              <summary>Details</summary>
+              <code>
+                {problem.code} · {problem.requestId}
+              </code>
+            </details>
+          ) : null}
+        </Sentence>
+      </div>
+      {problem?.field ? null : <CheckAgain error={error} />}
+    </>
   );
 }
