@@ -103,10 +103,11 @@ describe('any moment', () => {
     await new Asking(page, 'Copy public.lost to a cluster').confirm('Copy');
     await until(async () => saw(psql("select to_regclass('lost') is not null")) === 't');
     expect(psql('select count(*), (select count(*) from entries where id = 0) from lost')).toBe('50|1');
+    await page.getByText('Copied public.lost with 50 rows to moments.').waitFor({ timeout: 60_000 });
     await page.getByText(/Left out: view public\.seen/).waitFor({ timeout: 60_000 });
     await page.screenshot({ path: join(SHOTS, 'moment-tables-done.png') });
     await page.getByRole('dialog', { name: 'Browse a backup of moments' }).getByRole('button', { name: 'Close' }).click();
-    await page.getByRole('region', { name: 'Operation: Restore one table, moments' }).getByText('Restored a table to moments.').waitFor();
+    await page.getByRole('region', { name: 'Operation: Restore selected data, moments' }).getByText('Restored selected data to moments.').waitFor();
     await page.getByRole('navigation', { name: 'Pages under Backups' }).getByRole('link', { name: 'Restores' }).click();
     await page.getByText('public.lost: 50 rows or keys').waitFor();
     await page.getByRole('navigation', { name: /^Pages of/ }).getByRole('link', { name: 'Backups' }).click();

@@ -186,24 +186,32 @@ async fn plan_extraction(
     source: &RestoreRequest,
     planned: Extraction,
 ) -> Answer {
-    let Extraction { target, state, recovery_point, rows, seconds } = planned;
-    let object_name =
-        state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
-    let name = state.part.rename.as_deref().unwrap_or(object_name);
-    let kept = if state.part.missing_keys { "; keys that exist keep their values" } else { "" };
+    let Extraction { target, state, recovery_point, rows, seconds, is_keys } = planned;
+    let part = &state.part;
+    let object_name = part.name.as_deref().or(part.database.as_deref()).unwrap_or("the database");
+    let name = part.rename.as_deref().unwrap_or(object_name);
+    let matching = if is_keys { "the keys that match " } else { "" };
+    let existing = if part.missing_keys {
+        "; keys that exist keep their values"
+    } else if is_keys && !part.replace {
+        "; if one of them exists in the cluster, nothing is copied"
+    } else {
+        ""
+    };
     let summary = format!(
-        "cluster {} will get a copy of {object_name} from backup {}, as of {recovery_point}{kept}",
+        "cluster {} will get a copy of {matching}{object_name} from backup {}, as of {recovery_point}{existing}",
         target.name, state.backup
     );
-    let loss_warning = state.part.replace.then(|| {
+    let loss_warning = part.replace.then(|| {
+        let subject = if is_keys { "one of these keys" } else { name };
         format!(
-            "if {name} exists in {}, it will be replaced, and its data will be lost",
+            "if {subject} exists in {}, it will be replaced, and its data will be lost",
             target.name
         )
     });
-    let unknown = rows
-        .is_none()
-        .then(|| format!("not checked: whether the backup has {object_name}, and whether it can be copied; that shows when the backup runs"));
+    // A pattern does not claim that certain keys exist, and the result counts those that matched.
+    let unknown = (rows.is_none() && !is_keys)
+        .then(|| format!("not checked: whether the backup has {object_name}, and whether it can be copied; that shows once the backup is read"));
     let precision_warning = time_warning(&shared.app, &target.engine, source).await;
     DryRunPlan::of::<ops::restores::extract::Extract>(summary)
         .warning(loss_warning.into_iter().chain(unknown).chain(precision_warning).collect())

@@ -62,6 +62,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
     if table.len() > 1 {
         return Err(Failure::usage("several --table need --missing-rows; restore one at a time"));
     }
+    let is_keys = keys.is_some();
     let name = table.pop().or(keys);
     if let Some(file) = file {
         let name = name.ok_or_else(|| Failure::usage("--file needs --table"))?;
@@ -109,7 +110,7 @@ pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
     let copied = result
         .copied
         .ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
-    session.show(&CopyResult { copied, restored: result.restored })
+    session.show(&CopyResult { copied, restored: result.restored, is_keys })
 }
 
 /// Opens the backup in a temporary instance, exports the table, and closes the backup again.
@@ -157,20 +158,23 @@ async fn export_to_file(
     session.show(&ExportReport { table: name.into(), file: file.into(), bytes, partial })
 }
 
-const PARTIAL: &str = "only the files that were needed";
-const FULL: &str = "the whole backup";
+const PARTIAL: &str = "only the files that were needed, to a temporary instance";
+const FULL: &str = "the whole backup, to a temporary instance";
 
 #[derive(Serialize)]
 struct CopyResult {
     #[serde(flatten)]
     copied: CopiedItem,
     restored: Option<OpenObject<RestoredFiles>>,
+    #[serde(skip)]
+    is_keys: bool,
 }
 
 impl Show for CopyResult {
     fn to_text(&self) -> String {
+        let unit = if self.is_keys { "keys" } else { "rows" };
         let mut fields =
-            vec![("copied", self.copied.name.clone()), ("rows", self.copied.rows.to_string())];
+            vec![("copied", self.copied.name.clone()), (unit, self.copied.rows.to_string())];
         fields.extend(self.restored.as_ref().map(|restored| match restored {
             OpenObject::Known(RestoredFiles::Partial { bytes: size }) => {
                 ("restored", format!("{PARTIAL} ({})", bytes(*size)))

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Backup } from '~/api/schema';
-import { addedBytes, cellSentence, copiesGoing, copyName, filteredBackups, keptBecause, lacksBackup, lanes, lastDays, olderMayMatch, placesOf, restorable, rowsOf, stayOf, tookSeconds, trouble, unusable, whatIsLeft } from './model';
+import { addedBytes, cellSentence, copiesGoing, copyName, filteredBackups, keptBecause, lacksBackup, lanes, lastDays, olderMayMatch, pageOf, placesOf, restorable, rowsOf, stayOf, tookSeconds, trouble, unusable, whatIsLeft } from './model';
 
 const now = new Date(2026, 10, 20, 14).getTime();
 const at = (day: number, hour = 3) => new Date(2026, 10, day, hour).toISOString();
@@ -97,6 +97,13 @@ it('looks through ten thousand backups of five hundred clusters once', () => {
   expect(made).toHaveLength(500);
   expect(made.flatMap((l) => l.cells).reduce((sum, c) => sum + c.backups.length, 0)).toBe(7000);
   expect(reads).toBe(10_000);
+});
+
+it('does not list the cursor of a scan as a key', () => {
+  expect(pageOf('SCAN 0 COUNT 50', '0\nsession:1\n7')).toEqual({ rows: [['session:1'], ['7']] });
+  expect(pageOf(' hscan cart 0', '12\nsize\n3')).toEqual({ rows: [['size'], ['3']], cursor: '12' });
+  expect(pageOf('SCAN 0 MATCH none', '0')).toEqual({ rows: [] });
+  expect(pageOf('GET scan', '0')).toEqual({ rows: [['0']] });
 });
 
 it('reads the rows of an answer', () => {

@@ -224,3 +224,11 @@ export function whatIsLeft(b: Backup, all: readonly Backup[], hasMore = false): 
 
 /** The answer to a query: rows are lines, and a tab separates columns. */
 export const rowsOf = (text: string): string[][] => (text === '' ? [] : text.split('\n').map((line) => line.split('\t')));
+
+/** Splits the answer to a query into its rows and, for a command of the `SCAN` family that has more to list, the cursor of the next page. */
+export function pageOf(query: string, text: string): { rows: string[][]; cursor?: string } {
+  const rows = rowsOf(text);
+  if (!/^\s*[hsz]?scan\s/i.test(query)) return { rows };
+  const cursor = rows[0]?.[0];
+  return { rows: rows.slice(1), cursor: cursor === '0' ? undefined : cursor };
+}

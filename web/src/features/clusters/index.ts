@@ -26,4 +26,4 @@ export { CaCertificateLink } from './ui/CaCertificateLink';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';
 export { HostFailoverLine } from './ui/HostFailoverLine';
 export { NoOffsiteWarning } from './ui/NoOffsiteWarning';
-export { useEngine, useEngineTitle } from './ui/useEngine';
+export { useEngine, useEngineTitle, useHasKeys } from './ui/useEngine';

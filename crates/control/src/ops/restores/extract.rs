@@ -65,9 +65,9 @@ impl Operation for Extract {
     type Steps = Steps;
     const KIND: &'static str = "extract";
     const WORDING: Wording =
-        Wording::new("Restore one table", "could not restore the chosen data into {}")
-            .named("restore of one table")
-            .progress("Restoring a table to {}", "Restored a table to {}");
+        Wording::new("Restore selected data", "could not restore the chosen data into {}")
+            .named("restore of selected data")
+            .progress("Restoring selected data to {}", "Restored selected data to {}");
     /// The lock is shared like that of a backup, so that a failover does not wait for this
     /// operation.
     const LOCK: LockMode = LockMode::Shared;

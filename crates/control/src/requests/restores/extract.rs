@@ -50,6 +50,8 @@ pub struct Extraction {
     pub rows: Option<u64>,
     /// How long the last restore test took.
     pub seconds: Option<f64>,
+    /// Whether the name of the part is a pattern of keys, as the engine has no tables.
+    pub is_keys: bool,
 }
 
 /// Fails if the engine cannot restore parts, before anything is restored for nothing.
@@ -164,7 +166,9 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     let tested =
         store::restore_test_results::last_passed(&mut *app.store.read().await?, &backup.cluster)
             .await?;
+    let engine = engines::get(app, &target.engine).await?;
     Ok(Extraction {
+        is_keys: !engine.capabilities.iter().any(|c| c == "databases"),
         recovery_point: until.unwrap_or(backup.data_as_of()),
         rows,
         seconds: tested.and_then(|t| t.seconds),

@@ -3,8 +3,9 @@ import { Button, Group, NativeSelect, Stack, Text, Textarea } from '@mantine/cor
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { BackupItem } from '~/api/schema';
-import { useEngine } from '~/features/clusters';
+import { useEngine, useHasKeys } from '~/features/clusters';
 import { operationQuery, useChoose } from '~/features/operations';
+import { count } from '~/shared/lib/bytes';
 import { failureOf } from '~/shared/lib/failure';
 import { plainText } from '~/shared/lib/messages';
 import { aboutRows, ItemList, RowsTable } from '~/shared/ui/Browse';
@@ -14,7 +15,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
-import { rowsOf } from '../model';
+import { pageOf } from '../model';
 import { contentsQuery, exportAddress, useOpenBackup, useQueryBackup, type Browsed } from '../queries';
 import { CopyResult } from './CopyResult';
 import { CopyTable } from './CopyTable';
@@ -26,7 +27,7 @@ interface Props {
   onClose: () => void;
 }
 
-/** A drawer that starts a backup as a temporary instance, so that its tables can be read. Closing it cancels that operation. */
+/** A drawer that starts a backup as a temporary instance, so that its tables or keys can be read. Closing it cancels that operation. */
 export function BrowseBackup({ project, backup, onClose }: Props) {
   const open = useOpenBackup(project, backup.when);
   const choose = useChoose(project);
@@ -57,7 +58,7 @@ export function BrowseBackup({ project, backup, onClose }: Props) {
   );
 }
 
-/** Shows the progress of the operation `id` until the instance runs, and then the backup's tables and a form for queries. */
+/** Shows the progress of the operation `id` until the instance runs, and then the backup's tables or keys and a form for queries. */
 function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }) {
   const { data: operation } = useQuery(operationQuery(project, id));
   const [database, setDatabase] = useState<string>();
@@ -66,6 +67,7 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
   const [itemToCopy, setItemToCopy] = useState<BackupItem>();
   const [copyOperation, setCopyOperation] = useState<string>();
   const canAddRows = useEngine(project, { engine: backup.engine })?.capabilities.includes('missing_rows') ?? false;
+  const hasKeys = useHasKeys(project, backup);
   const [isAddingRows, setAddingRows] = useState(false);
   const onCopyBegun = (copy: string) => {
     setCopyOperation(copy);
@@ -83,10 +85,10 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
     return <Sentence tone={failure ? 'bad' : 'idle'}>{failure ? <Message {...failure} /> : ended ? 'The temporary instance of this backup has stopped.' : `Restoring the backup: ${plainText(operation.sentence, operation.actions)}`}</Sentence>;
   }
   return (
-    <Loaded query={contents} things="the tables of this backup">
+    <Loaded query={contents} things={`the ${hasKeys ? 'keys' : 'tables'} of this backup`}>
       {({ databases, items }) => (
         <Stack gap="lg">
-          {copyOperation ? <CopyResult project={project} id={copyOperation} /> : null}
+          {copyOperation ? <CopyResult project={project} id={copyOperation} hasKeys={hasKeys} /> : null}
           {databases.length > 1 ? (
             <NativeSelect label="Database" data={['', ...databases]} value={database ?? ''} onChange={(event) => setDatabase(event.currentTarget.value || undefined)} />
           ) : null}
@@ -97,34 +99,68 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
               </ActButton>
             </Group>
           ) : null}
-          <ItemList
-            label="Tables"
-            items={items}
-            empty="No tables."
-            detail={(item) => aboutRows(item.rows)}
-            opens="First rows"
-            onOpen={(item) => run(item.query)}
-            actions={(item) => (
-              <>
-                {item.exportable ? (
-                  <Button size="xs" variant="default" component="a" href={exportAddress(project, id, item.name, database)} aria-label={`Download ${item.name} as CSV`}>
-                    CSV
-                  </Button>
-                ) : null}
-                <ActButton size="xs" needs="admin" onClick={() => setItemToCopy(item)} aria-label={`Copy ${item.name} to a cluster`}>
-                  Copy to…
-                </ActButton>
-              </>
-            )}
-          />
+          {hasKeys ? (
+            <Keys item={items[0]} onList={run} onCopy={setItemToCopy} />
+          ) : (
+            <ItemList
+              label="Tables"
+              items={items}
+              empty="No tables."
+              detail={(item) => aboutRows(item.rows)}
+              opens="First rows"
+              onOpen={(item) => run(item.query)}
+              actions={(item) => (
+                <>
+                  {item.exportable ? (
+                    <Button size="xs" variant="default" component="a" href={exportAddress(project, id, item.name, database)} aria-label={`Download ${item.name} as CSV`}>
+                      CSV
+                    </Button>
+                  ) : null}
+                  <ActButton size="xs" needs="admin" onClick={() => setItemToCopy(item)} aria-label={`Copy ${item.name} to a cluster`}>
+                    Copy to…
+                  </ActButton>
+                </>
+              )}
+            />
+          )}
           <QueryForm query={query} setQuery={setQuery} run={run} busy={ask.isPending} />
           <ActError error={ask.error} />
-          {ask.data ? <RowsTable rows={rowsOf(ask.data.text)} /> : null}
+          {ask.data ? <Answer query={ask.variables} text={ask.data.text} hasKeys={hasKeys} /> : null}
           {isAddingRows ? <MissingRows project={project} backup={backup} opened={id} names={items.map((item) => item.name)} database={database} onClose={() => setAddingRows(false)} /> : null}
           {itemToCopy ? <CopyTable project={project} backup={backup} item={itemToCopy} database={database} onBegun={onCopyBegun} onClose={() => setItemToCopy(undefined)} /> : null}
         </Stack>
       )}
     </Loaded>
+  );
+}
+
+/** The keys of a backup. The server lists them as one item, for database 0, and as none if that is empty. */
+function Keys({ item, onList, onCopy }: { item?: BackupItem; onList: (query: string) => void; onCopy: (item: BackupItem) => void }) {
+  if (!item) return <Text c="dimmed">The backup has no keys in database 0.</Text>;
+  return (
+    <Group gap="sm">
+      <Text mr="auto">The backup has {typeof item.rows === 'number' ? count(item.rows, 'key') : 'keys'} in database 0.</Text>
+      <Button variant="default" onClick={() => onList(item.query)}>
+        List keys
+      </Button>
+      <ActButton needs="admin" onClick={() => onCopy(item)}>
+        Copy keys…
+      </ActButton>
+    </Group>
+  );
+}
+
+function Answer({ query, text, hasKeys }: { query: string; text: string; hasKeys: boolean }) {
+  const { rows, cursor } = pageOf(query, text);
+  return (
+    <>
+      <RowsTable rows={rows} empty={hasKeys ? 'No results.' : undefined} />
+      {cursor ? (
+        <Sentence tone="idle">
+          There may be more. To continue, run the command with the cursor <code>{cursor}</code>.
+        </Sentence>
+      ) : null}
+    </>
   );
 }
 

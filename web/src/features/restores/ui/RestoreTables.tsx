@@ -2,6 +2,7 @@ import { useState } from 'react';
 import { Button } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { BrowseBackup } from '~/features/backups';
+import { useHasKeys } from '~/features/clusters';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
 
 interface Props {
@@ -16,6 +17,7 @@ interface Props {
 /** In place of the plan: the tables are known only once the data has been opened. */
 export function RestoreTables({ project, cluster, backup, until, onClose }: Props) {
   const [opened, setOpened] = useState(false);
+  const hasKeys = useHasKeys(project, cluster);
   const when = until ? { until, from_cluster: cluster.name } : backup ? { backup } : undefined;
   return (
     <DialogFooter>
@@ -23,7 +25,7 @@ export function RestoreTables({ project, cluster, backup, until, onClose }: Prop
         Cancel
       </Button>
       <Button disabled={!when} onClick={() => setOpened(true)}>
-        Choose tables…
+        {hasKeys ? 'Choose keys…' : 'Choose tables…'}
       </Button>
       {opened && when ? <BrowseBackup project={project} backup={{ cluster: cluster.name, engine: cluster.engine, when }} onClose={onClose} /> : null}
     </DialogFooter>
