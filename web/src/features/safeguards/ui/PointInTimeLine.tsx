@@ -66,13 +66,15 @@ function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
             : 'PITR off. You can restore only to the time of a backup.'}
       </Sentence>
       {pitr.trouble ? <Sentence tone="warn"><Message text={pitr.trouble} /></Sentence> : null}
-      {pitr.on || pitr.breaks.length > 0 ? <Archive kept={pitr} /> : null}
+      {pitr.on || pitr.breaks.length > 0 || gaps ? <Archive kept={pitr} /> : null}
     </>
   );
 }
 
-/** Lists how far each storage has the WAL, and the interruptions of the archive. It starts expanded if a storage has trouble. */
+/** Lists how far each storage has the WAL, and the gaps and interruptions of the archive. It starts expanded if a storage has trouble. */
 function Archive({ kept: pitr }: { kept: PointInTime }) {
+  const clock = useClock();
+  const say = (at: number) => inWords(at, serverNow(), clock);
   return (
     <details className={classes.archive} open={pitr.storages.some((s) => s.trouble)}>
       <summary>WAL archive{pitr.breaks.length > 0 ? `, ${count(pitr.breaks.length, 'interruption')}` : ''}</summary>
@@ -86,6 +88,13 @@ function Archive({ kept: pitr }: { kept: PointInTime }) {
           </li>
         ))}
         {pitr.on ? <li>{pitr.replayed_to ? <>Replay tested up to <Time at={pitr.replayed_to} as="seconds" /></> : 'Replay not tested yet'}</li> : null}
+        {windowOf(pitr)?.gaps.toReversed().map((gap) => (
+          <li key={gap.from}>
+            <Sentence tone="warn">
+              Gap from {say(gap.from)} to {say(gap.to)}: you cannot restore to this period.
+            </Sentence>
+          </li>
+        ))}
         {pitr.breaks.toReversed().map((b) => (
           <li key={b.at + b.sentence}>
             <Time at={b.at} />: <Message text={b.sentence} />
