@@ -75,6 +75,20 @@ it('is an alert only where something is lost', async () => {
   await world.close(page);
 });
 
+it.each([
+  ['clusters/kept/nodes', 'Nodes of kept'],
+  ['clusters/kept/backups', 'Backups'],
+  ['backups', 'Backups'],
+])('cuts off no column of %s at 1280 pixels', async (path, caption) => {
+  const page = await world.newPage({ width: 1280 });
+  await page.goto(`/p/default/${path}`);
+  const table = page.getByRole('table', { name: caption, exact: true });
+  await table.waitFor();
+  await quiet(page);
+  expect(await table.evaluate(({ parentElement: place }) => place!.scrollWidth - place!.clientWidth)).toBe(0);
+  await world.close(page);
+});
+
 it('keeps names whole, and shows a week of backups with its legend on a phone', async () => {
   const wide = await world.newPage();
   await wide.goto('/p/default/backups');

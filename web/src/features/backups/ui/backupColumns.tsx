@@ -93,12 +93,12 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
       sort: (b) => b.proof,
       cell: (b) => (b.status === 'running' || b.status === 'failed' ? <Unknown why="Nothing to verify" /> : <StatusBadge noun="proof" status={b.proof} />),
     },
-    { id: 'kind', head: 'Kind', width: 100, sort: kindOf, cell: (b) => <Tooltip label={b.method}><span>{kindOf(b)}</span></Tooltip> },
+    { id: 'kind', head: 'Kind', sort: kindOf, cell: (b) => <Tooltip label={b.method}><span>{kindOf(b)}</span></Tooltip> },
     { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} none={b.status === 'running' ? running : 'No data was read'} /> },
     { id: 'added', head: 'New data', number: true, sort: addedBytes, cell: (b) => <Bytes value={addedBytes(b)} none={b.status === 'running' ? running : 'Nothing was stored'} /> },
     { id: 'took', head: 'Duration', number: true, sort: tookSeconds, cell: (b) => <Duration seconds={tookSeconds(b)} none={running} /> },
     { id: 'copies', head: 'Copies', cell: (b) => <Copies backup={b} /> },
     // '9' sorts after every timestamp, so backups that never expire come last.
-    { id: 'kept', head: 'Expires', width: 150, sort: (b) => b.expires_at ?? '9', cell: (b) => <Kept backup={b} /> },
+    { id: 'kept', head: 'Expires', width: 120, sort: (b) => b.expires_at ?? '9', cell: (b) => <Kept backup={b} /> },
   ];
 }

@@ -116,7 +116,7 @@ export function NodesPage() {
 function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => ReactNode, usage: (n: Node) => NodeUsage): Column<Node>[] {
   const usageColumn = (head: Resource): Column<Node> => ({ id: head.toLowerCase(), head, number: true, sort: (n) => usage(n)[head]?.share, cell: (n) => <UsageText usage={usage(n)[head]} /> });
   return [
-    { id: 'name', head: 'Name', name: true, width: 140, text: (n) => n.name, cell: link },
+    { id: 'name', head: 'Name', name: true, text: (n) => n.name, cell: link },
     { id: 'role', head: 'Role', sort: (n) => `${n.shard ?? ''} ${n.role}`, cell: (n) => roleText(cluster, n) },
     {
       id: 'status',
@@ -132,9 +132,18 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       ),
     },
     { id: 'lag', head: 'Lag', number: true, sort: (n) => n.lag_bytes, cell: (n) => <Lag node={n} /> },
-    { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
+    {
+      id: 'host',
+      head: 'Host',
+      name: true,
+      text: (n) => `${placeText(hosts, n.host)} ${n.address}:${n.port}`,
+      cell: (n) => (
+        <>
+          {placeText(hosts, n.host)} <code className={classes.address}>{`${n.address}:${n.port}`}</code>
+        </>
+      ),
+    },
     ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n)) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
-    { id: 'address', head: 'Address', text: (n) => `${n.address}:${n.port}`, cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
     usageColumn('CPU'),
     usageColumn('Memory'),
     usageColumn('Disk'),
