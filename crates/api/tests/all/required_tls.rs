@@ -30,7 +30,7 @@ async fn a_gateway_that_ignores_the_setting_is_not_shown_as_enforcing() {
 
     assert_eq!(
         s.get("/clusters/shop/connections?refused=true&address=192.0.2.7").await,
-        json!({ "entries": [], "warnings": [] })
+        json!({ "entries": [], "logins": null, "warnings": [] })
     );
     for (query, field) in
         [("address=10.0.0.0/8", "address"), ("lines=0", "lines"), ("refused=yes", "refused")]

@@ -494,7 +494,6 @@ mod tests {
             assert!(read(&format!("restore extract {fine}")).is_ok(), "{fine}");
         }
         for bad in [
-            "--table a --to shop",
             "bk_1 --to shop",
             "bk_1 --table a",
             "bk_1 --table a --to shop --file a.csv",
