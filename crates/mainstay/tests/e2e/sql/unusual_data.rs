@@ -293,7 +293,9 @@ fn extract(mut w: World) {
         }
     }
     let copy = w.database("shop", Some("copy"));
-    assert_same(&shop.content(), &copy);
+    // The events of a database that is restored beside the live one are disabled.
+    let disable = |line: &String| line.replace("PRESERVE ENABLE DO", "PRESERVE DISABLE DO");
+    assert_same(&Vec::from_iter(shop.content().iter().map(disable)), &copy);
     assert_eq!(copy.floats(), shop.floats());
 }
 
