@@ -223,8 +223,10 @@ async fn files_and_whole_databases_have_all_rows() {
         .await
         .unwrap();
     assert_eq!(copied.rows, 6, "{copied:#?}");
-    assert_eq!(copied.left_out.len(), 1, "{copied:#?}");
+    assert_eq!(copied.left_out.len(), 2, "{copied:#?}");
     assert!(copied.left_out[0].contains("the rows of public.carts"), "{copied:#?}");
+    // The live partition came from a file, which has no grants.
+    assert_eq!(copied.left_out[1], "privileges on table public.part1");
 }
 
 /// What an installer's own role has made in a database of its own, and what an import has set.
