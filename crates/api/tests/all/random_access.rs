@@ -252,7 +252,7 @@ impl Walk<'_> {
         *held = Some(role).max(*held);
     }
 
-    /// Ends for good what its creator has no right to, and compares the model with the server.
+    /// Revokes what its creator has no right to, and compares the model with the server.
     async fn compare(&mut self) {
         for credential in &mut self.credentials {
             let creator = &self.people[credential.creator];
