@@ -16,16 +16,20 @@ const proxy = {
   '/docs': passed,
   '/api': {
     ...passed,
-    configure: (p: { on(event: 'proxyReq', run: (request: { removeHeader(name: string): void }) => void): void }) =>
-      p.on('proxyReq', (request) => request.removeHeader('origin')),
+    configure: (p: {
+      on(event: 'proxyReq', run: (request: { removeHeader(name: string): void }) => void): void;
+    }) => p.on('proxyReq', (request) => request.removeHeader('origin')),
   },
 };
 
 /** Fields that the page offers where the server takes them: it is built for the API that is described beside it. */
-const api = JSON.parse(readFileSync(fileURLToPath(new URL('../openapi.json', import.meta.url)), 'utf8')) as {
+const api = JSON.parse(
+  readFileSync(fileURLToPath(new URL('../openapi.json', import.meta.url)), 'utf8'),
+) as {
   components: { schemas: Record<string, { properties?: object } | undefined> };
 };
-const takes = (schema: string, field: string) => String(field in (api.components.schemas[schema]?.properties ?? {}));
+const takes = (schema: string, field: string) =>
+  String(field in (api.components.schemas[schema]?.properties ?? {}));
 
 export default defineConfig({
   define: { 'import.meta.env.TAKES_DELETE_BACKUPS': takes('DeleteCluster', 'delete_backups') },
@@ -33,7 +37,12 @@ export default defineConfig({
   resolve: { alias: { '~': fileURLToPath(new URL('./src', import.meta.url)) } },
   server: { proxy, host: '127.0.0.1' },
   preview: { proxy, host: '127.0.0.1' },
-  build: { target: 'es2023', assetsInlineLimit: 0, chunkSizeWarningLimit: 900, modulePreload: { polyfill: false } },
+  build: {
+    target: 'es2023',
+    assetsInlineLimit: 0,
+    chunkSizeWarningLimit: 900,
+    modulePreload: { polyfill: false },
+  },
   // Starting a worker for each file takes many times as long as the tests.
   test: { include: ['src/**/*.test.ts'], environment: 'node', isolate: false },
 });

@@ -8,10 +8,23 @@ it('shortens a warning to its first sentence and its action, and shows a critica
   const page = await world.newPage();
   const common = { state: 'open', object_name: 'shop', raised_at: new Date() };
   const items = [
-    { ...common, id: 'al_1', kind: 'primary_lost', sentence: 'the primary has crashed. No committed data was lost' },
-    { ...common, id: 'al_2', kind: 'offsite_behind', sentence: 'the off-site copy is old. Its storage is slow; run `mainstay doctor`', actions: [{ kind: 'show_findings', command: 'mainstay doctor' }] },
+    {
+      ...common,
+      id: 'al_1',
+      kind: 'primary_lost',
+      sentence: 'the primary has crashed. No committed data was lost',
+    },
+    {
+      ...common,
+      id: 'al_2',
+      kind: 'offsite_behind',
+      sentence: 'the off-site copy is old. Its storage is slow; run `mainstay doctor`',
+      actions: [{ kind: 'show_findings', command: 'mainstay doctor' }],
+    },
   ];
-  await page.route(/\/api\/v1\/alerts(\?|$)/, (route) => route.fulfill({ json: { items, next: null } }));
+  await page.route(/\/api\/v1\/alerts(\?|$)/, (route) =>
+    route.fulfill({ json: { items, next: null } }),
+  );
   await page.goto('/p/default/alerts');
   const alerts = page.getByRole('list', { name: 'Active alerts' });
   await alerts.getByText('No committed data was lost.').waitFor();

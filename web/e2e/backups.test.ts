@@ -13,7 +13,11 @@ let page: Page;
 let clusters: Clusters;
 let url = '';
 
-const psql = (sql: string) => execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', sql], { encoding: 'utf8', timeout: 30_000 }).trim();
+const psql = (sql: string) =>
+  execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', sql], {
+    encoding: 'utf8',
+    timeout: 30_000,
+  }).trim();
 
 /** The newest is on top. */
 const newest = () => page.getByRole('row').filter({ hasText: 'by the browser' }).first();
@@ -21,8 +25,14 @@ const newest = () => page.getByRole('row').filter({ hasText: 'by the browser' })
 describe('the backups of a cluster', () => {
   beforeAll(async () => {
     world.cli('cluster', 'create', 'ledger', '--engine', 'postgres', '--mode', 'single');
-    url = (JSON.parse(world.cli('cluster', 'credentials', 'ledger', '--output', 'json')) as { url: string }).url;
-    psql('create table entries (id int primary key); insert into entries select generate_series(1, 500)');
+    url = (
+      JSON.parse(world.cli('cluster', 'credentials', 'ledger', '--output', 'json')) as {
+        url: string;
+      }
+    ).url;
+    psql(
+      'create table entries (id int primary key); insert into entries select generate_series(1, 500)',
+    );
     page = await world.newPage();
     clusters = new Clusters(page);
   });
@@ -34,9 +44,20 @@ describe('the backups of a cluster', () => {
     await ask.button('Save schedule').click();
     await ask.dialog.getByText('Use 2 to 40 characters').waitFor();
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('noon');
-    await ask.dialog.getByRole('group', { name: 'Days' }).getByRole('button', { name: 'Sun' }).click();
-    await ask.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: '12:00' }).click();
-    await until(async () => saw(await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5);
+    await ask.dialog
+      .getByRole('group', { name: 'Days' })
+      .getByRole('button', { name: 'Sun' })
+      .click();
+    await ask.dialog
+      .getByRole('group', { name: 'Hours' })
+      .getByRole('button', { name: '12:00' })
+      .click();
+    await until(
+      async () =>
+        saw(
+          await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count(),
+        ) === 5,
+    );
     await page.screenshot({ path: join(SHOTS, 'schedule.png') });
     await ask.confirm('Save schedule');
     const row = page.getByRole('listitem').filter({ hasText: 'noon' });
@@ -60,15 +81,24 @@ describe('the backups of a cluster', () => {
     const drawer = page.getByRole('dialog', { name: 'Backup' });
     await drawer.getByText('Read back from the storage').waitFor();
     await drawer.getByText('No test restore yet.').waitFor();
-    await drawer.getByText(/restic -r .* restore/).first().waitFor();
+    await drawer
+      .getByText(/restic -r .* restore/)
+      .first()
+      .waitFor();
     expect(page.url()).toContain('backup=bk_');
     await page.screenshot({ path: join(SHOTS, 'backup.png') });
   });
 
   it('tests that it restores', async () => {
-    await page.getByRole('dialog', { name: 'Backup' }).getByRole('button', { name: 'Test restore' }).click();
+    await page
+      .getByRole('dialog', { name: 'Backup' })
+      .getByRole('button', { name: 'Test restore' })
+      .click();
     await new Asking(page, /^Test a restore/).confirm('Test restore');
-    await page.getByRole('dialog', { name: 'Backup' }).getByText(/Restore tested in/).waitFor({ timeout: 120_000 });
+    await page
+      .getByRole('dialog', { name: 'Backup' })
+      .getByText(/Restore tested in/)
+      .waitFor({ timeout: 120_000 });
     await page.keyboard.press('Escape');
     await newest().getByRole('status', { name: 'Restore tested' }).waitFor();
     await clusters.idle();
@@ -78,7 +108,9 @@ describe('the backups of a cluster', () => {
     psql('insert into entries select generate_series(501, 700)');
     await page.getByRole('button', { name: 'Restore…' }).first().click();
     const dialog = page.getByRole('dialog', { name: 'Restore ledger' });
-    await dialog.getByText('The backup is restored to a new cluster, so no data is overwritten.').waitFor();
+    await dialog
+      .getByText('The backup is restored to a new cluster, so no data is overwritten.')
+      .waitFor();
     await dialog.getByRole('radio', { name: /This cluster/ }).check();
     await dialog.getByText(/All changes to ledger since/).waitFor();
     const button = dialog.getByRole('button', { name: 'Restore this cluster' });
@@ -106,7 +138,11 @@ describe('the backups of a cluster', () => {
     await clusters.idle();
     // What is done to its parts is done to the cluster.
     await clusters.open('ledger', 'audit');
-    for (const action of ['Undo restore', 'Pause schedule']) await page.getByRole('row', { name: new RegExp(action) }).first().waitFor();
+    for (const action of ['Undo restore', 'Pause schedule'])
+      await page
+        .getByRole('row', { name: new RegExp(action) })
+        .first()
+        .waitFor();
   });
 
   it('restores it as a new cluster, from the keyboard', async () => {
@@ -133,13 +169,24 @@ describe('the backups of a cluster', () => {
     await add.dialog.getByRole('textbox', { name: 'Name' }).fill('shelf');
     await add.dialog.getByRole('textbox', { name: 'Directory' }).fill('not/absolute');
     await add.button('Check and add storage').click();
-    await add.dialog.getByText(/absolute/).last().waitFor();
+    await add.dialog
+      .getByText(/absolute/)
+      .last()
+      .waitFor();
     await add.dialog.getByRole('textbox', { name: 'Directory' }).fill(join(place, 'shelf'));
     await add.confirm('Check and add storage');
-    await page.getByRole('region', { name: 'Storage shelf' }).getByText(/^Healthy, checked/).waitFor();
-    await page.getByRole('region', { name: 'Storage shelf' }).getByText(/^The directory did not exist and was created/).waitFor();
+    await page
+      .getByRole('region', { name: 'Storage shelf' })
+      .getByText(/^Healthy, checked/)
+      .waitFor();
+    await page
+      .getByRole('region', { name: 'Storage shelf' })
+      .getByText(/^The directory did not exist and was created/)
+      .waitFor();
     await clusters.open('ledger', 'backups');
-    await newest().getByRole('button', { name: /^More actions/ }).click();
+    await newest()
+      .getByRole('button', { name: /^More actions/ })
+      .click();
     await page.getByRole('menuitem', { name: 'Copy to storage…' }).click();
     const copy = new Asking(page, /^Copy the backup/);
     await copy.dialog.getByRole('combobox', { name: 'Storage' }).click();
@@ -162,7 +209,9 @@ describe('the backups of a cluster', () => {
     const add = new Asking(page, 'Add storage');
     await add.dialog.getByRole('button', { name: /^Local/ }).click();
     await add.dialog.getByRole('textbox', { name: 'Name' }).fill('attic');
-    await add.dialog.getByRole('textbox', { name: 'Directory' }).fill(join(mkdtempSync(join(tmpdir(), 'mainstay-web-place-')), 'attic'));
+    await add.dialog
+      .getByRole('textbox', { name: 'Directory' })
+      .fill(join(mkdtempSync(join(tmpdir(), 'mainstay-web-place-')), 'attic'));
     await add.confirm('Check and add storage');
     const panel = page.getByRole('region', { name: 'Use attic for backups' });
     await panel.getByRole('checkbox', { name: 'ledger-again' }).uncheck();
@@ -176,7 +225,9 @@ describe('the backups of a cluster', () => {
 
   it('says that a download is not encrypted before it begins', async () => {
     await clusters.open('ledger', 'backups');
-    await newest().getByRole('button', { name: /^More actions/ }).click();
+    await newest()
+      .getByRole('button', { name: /^More actions/ })
+      .click();
     await page.getByRole('menuitem', { name: 'Download…' }).click();
     const ask = new Asking(page, 'Download a backup of ledger');
     await ask.dialog.getByText('This file is not encrypted').waitFor();
@@ -187,14 +238,22 @@ describe('the backups of a cluster', () => {
   });
 
   it('deletes it when the cluster’s name was typed', async () => {
-    await newest().getByRole('button', { name: /^More actions/ }).click();
+    await newest()
+      .getByRole('button', { name: /^More actions/ })
+      .click();
     await page.getByRole('menuitem', { name: 'Pin', exact: true }).click();
     await newest().getByRole('img', { name: 'Pinned' }).waitFor();
-    await newest().getByRole('button', { name: /^More actions/ }).click();
-    expect(await page.getByRole('menuitem', { name: /Delete…/ }).getAttribute('aria-disabled')).toBe('true');
+    await newest()
+      .getByRole('button', { name: /^More actions/ })
+      .click();
+    expect(
+      await page.getByRole('menuitem', { name: /Delete…/ }).getAttribute('aria-disabled'),
+    ).toBe('true');
     await page.getByRole('menuitem', { name: 'Unpin', exact: true }).click();
     await newest().getByRole('img', { name: 'Pinned' }).waitFor({ state: 'detached' });
-    await newest().getByRole('button', { name: /^More actions/ }).click();
+    await newest()
+      .getByRole('button', { name: /^More actions/ })
+      .click();
     await page.getByRole('menuitem', { name: 'Delete…' }).click();
     const ask = new Asking(page, /^Delete the backup/);
     await ask.type('ledger');
@@ -212,6 +271,9 @@ function counted(): string {
 }
 
 function running(name: string): boolean {
-  const all = JSON.parse(world.cli('cluster', 'list', '--output', 'json')) as { name: string; status: string }[];
+  const all = JSON.parse(world.cli('cluster', 'list', '--output', 'json')) as {
+    name: string;
+    status: string;
+  }[];
   return all.some((c) => c.name === name && c.status === 'running');
 }

@@ -11,16 +11,24 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   await page.route('**/api/v1/engines?*', async (route) => {
     const answer = await route.fetch();
     const list = (await answer.json()) as { items: { name: string }[] };
-    const items = list.items.map((e) => (e.name === 'mariadb' ? { ...e, available: false, versions: [], builds: [] } : e));
+    const items = list.items.map((e) =>
+      e.name === 'mariadb' ? { ...e, available: false, versions: [], builds: [] } : e,
+    );
     await route.fulfill({ response: answer, body: JSON.stringify({ ...list, items }) });
   });
   await page.goto('/p/default/clusters/new');
   const service = (name: string) => page.getByRole('radio', { name, exact: true });
   await service('PostgreSQL').waitFor();
   expect(await page.getByRole('radio').first().getAttribute('aria-label')).toBe('PostgreSQL');
-  for (const part of [page.getByRole('button', { name: 'Continue' }), page.getByRole('combobox', { name: 'Version of PostgreSQL' })]) {
+  for (const part of [
+    page.getByRole('button', { name: 'Continue' }),
+    page.getByRole('combobox', { name: 'Version of PostgreSQL' }),
+  ]) {
     const box = await part.boundingBox();
-    expect((box?.y ?? Infinity) + (box?.height ?? 0), `${String(part)} is in view`).toBeLessThanOrEqual(900);
+    expect(
+      (box?.y ?? Infinity) + (box?.height ?? 0),
+      `${String(part)} is in view`,
+    ).toBeLessThanOrEqual(900);
   }
   expect(await page.getByText('How to install MariaDB').isVisible()).toBe(false);
   await page.getByText('to be installed first').click();
@@ -37,7 +45,10 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   await page.getByText('PostgreSQL is selected.').waitFor();
   await page.keyboard.press('Enter');
   await until(() => service('Valkey').isChecked());
-  await page.getByRole('group', { name: 'Category' }).getByRole('button', { name: 'Databases' }).click();
+  await page
+    .getByRole('group', { name: 'Category' })
+    .getByRole('button', { name: 'Databases' })
+    .click();
   await page.getByText('No services match these filters.').waitFor();
   await page.getByRole('button', { name: 'Clear filters' }).click();
   await service('PostgreSQL').waitFor();

@@ -12,8 +12,20 @@ let clusters: Clusters;
 const psql = (sql: string) => world.sql('orders-db', sql);
 
 beforeAll(async () => {
-  world.cli('cluster', 'create', 'orders-db', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
-  psql('create table orders (id int primary key); insert into orders select generate_series(1, 1000)');
+  world.cli(
+    'cluster',
+    'create',
+    'orders-db',
+    '--engine',
+    'postgres',
+    '--mode',
+    'primary-replica',
+    '--replicas',
+    '1',
+  );
+  psql(
+    'create table orders (id int primary key); insert into orders select generate_series(1, 1000)',
+  );
   page = await world.newPage();
   clusters = new Clusters(page);
   await clusters.open('orders-db');
@@ -21,14 +33,17 @@ beforeAll(async () => {
 });
 
 afterEach(async ({ task }) => {
-  if (task.result?.state === 'fail') await page.screenshot({ path: join(SHOTS, 'failed.png') }).catch(() => undefined);
+  if (task.result?.state === 'fail')
+    await page.screenshot({ path: join(SHOTS, 'failed.png') }).catch(() => undefined);
 });
 
 describe('changes of a cluster, up to its deletion', () => {
   it('promotes the replica with its plan and its name typed; clients find it at the same address', async () => {
     await clusters.open('orders-db', 'nodes');
     await page.getByRole('button', { name: 'More actions for orders-db-1' }).click();
-    expect(await page.getByRole('menuitem', { name: /Promote…/ }).getAttribute('aria-disabled')).toBe('true');
+    expect(
+      await page.getByRole('menuitem', { name: /Promote…/ }).getAttribute('aria-disabled'),
+    ).toBe('true');
     await page.keyboard.press('Escape');
     await page.getByRole('button', { name: 'More actions for orders-db-2' }).click();
     await page.getByRole('menuitem', { name: /Promote…/ }).click();
@@ -37,7 +52,10 @@ describe('changes of a cluster, up to its deletion', () => {
     expect(await ask.button('Promote orders-db-2').isDisabled()).toBe(true);
     await ask.type('orders-db-2');
     await ask.confirm('Promote orders-db-2');
-    await clusters.row('orders-db-2').getByText('Primary', { exact: true }).waitFor({ timeout: 180_000 });
+    await clusters
+      .row('orders-db-2')
+      .getByText('Primary', { exact: true })
+      .waitFor({ timeout: 180_000 });
     await clusters.idle();
     expect(psql('select count(*) from orders')).toBe('1000');
     psql('insert into orders values (1001)');
@@ -46,7 +64,10 @@ describe('changes of a cluster, up to its deletion', () => {
   it('adds a node, which is seeded before it serves', async () => {
     await page.getByRole('button', { name: 'Add node' }).click();
     await new Asking(page, 'Add a node to orders-db').confirm('Add node');
-    await clusters.row('orders-db-3').getByRole('status', { name: 'Running' }).waitFor({ timeout: 180_000 });
+    await clusters
+      .row('orders-db-3')
+      .getByRole('status', { name: 'Running' })
+      .waitFor({ timeout: 180_000 });
     await page.getByRole('button', { name: 'Topology' }).click();
     await page.getByRole('button', { name: /orders-db-3 Running · Replica/ }).waitFor();
     expect(await page.getByTestId('topology-edge').count()).toBe(2);
@@ -58,8 +79,14 @@ describe('changes of a cluster, up to its deletion', () => {
   it('shows a node with what it says', async () => {
     await page.getByRole('link', { name: 'orders-db-3' }).click();
     const drawer = page.getByRole('dialog', { name: 'orders-db-3' });
-    await until(async () => saw((await drawer.getByLabel('Log lines of orders-db-3').textContent()) ?? '').includes('ready to accept'));
-    expect(await drawer.getByLabel('Log lines of orders-db-3').textContent()).not.toContain('the database system is starting up');
+    await until(async () =>
+      saw((await drawer.getByLabel('Log lines of orders-db-3').textContent()) ?? '').includes(
+        'ready to accept',
+      ),
+    );
+    expect(await drawer.getByLabel('Log lines of orders-db-3').textContent()).not.toContain(
+      'the database system is starting up',
+    );
     expect(page.url()).toContain('node=orders-db-3');
     await page.keyboard.press('Escape');
     await drawer.waitFor({ state: 'detached' });
@@ -134,10 +161,22 @@ describe('changes of a cluster, up to its deletion', () => {
     await clusters.open('orders-db');
     await page.getByRole('switch', { name: 'Termination protection' }).press('Space');
     await page.getByText('cannot be stopped or deleted').waitFor();
-    expect(await page.getByRole('button', { name: /Delete cluster…/ }).getAttribute('aria-disabled')).toBe('true');
+    expect(
+      await page.getByRole('button', { name: /Delete cluster…/ }).getAttribute('aria-disabled'),
+    ).toBe('true');
     await page.getByRole('switch', { name: 'Termination protection' }).press('Space');
     await page.getByText('can be stopped and deleted').waitFor();
-    world.cli('cluster', 'create', 'kept', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
+    world.cli(
+      'cluster',
+      'create',
+      'kept',
+      '--engine',
+      'postgres',
+      '--mode',
+      'primary-replica',
+      '--replicas',
+      '1',
+    );
     await page.getByRole('button', { name: /Delete cluster…/ }).click();
     const ask = new Asking(page, 'Delete orders-db');
     await ask.dialog.getByRole('textbox', { name: 'Type orders-db to confirm' }).fill('orders-d');
@@ -147,12 +186,16 @@ describe('changes of a cluster, up to its deletion', () => {
     await ask.confirm('Delete cluster');
     await page.getByRole('button', { name: 'Restore cluster' }).waitFor({ timeout: 180_000 });
     await page.getByText(/You can restore it until/).waitFor();
-    for (const gone of ['Next backup', 'Restrict', 'Add node']) expect(await page.getByText(gone).count(), gone).toBe(0);
+    for (const gone of ['Next backup', 'Restrict', 'Add node'])
+      expect(await page.getByText(gone).count(), gone).toBe(0);
     // Its address outlives its name.
     await page.reload();
     await page.getByRole('heading', { level: 1, name: /orders-db/ }).waitFor();
     await page.screenshot({ path: join(SHOTS, 'deleted.png') });
-    await page.getByRole('navigation', { name: 'Pages of orders-db' }).getByRole('link', { name: 'Backups' }).click();
+    await page
+      .getByRole('navigation', { name: 'Pages of orders-db' })
+      .getByRole('link', { name: 'Backups' })
+      .click();
     await page.getByRole('row', { name: /Final/ }).waitFor();
     await clusters.list();
     await clusters.row('kept').waitFor();

@@ -21,32 +21,47 @@ export function expectComplaints(page: Page, ...patterns: RegExp[]) {
 /** Errors and warnings of the console, errors that nobody caught, rejections that nobody handled, requests that failed. */
 export function listen(page: Page) {
   const hear = (text: string) => {
-    if (!LEFT.test(text) && !expected.get(page)?.some((pattern) => pattern.test(text))) heard.push(`${page.url()}: ${text}`);
+    if (!LEFT.test(text) && !expected.get(page)?.some((pattern) => pattern.test(text)))
+      heard.push(`${page.url()}: ${text}`);
   };
   page.on('console', (m) => {
-    if (m.type() === 'error' || m.type() === 'warning') hear(`${m.type()}: ${m.text()} ${m.location().url}`);
+    if (m.type() === 'error' || m.type() === 'warning')
+      hear(`${m.type()}: ${m.text()} ${m.location().url}`);
   });
   page.on('pageerror', (e) => hear(`uncaught: ${e.stack ?? e.message}`));
   page.on('response', (r) => {
-    if (r.status() >= 400) refusals.push(r.text().then((said) => `${r.url()}: ${said}`).catch(() => r.url()));
+    if (r.status() >= 400)
+      refusals.push(
+        r
+          .text()
+          .then((said) => `${r.url()}: ${said}`)
+          .catch(() => r.url()),
+      );
   });
   page.on('request', (r) => unanswered.set(r, Date.now()));
   page.on('requestfinished', (r) => unanswered.delete(r));
   page.on('requestfailed', (r) => unanswered.delete(r));
-  page.on('requestfailed', (r) => hear(`request: ${r.method()} ${r.url()} ${r.failure()?.errorText}`));
+  page.on('requestfailed', (r) =>
+    hear(`request: ${r.method()} ${r.url()} ${r.failure()?.errorText}`),
+  );
 }
 
 export async function nothingHeard() {
   const all = heard.splice(0);
   const said = await Promise.all(refusals.splice(0));
-  expect(all, `the browser complains: ${[...all, ...(all.length ? said : [])].join('; ')}`).toEqual([]);
+  expect(all, `the browser complains: ${[...all, ...(all.length ? said : [])].join('; ')}`).toEqual(
+    [],
+  );
 }
 
 // A timeout alone does not say whether the server, the browser or the machine was slow.
 afterEach(({ task }) => {
-  const open = [...unanswered].map(([r, since]) => `${new URL(r.url()).pathname} ${Math.round((Date.now() - since) / 1000)} s`);
+  const open = [...unanswered].map(
+    ([r, since]) => `${new URL(r.url()).pathname} ${Math.round((Date.now() - since) / 1000)} s`,
+  );
   const [first] = task.result?.errors ?? [];
-  if (first) first.message = `[load ${loadavg()[0]?.toFixed(0)}; unanswered: ${open.slice(-6).join(', ')}] ${first.message}`;
+  if (first)
+    first.message = `[load ${loadavg()[0]?.toFixed(0)}; unanswered: ${open.slice(-6).join(', ')}] ${first.message}`;
   unanswered.clear();
 });
 afterEach(nothingHeard);

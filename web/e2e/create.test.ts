@@ -21,7 +21,9 @@ it('creates a cluster with its backups as they were chosen, although their stora
   await page.goto('/p/default/clusters/new?step=3&engine=valkey');
   await advanced(page);
   await page.getByRole('switch', { name: 'Require TLS' }).waitFor();
-  expect(await page.getByRole('switch', { name: /Point-in-time/ }).count(), 'Valkey has none').toBe(0);
+  expect(await page.getByRole('switch', { name: /Point-in-time/ }).count(), 'Valkey has none').toBe(
+    0,
+  );
   await page.goto('/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single');
   await page.getByRole('textbox', { name: 'Name' }).waitFor();
   expect(await page.getByRole('switch').count(), 'the options are under Advanced').toBe(0);
@@ -45,15 +47,21 @@ it('creates a cluster with its backups as they were chosen, although their stora
 
   const clusters = new Clusters(page);
   await clusters.status('Running').waitFor({ timeout: 180_000 });
-  const [schedule, ...more] = JSON.parse(world.cli('schedule', 'list', 'orders', '--output', 'json')) as { times: string[]; storages: string[] }[];
+  const [schedule, ...more] = JSON.parse(
+    world.cli('schedule', 'list', 'orders', '--output', 'json'),
+  ) as { times: string[]; storages: string[] }[];
   expect([schedule?.times, schedule?.storages, more]).toEqual([['05:00'], ['far'], []]);
   const recovery = page.getByRole('region', { name: 'Recovery' });
-  await recovery.getByText(/^Point-in-time recovery has not started\. far: /).waitFor({ timeout: 60_000 });
+  await recovery
+    .getByText(/^Point-in-time recovery has not started\. far: /)
+    .waitFor({ timeout: 60_000 });
   await page.screenshot({ path: join(SHOTS, 'created-away.png') });
 
   rmSync(far);
   await recovery.getByText(/^The latest restore point is/).waitFor({ timeout: 180_000 });
-  await recovery.getByText(/^Point-in-time recovery/).waitFor({ state: 'detached', timeout: 60_000 });
+  await recovery
+    .getByText(/^Point-in-time recovery/)
+    .waitFor({ state: 'detached', timeout: 60_000 });
   await world.close(page);
 });
 
@@ -66,7 +74,9 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   const upload = new Asking(page, 'Import a dump into shop');
   // More than one part of the upload.
   const dump = `CREATE TABLE people (email text);\nCOPY people FROM stdin;\n${'ann@example.org\n'.repeat(40_000)}\\.\n`;
-  await upload.dialog.locator('input[type=file]').setInputFiles({ name: 'dump.sql', mimeType: 'text/plain', buffer: Buffer.from(dump) });
+  await upload.dialog
+    .locator('input[type=file]')
+    .setInputFiles({ name: 'dump.sql', mimeType: 'text/plain', buffer: Buffer.from(dump) });
   await upload.button('Upload and check').click();
   await upload.button('Start import').click();
   await upload.dialog.getByText('Tables: 1. Rows: 40000.').waitFor({ timeout: 180_000 });
@@ -78,8 +88,12 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   expectComplaints(page, /409.*\/copy\?.*dry_run=true/);
   await mouse.menu('More actions for shop', 'Create staging copy…');
   const copy = new Asking(page, 'Create a staging copy of shop');
-  await copy.dialog.getByRole('textbox', { name: 'Masking script' }).fill('UPDATE people SET email = NULL;');
-  await copy.dialog.getByRole('combobox', { name: 'Data to copy' }).selectOption('The present data');
+  await copy.dialog
+    .getByRole('textbox', { name: 'Masking script' })
+    .fill('UPDATE people SET email = NULL;');
+  await copy.dialog
+    .getByRole('combobox', { name: 'Data to copy' })
+    .selectOption('The present data');
   await page.screenshot({ path: join(SHOTS, 'staging-copy.png') });
   await copy.confirm('Create copy');
   await page.getByRole('heading', { level: 1, name: /staging copy of shop/ }).waitFor();
@@ -93,7 +107,10 @@ it('imports a dump, makes a masked copy of it and refreshes that, on a phone', a
   const refresh = new Asking(page, 'Refresh shop-staging');
   await refresh.type('shop-staging');
   await refresh.confirm('Refresh copy');
-  await page.getByRole('region', { name: /^Operation: Refresh copy/ }).getByText(/^Refreshed shop-staging/).waitFor({ timeout: 180_000 });
+  await page
+    .getByRole('region', { name: /^Operation: Refresh copy/ })
+    .getByText(/^Refreshed shop-staging/)
+    .waitFor({ timeout: 180_000 });
   expect(counted()).toBe('40000|0');
   await world.close(page);
 });
@@ -104,7 +121,8 @@ it('makes a copy that expires, changes its schedule, and creates a token for cop
   const page = await world.newPage();
   const mouse = new Mouse(page);
   const clusters = new Clusters(page);
-  const choose = (name: string, option: string) => page.getByRole('dialog').getByRole('combobox', { name }).selectOption(option);
+  const choose = (name: string, option: string) =>
+    page.getByRole('dialog').getByRole('combobox', { name }).selectOption(option);
   const shoot = async (name: string) => {
     for (const width of [390, 1440]) {
       await page.setViewportSize({ width, height: 900 });
@@ -128,7 +146,9 @@ it('makes a copy that expires, changes its schedule, and creates a token for cop
   await shoot('copy-change');
   await new Asking(page, 'Expiry and refresh of blog-staging').confirm('Save');
   await card.getByText(/06:00/).waitFor();
-  expect(JSON.parse(world.cli('cluster', 'show', 'blog-staging', '--output', 'json'))).toMatchObject({ plan: 'small', copy: { expires_at: null } });
+  expect(
+    JSON.parse(world.cli('cluster', 'show', 'blog-staging', '--output', 'json')),
+  ).toMatchObject({ plan: 'small', copy: { expires_at: null } });
 
   await page.goto(`${world.base}/p/default/tokens`);
   await page.getByRole('button', { name: 'Create token' }).first().click();

@@ -18,12 +18,31 @@ const MARKUP = '<img src=x onerror=alert(1)>';
 function client(address: string): [string, string[]] {
   const url = new URL(address);
   if (url.protocol !== 'mysql:') return ['psql', [address, '-qAtX', '-v', 'ON_ERROR_STOP=1']];
-  const [user, password, database] = [url.username, url.password, url.pathname.slice(1)].map(decodeURIComponent);
-  const options = ['--no-defaults', '--unbuffered', '--batch', '--skip-column-names', '--skip-reconnect'];
-  return [join(MARIADB, 'usr/bin/mariadb'), [...options, `--host=${url.hostname}`, `--port=${url.port}`, `--user=${user}`, `--password=${password}`, `--database=${database}`]];
+  const [user, password, database] = [url.username, url.password, url.pathname.slice(1)].map(
+    decodeURIComponent,
+  );
+  const options = [
+    '--no-defaults',
+    '--unbuffered',
+    '--batch',
+    '--skip-column-names',
+    '--skip-reconnect',
+  ];
+  return [
+    join(MARIADB, 'usr/bin/mariadb'),
+    [
+      ...options,
+      `--host=${url.hostname}`,
+      `--port=${url.port}`,
+      `--user=${user}`,
+      `--password=${password}`,
+      `--database=${database}`,
+    ],
+  ];
 }
 
-const sql = (url: string, input: string) => execFileSync(...client(url), { input, encoding: 'utf8', timeout: 60_000, stdio: 'pipe' }).trim();
+const sql = (url: string, input: string) =>
+  execFileSync(...client(url), { input, encoding: 'utf8', timeout: 60_000, stdio: 'pipe' }).trim();
 
 const clients: ReturnType<typeof spawn>[] = [];
 afterAll(() => clients.forEach((child) => child.kill()));
@@ -33,9 +52,13 @@ function connect(url: string, statements: string) {
   const child = spawn(...client(url));
   clients.push(child);
   let said = '';
-  for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk: Buffer) => (said += chunk.toString()));
+  for (const stream of [child.stdout, child.stderr])
+    stream.on('data', (chunk: Buffer) => (said += chunk.toString()));
   child.stdin.write(`${statements}\n`);
-  return { says: (text: string) => until(async () => saw(said).includes(text)), close: () => child.kill() };
+  return {
+    says: (text: string) => until(async () => saw(said).includes(text)),
+    close: () => child.kill(),
+  };
 }
 
 const engines = [
@@ -46,7 +69,8 @@ const engines = [
 for (const { engine, table, sleep, skip } of engines) {
   describe.skipIf(skip)(engine, () => {
     const name = `shop-${engine}`;
-    const shown = <T>(verb: string) => JSON.parse(world.cli('cluster', verb, name, '--output', 'json')) as T;
+    const shown = <T>(verb: string) =>
+      JSON.parse(world.cli('cluster', verb, name, '--output', 'json')) as T;
     let [owner, analyst] = ['', ''];
     let page: Page;
     let mouse: Mouse;
@@ -58,7 +82,12 @@ for (const { engine, table, sleep, skip } of engines) {
         await quiet(page);
         await subject.scrollIntoViewIfNeeded();
         await page.screenshot({ path: join(SHOTS, `daily-${engine}-${what}-${width}.png`) });
-        expect(await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth), `${what} at ${width} px`).toBeLessThanOrEqual(0);
+        expect(
+          await page.evaluate(
+            () => document.documentElement.scrollWidth - document.documentElement.clientWidth,
+          ),
+          `${what} at ${width} px`,
+        ).toBeLessThanOrEqual(0);
       }
       expect(await page.locator('img[src="x"]').count()).toBe(0);
     }
@@ -66,7 +95,10 @@ for (const { engine, table, sleep, skip } of engines) {
     beforeAll(async () => {
       world.cli('cluster', 'create', name, '--engine', engine, '--mode', 'single');
       owner = shown<Credentials>('credentials').url;
-      sql(owner, `create table orders (id int primary key, note text); insert into orders values (1, '${MARKUP}'), (2, null);`);
+      sql(
+        owner,
+        `create table orders (id int primary key, note text); insert into orders values (1, '${MARKUP}'), (2, null);`,
+      );
       page = await world.newPage();
       mouse = new Mouse(page);
       await new Clusters(page).open(name);
@@ -82,7 +114,9 @@ for (const { engine, table, sleep, skip } of engines) {
       await shots('create-user', create.dialog);
       await create.confirm('Create user');
       const credentials = new Asking(page, 'Credentials of analyst');
-      analyst = await credentials.dialog.getByRole('textbox', { name: 'URL', exact: true }).inputValue();
+      analyst = await credentials.dialog
+        .getByRole('textbox', { name: 'URL', exact: true })
+        .inputValue();
       await shots('credentials', credentials.dialog);
       await credentials.confirm('Close');
       const users = page.getByRole('region', { name: 'Database users' });
@@ -99,7 +133,10 @@ for (const { engine, table, sleep, skip } of engines) {
       await mouse.tab('Monitoring', 'Sessions');
       const blocking = page.getByRole('region', { name: /^Blocked by session/ });
       await blocking.getByText(/^Session \d+ of analyst blocks 1 session\.$/).waitFor();
-      await blocking.getByRole('list', { name: 'Waiting sessions' }).getByText(/alter table orders/).waitFor();
+      await blocking
+        .getByRole('list', { name: 'Waiting sessions' })
+        .getByText(/alter table orders/)
+        .waitFor();
       await shots('blocked', blocking);
       await mouse.press('Terminate session…', blocking);
       await new Asking(page, /^Terminate session \d+$/).confirm('Terminate session');
@@ -137,8 +174,11 @@ for (const { engine, table, sleep, skip } of engines) {
       const entries = page.getByRole('list', { name: `Log entries of ${name}-1` });
       await entries.getByText(MARKUP).waitFor();
       await shots('log', entries);
-      const address = (await page.getByRole('link', { name: 'Download' }).getAttribute('href')) ?? '';
-      expect(await page.evaluate(async (path) => (await fetch(path)).text(), address)).toContain('slow_report');
+      const address =
+        (await page.getByRole('link', { name: 'Download' }).getAttribute('href')) ?? '';
+      expect(await page.evaluate(async (path) => (await fetch(path)).text(), address)).toContain(
+        'slow_report',
+      );
 
       await page.getByRole('switch', { name: 'Follow' }).click();
       sql(owner, `select ${sleep}(1.5) as slow_report_again;`);
@@ -151,7 +191,9 @@ for (const { engine, table, sleep, skip } of engines) {
       await mouse.press(`Rows of ${table}`);
       const drawer = page.getByRole('dialog', { name: table });
       await drawer.getByRole('cell', { name: MARKUP }).waitFor();
-      expect(await drawer.getByRole('columnheader').allTextContents()).toEqual(expect.arrayContaining(['id', 'note']));
+      expect(await drawer.getByRole('columnheader').allTextContents()).toEqual(
+        expect.arrayContaining(['id', 'note']),
+      );
       await shots('data', drawer);
       await mouse.press('Close', drawer);
       await drawer.waitFor({ state: 'detached' });
@@ -162,13 +204,22 @@ for (const { engine, table, sleep, skip } of engines) {
       await mouse.press('Resize…');
       const resize = new Asking(page, `Resize ${name}`);
       // Days ahead, so that the window is not open now.
-      const day = new Date(Date.now() + 3 * 86_400_000).toLocaleDateString('en', { weekday: 'short' }).toLowerCase();
+      const day = new Date(Date.now() + 3 * 86_400_000)
+        .toLocaleDateString('en', { weekday: 'short' })
+        .toLowerCase();
       await resize.dialog.getByRole('radio', { name: 'In a maintenance window' }).check();
-      await resize.dialog.getByRole('textbox', { name: 'Maintenance window' }).fill(`${day} 03:00-05:00`);
+      await resize.dialog
+        .getByRole('textbox', { name: 'Maintenance window' })
+        .fill(`${day} 03:00-05:00`);
       // On a slow machine, the preview asks about a size that is only half typed.
       expectComplaints(page, /status of 422 .*dry_run=true/);
       await resize.dialog.getByRole('combobox', { name: 'Size' }).selectOption({ label: 'Custom' });
-      for (const [label, amount] of Object.entries({ CPUs: '1', 'Memory (GB)': '1', 'Disk (GB)': '3' })) await resize.dialog.getByLabel(label).fill(amount);
+      for (const [label, amount] of Object.entries({
+        CPUs: '1',
+        'Memory (GB)': '1',
+        'Disk (GB)': '3',
+      }))
+        await resize.dialog.getByLabel(label).fill(amount);
       await resize.dialog.getByText(/1 CPU, 1GB of memory, 3GB of disk space/).waitFor();
       await shots('resize', resize.dialog);
       await resize.confirm('Schedule resize');

@@ -15,7 +15,9 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   await oneHost.locator('summary').click();
   await sessions.waitFor();
   expect(await oneHost.getByRole('listitem').count()).toBe(2);
-  expect(await oneHost.getByRole('link', { name: 'Help' }).getAttribute('href')).toBe('/docs/run/doctor#no_host_failover');
+  expect(await oneHost.getByRole('link', { name: 'Help' }).getAttribute('href')).toBe(
+    '/docs/run/doctor#no_host_failover',
+  );
   expect(await card.innerText()).not.toMatch(/`|\bmainstay [a-z]| --[a-z]/);
 
   await sessions.getByRole('button', { name: 'Accept…' }).click();
@@ -40,11 +42,21 @@ it('leads to point-in-time recovery, and shows the command of a finding that it 
   const page = await world.newPage();
   await page.route('**/api/v1/doctor?*', async (route) => {
     const report = (await (await route.fetch()).json()) as { findings: object[] };
-    const later = { code: 'no_teapot', state: 'open', title: 'No teapot', remedy: 'Add one.', object_kind: 'installation', count: 1, objects: [{ name: 'installation', detail: 'none', command: 'mainstay teapot add' }] };
+    const later = {
+      code: 'no_teapot',
+      state: 'open',
+      title: 'No teapot',
+      remedy: 'Add one.',
+      object_kind: 'installation',
+      count: 1,
+      objects: [{ name: 'installation', detail: 'none', command: 'mainstay teapot add' }],
+    };
     await route.fulfill({ json: { ...report, findings: [later, ...report.findings] } });
   });
   await new Clusters(page).list();
-  expect(await page.getByRole('listitem', { name: 'No teapot' }).getByRole('textbox').inputValue()).toBe('mainstay teapot add');
+  expect(
+    await page.getByRole('listitem', { name: 'No teapot' }).getByRole('textbox').inputValue(),
+  ).toBe('mainstay teapot add');
   const pitr = page.getByRole('listitem', { name: 'Point-in-time recovery is off' });
   await pitr.locator('summary').click();
   await pitr.getByRole('link', { name: 'Enable PITR' }).click();

@@ -42,11 +42,22 @@ const PAYLOADS = [
 it(`shows ${PAYLOADS.length} texts that are no texts as what they are`, async () => {
   expect(PAYLOADS.length).toBe(30);
   const page = await world.newPage();
-  const hit = () => page.evaluate(() => (window as unknown as { hit?: number }).hit ?? ({} as { hit?: number }).hit);
-  const strange = () => page.evaluate(() => document.querySelectorAll('iframe, object, embed, base, marquee, #root script').length);
+  const hit = () =>
+    page.evaluate(
+      () => (window as unknown as { hit?: number }).hit ?? ({} as { hit?: number }).hit,
+    );
+  const strange = () =>
+    page.evaluate(
+      () => document.querySelectorAll('iframe, object, embed, base, marquee, #root script').length,
+    );
   // As the server might tell it: notes of an allow-list, reasons, sentences.
-  const body = JSON.stringify({ open: false, allow_list: PAYLOADS.map((note, n) => ({ cidr: `10.0.0.${n}/32`, note })) });
-  await page.route('**/api/v1/clusters/kept/allow-list*', (route) => route.fulfill({ contentType: 'application/json', body }));
+  const body = JSON.stringify({
+    open: false,
+    allow_list: PAYLOADS.map((note, n) => ({ cidr: `10.0.0.${n}/32`, note })),
+  });
+  await page.route('**/api/v1/clusters/kept/allow-list*', (route) =>
+    route.fulfill({ contentType: 'application/json', body }),
+  );
   await page.goto('/p/default/clusters/kept/access');
   for (const text of PAYLOADS) await page.getByText(text, { exact: true }).first().waitFor();
   expect([await hit(), await strange()]).toEqual([undefined, 0]);
@@ -55,17 +66,28 @@ it(`shows ${PAYLOADS.length} texts that are no texts as what they are`, async ()
     const answer = await route.fetch();
     const list = (await answer.json()) as { items: Record<string, unknown>[] };
     const [one] = list.items;
-    const items = PAYLOADS.map((text, n) => ({ ...one, id: `cl_${n}`, name: text, status: text, status_reason: text, engine: text, alerts: [] }));
+    const items = PAYLOADS.map((text, n) => ({
+      ...one,
+      id: `cl_${n}`,
+      name: text,
+      status: text,
+      status_reason: text,
+      engine: text,
+      alerts: [],
+    }));
     await route.fulfill({ response: answer, body: JSON.stringify({ ...list, items }) });
   });
   await page.goto('/p/default/clusters');
-  for (const text of PAYLOADS) await page.getByRole('link', { name: text, exact: true }).first().waitFor();
+  for (const text of PAYLOADS)
+    await page.getByRole('link', { name: text, exact: true }).first().waitFor();
   expect([await hit(), await strange()]).toEqual([undefined, 0]);
   await page.unrouteAll({ behavior: 'wait' });
   // As an address might bring it: each tenth is loaded, and the page goes to the others as its own links do.
   for (const [n, text] of PAYLOADS.entries()) {
     const address = `/p/default/clusters?q=${encodeURIComponent(text)}&sort=${encodeURIComponent(text)}`;
-    await (n % 10 === 0 ? page.goto(address) : page.evaluate((to) => history.pushState(null, '', to), address));
+    await (n % 10 === 0
+      ? page.goto(address)
+      : page.evaluate((to) => history.pushState(null, '', to), address));
     await page.getByRole('heading', { level: 1 }).waitFor();
     await page.waitForTimeout(100);
     expect([await hit(), await strange()]).toEqual([undefined, 0]);
@@ -76,7 +98,9 @@ it(`shows ${PAYLOADS.length} texts that are no texts as what they are`, async ()
 /** Fields of answers that hold words of people, of engines or of other machines. */
 const WORDS = new Set(
   `action actor browser description detail email error expect failure form host install_command install_hint keep_reason lines location made_by message method note notes object
-  on_the_wall purpose query reason region requested_by sentence status_reason storages summary text title trouble unavailable url warnings who`.split(/\s+/),
+  on_the_wall purpose query reason region requested_by sentence status_reason storages summary text title trouble unavailable url warnings who`.split(
+    /\s+/,
+  ),
 );
 
 /** Each such text in turn in the place of the words; what the page goes by stays. */
@@ -112,7 +136,11 @@ const PAGES = [
   'recovery',
 ];
 
-const hits = (page: Page) => page.evaluate(() => [(window as unknown as { hit?: number }).hit ?? ({} as { hit?: number }).hit, document.querySelectorAll('iframe, object, embed, base, marquee, #root script').length]);
+const hits = (page: Page) =>
+  page.evaluate(() => [
+    (window as unknown as { hit?: number }).hit ?? ({} as { hit?: number }).hit,
+    document.querySelectorAll('iframe, object, embed, base, marquee, #root script').length,
+  ]);
 
 it('shows them on every page, whoever said them', async () => {
   const page = await world.newPage();
@@ -124,8 +152,15 @@ it('shows them on every page, whoever said them', async () => {
     // The stream has no end that one could wait for.
     if (new URL(route.request().url()).pathname === '/api/v1/events') return route.continue();
     const answer = await route.fetch();
-    if (route.request().method() !== 'GET' || !answer.headers()['content-type']?.includes('application/json')) return route.fulfill({ response: answer });
-    return route.fulfill({ response: answer, body: JSON.stringify(poisoned(await answer.json(), '', next)) });
+    if (
+      route.request().method() !== 'GET' ||
+      !answer.headers()['content-type']?.includes('application/json')
+    )
+      return route.fulfill({ response: answer });
+    return route.fulfill({
+      response: answer,
+      body: JSON.stringify(poisoned(await answer.json(), '', next)),
+    });
   });
   for (const path of PAGES) {
     await page.goto(`/p/default/${path}`);
@@ -138,7 +173,8 @@ it('shows them on every page, whoever said them', async () => {
   await world.close(page);
 });
 
-const press = (name: string | RegExp) => (page: Page) => page.getByRole('button', { name }).first().click();
+const press = (name: string | RegExp) => (page: Page) =>
+  page.getByRole('button', { name }).first().click();
 
 /** Where somebody types. */
 const FORMS: [string, ((page: Page) => Promise<void>)?][] = [
@@ -172,19 +208,36 @@ let context: BrowserContext | undefined;
 
 it.each(FORMS)('takes them in every field of %s (%#)', async (path, open) => {
   context ??= await world.newContext();
-  const page = path === '/sign-in' ? await world.newPage({ fresh: true }) : await world.newTab(context);
+  const page =
+    path === '/sign-in' ? await world.newPage({ fresh: true }) : await world.newTab(context);
   // A field for a date takes none of it, and a preview asks the server what it says of the rest.
-  expectComplaints(page, /does not conform to the required format/, /status of 422 .*(preview|dry_run)/);
+  expectComplaints(
+    page,
+    /does not conform to the required format/,
+    /status of 422 .*(preview|dry_run)/,
+  );
   await page.goto(path);
   await page.getByRole('heading', { level: 1 }).first().waitFor();
   await page.waitForTimeout(500);
   await open?.(page);
   await page.waitForTimeout(400);
   // Dialogs are loaded when they open.
-  await page.locator('input:not([type=checkbox], [type=radio], [readonly]):visible, textarea:visible').first().waitFor();
+  await page
+    .locator('input:not([type=checkbox], [type=radio], [readonly]):visible, textarea:visible')
+    .first()
+    .waitFor();
   const filled = await page.evaluate(async (payloads) => {
     let count = 0;
-    const fields = () => [...document.querySelectorAll<HTMLInputElement | HTMLTextAreaElement>('input, textarea')].filter((f) => !f.disabled && !f.readOnly && f.offsetParent !== null && !['checkbox', 'radio', 'file', 'hidden'].includes(f.type));
+    const fields = () =>
+      [
+        ...document.querySelectorAll<HTMLInputElement | HTMLTextAreaElement>('input, textarea'),
+      ].filter(
+        (f) =>
+          !f.disabled &&
+          !f.readOnly &&
+          f.offsetParent !== null &&
+          !['checkbox', 'radio', 'file', 'hidden'].includes(f.type),
+      );
     for (const text of payloads) {
       for (const field of fields()) {
         const kind = field instanceof HTMLTextAreaElement ? HTMLTextAreaElement : HTMLInputElement;

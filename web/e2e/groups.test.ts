@@ -46,26 +46,44 @@ describe('a group', () => {
     expect(page.url()).toContain('schedule=');
     const ask = new Asking(page, 'Add a schedule to shop');
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('nightly');
-    await ask.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: hour }).click();
-    await until(async () => saw(await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5);
+    await ask.dialog
+      .getByRole('group', { name: 'Hours' })
+      .getByRole('button', { name: hour })
+      .click();
+    await until(
+      async () =>
+        saw(
+          await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count(),
+        ) === 5,
+    );
     await ask.confirm('Save schedule');
     const row = card().getByRole('listitem').filter({ hasText: 'nightly' });
     await row.getByText(`every day at 03:00, ${hour}`).waitFor();
     await row.getByText(/next in/).waitFor();
     // The schedules of its members stay their own, and their pages as they were.
     await page.goto('/p/default/clusters/kept/backups');
-    await page.getByRole('region', { name: 'Schedules', exact: true }).getByText('every day at 03:00').waitFor();
+    await page
+      .getByRole('region', { name: 'Schedules', exact: true })
+      .getByText('every day at 03:00')
+      .waitFor();
     expect(await page.getByText('nightly').count()).toBe(0);
     await page.goto('/p/default/groups');
-    await row.getByRole('button', { name: 'More actions for the schedule nightly of shop' }).click();
+    await row
+      .getByRole('button', { name: 'More actions for the schedule nightly of shop' })
+      .click();
     await page.getByRole('menuitem', { name: 'Pause' }).click();
     await row.getByRole('status', { name: 'Paused' }).waitFor();
     await row.getByRole('button', { name: 'Edit the schedule nightly of shop' }).click();
     const edit = new Asking(page, 'Edit the schedule nightly');
-    await edit.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: hour }).click();
+    await edit.dialog
+      .getByRole('group', { name: 'Hours' })
+      .getByRole('button', { name: hour })
+      .click();
     await edit.confirm('Save schedule');
     await row.getByText(/every day at 03:00(?!, \d\d:)/i).waitFor();
-    await row.getByRole('button', { name: 'More actions for the schedule nightly of shop' }).click();
+    await row
+      .getByRole('button', { name: 'More actions for the schedule nightly of shop' })
+      .click();
     await page.getByRole('menuitem', { name: 'Remove…' }).click();
     const remove = new Asking(page, 'Remove the schedule nightly');
     await remove.dialog.getByText('no longer back up the group shop').waitFor();
@@ -75,11 +93,20 @@ describe('a group', () => {
 
   it('is backed up as a whole', async () => {
     world.cli('schedule', 'set', '--group', 'shop', '--name', 'weekly', '--days', 'sun');
-    await card().getByRole('listitem').filter({ hasText: 'weekly' }).getByText('Sun at 03:00').waitFor();
+    await card()
+      .getByRole('listitem')
+      .filter({ hasText: 'weekly' })
+      .getByText('Sun at 03:00')
+      .waitFor();
     await card().getByRole('button', { name: 'Back up group now, shop' }).click();
     await new Asking(page, 'Back up shop').confirm('Back up group now');
-    await card().getByText(/^The latest restore point of the group is/).waitFor({ timeout: 120_000 });
-    for (const name of ['kept', 'sessions']) await card().getByRole('img', { name: new RegExp(`^${name}, .*: backed up$`) }).waitFor();
+    await card()
+      .getByText(/^The latest restore point of the group is/)
+      .waitFor({ timeout: 120_000 });
+    for (const name of ['kept', 'sessions'])
+      await card()
+        .getByRole('img', { name: new RegExp(`^${name}, .*: backed up$`) })
+        .waitFor();
     await page.screenshot({ path: join(SHOTS, 'group.png'), fullPage: true });
   });
 });

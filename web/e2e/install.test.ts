@@ -14,10 +14,17 @@ it('creates a cluster of a version that must be installed first', async () => {
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('textbox', { name: 'Name' }).fill('fresh');
-  await page.getByRole('region', { name: 'Summary' }).getByText(/will be installed first/).waitFor();
+  await page
+    .getByRole('region', { name: 'Summary' })
+    .getByText(/will be installed first/)
+    .waitFor();
   await page.getByRole('button', { name: 'Create cluster' }).click();
   await page.waitForURL(/clusters\/fresh/);
-  await page.getByRole('main').getByText('Running', { exact: true }).first().waitFor({ timeout: 120_000 });
+  await page
+    .getByRole('main')
+    .getByText('Running', { exact: true })
+    .first()
+    .waitFor({ timeout: 120_000 });
   expect(await page.getByText(/^Valkey 9\./).count()).toBeGreaterThan(0);
   await world.close(page);
 });
@@ -33,7 +40,10 @@ it('installs what an upgrade lacks from its dialog', async () => {
   await page.screenshot({ path: join(SHOTS, 'install-upgrade.png') });
   await page.getByRole('button', { name: /^Install Redis 8\./ }).click();
   await page.getByRole('button', { name: 'Restart with new version' }).click({ timeout: 120_000 });
-  await page.getByText(/^Redis 8\./).first().waitFor({ timeout: 60_000 });
+  await page
+    .getByText(/^Redis 8\./)
+    .first()
+    .waitFor({ timeout: 60_000 });
   expect(world.cli('cluster', 'show', 'older')).toMatch(/redis 8\.[\d.]+ \(build \w+\)/);
   await world.close(page);
 });

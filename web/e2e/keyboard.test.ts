@@ -5,7 +5,17 @@ import { ownWorld, PERSON, saw, until } from './world';
 const world = ownWorld();
 
 beforeAll(() => {
-  world.cli('cluster', 'create', 'kept', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
+  world.cli(
+    'cluster',
+    'create',
+    'kept',
+    '--engine',
+    'postgres',
+    '--mode',
+    'primary-replica',
+    '--replicas',
+    '1',
+  );
 });
 
 it('is used without a mouse: from the skip link to a restarted node', async () => {
@@ -59,8 +69,20 @@ it('is used without a mouse: from the skip link to a restarted node', async () =
 it('is signed in to, backed up and restored without a mouse', async () => {
   const page = await world.newPage({ fresh: true });
   const press = (key: string) => page.keyboard.press(key);
-  const role = () => page.evaluate(() => document.activeElement?.getAttribute('role') ?? document.activeElement?.tagName.toLowerCase() ?? '');
-  const named = () => page.evaluate(() => document.activeElement?.getAttribute('aria-label') ?? document.activeElement?.textContent ?? '');
+  const role = () =>
+    page.evaluate(
+      () =>
+        document.activeElement?.getAttribute('role') ??
+        document.activeElement?.tagName.toLowerCase() ??
+        '',
+    );
+  const named = () =>
+    page.evaluate(
+      () =>
+        document.activeElement?.getAttribute('aria-label') ??
+        document.activeElement?.textContent ??
+        '',
+    );
   /** Tab until the focus is where it is wanted; who has to press it fifty times is lost. */
   const reach = async (name: RegExp) => {
     for (let n = 0; n < 50; n += 1) {
@@ -85,12 +107,16 @@ it('is signed in to, backed up and restored without a mouse', async () => {
   await new Clusters(page).idle();
   await press('r');
   const dialog = page.getByRole('dialog', { name: 'Restore kept' });
-  await dialog.getByText('The backup is restored to a new cluster, so no data is overwritten.').waitFor();
+  await dialog
+    .getByText('The backup is restored to a new cluster, so no data is overwritten.')
+    .waitFor();
   await reach(/^Backup on the timeline|^Point in time/);
   expect(await role()).toBe('slider');
   await press('Home');
   await press('End');
-  await dialog.getByText('The backup is restored to a new cluster, so no data is overwritten.').waitFor();
+  await dialog
+    .getByText('The backup is restored to a new cluster, so no data is overwritten.')
+    .waitFor();
   await reach(/^Restore to a new cluster/);
   await press('Escape');
   await dialog.waitFor({ state: 'detached' });

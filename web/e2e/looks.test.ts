@@ -7,7 +7,11 @@ import { quiet, seededWorld } from './world';
 const world = seededWorld();
 
 /** The words of an element and of all in it, as a reader has them. */
-const words = async (page: Page, region: string) => (await page.getByRole('region', { name: region, exact: true }).innerText()).replaceAll(/\s+/g, ' ');
+const words = async (page: Page, region: string) =>
+  (await page.getByRole('region', { name: region, exact: true }).innerText()).replaceAll(
+    /\s+/g,
+    ' ',
+  );
 
 it('says the same of automatic failover before and after a cluster is created', async () => {
   const page = await world.newPage();
@@ -27,7 +31,10 @@ it('says the same of automatic failover before and after a cluster is created', 
 it('names the time zone of the backup that a new cluster gets, wherever the reader is', async () => {
   const page = await world.newPage({ timeZone: 'Asia/Tokyo' });
   await page.goto('/p/default/clusters/new');
-  await page.getByRole('region', { name: 'Summary' }).getByText(/every day at 03:00 \((UTC|[A-Z]\w+\/\w+)\)/).waitFor();
+  await page
+    .getByRole('region', { name: 'Summary' })
+    .getByText(/every day at 03:00 \((UTC|[A-Z]\w+\/\w+)\)/)
+    .waitFor();
   await world.close(page);
 });
 
@@ -85,14 +92,19 @@ it.each([
   const table = page.getByRole('table', { name: caption, exact: true });
   await table.waitFor();
   await quiet(page);
-  expect(await table.evaluate(({ parentElement: place }) => place!.scrollWidth - place!.clientWidth)).toBe(0);
+  expect(
+    await table.evaluate(({ parentElement: place }) => place!.scrollWidth - place!.clientWidth),
+  ).toBe(0);
   await world.close(page);
 });
 
 it('keeps names whole, and shows a week of backups with its legend on a phone', async () => {
   const wide = await world.newPage();
   await wide.goto('/p/default/backups');
-  const name = wide.getByRole('region', { name: 'Backups', exact: true }).getByRole('link', { name: 'kept', exact: true }).first();
+  const name = wide
+    .getByRole('region', { name: 'Backups', exact: true })
+    .getByRole('link', { name: 'kept', exact: true })
+    .first();
   expect(await name.evaluate((link) => getComputedStyle(link).whiteSpace)).toBe('nowrap');
   await world.close(wide);
   const page = await world.newPage({ width: 390 });
@@ -101,7 +113,10 @@ it('keeps names whole, and shows a week of backups with its legend on a phone', 
   await days.getByText('today').waitFor();
   expect(await days.evaluate((place) => place.scrollWidth - place.clientWidth)).toBe(0);
   // No column lies below the names.
-  const [left, first] = await days.evaluate((place) => [place.querySelector('tbody th')!.getBoundingClientRect().right, place.querySelector('tbody td')!.getBoundingClientRect().left]);
+  const [left, first] = await days.evaluate((place) => [
+    place.querySelector('tbody th')!.getBoundingClientRect().right,
+    place.querySelector('tbody td')!.getBoundingClientRect().left,
+  ]);
   expect(first!).toBeGreaterThanOrEqual(left! - 1);
   expect(await page.getByText('in progress').isVisible()).toBe(true);
   await world.close(page);

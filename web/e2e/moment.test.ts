@@ -11,7 +11,11 @@ let page: Page;
 let clusters: Clusters;
 let url = '';
 
-const psql = (sql: string) => execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', sql], { encoding: 'utf8', timeout: 30_000 }).trim();
+const psql = (sql: string) =>
+  execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', sql], {
+    encoding: 'utf8',
+    timeout: 30_000,
+  }).trim();
 const seconds = (at: number) => new Date(at).toISOString().replace(/\.\d+Z$/, 'Z');
 const card = () => page.getByRole('region', { name: 'Backup settings' });
 const line = () => page.getByRole('region', { name: 'Point-in-time recovery' });
@@ -20,12 +24,17 @@ interface Kept {
   from?: string;
   to?: string;
 }
-const kept = (): Kept => JSON.parse(world.cli('cluster', 'pitr', 'show', 'moments', '--output', 'json')) as Kept;
+const kept = (): Kept =>
+  JSON.parse(world.cli('cluster', 'pitr', 'show', 'moments', '--output', 'json')) as Kept;
 
 describe('any moment', () => {
   beforeAll(async () => {
     world.cli('cluster', 'create', 'moments', '--engine', 'postgres', '--mode', 'single');
-    url = (JSON.parse(world.cli('cluster', 'credentials', 'moments', '--output', 'json')) as { url: string }).url;
+    url = (
+      JSON.parse(world.cli('cluster', 'credentials', 'moments', '--output', 'json')) as {
+        url: string;
+      }
+    ).url;
     psql('create table entries (id int primary key)');
     page = await world.newPage();
     clusters = new Clusters(page);
@@ -43,9 +52,14 @@ describe('any moment', () => {
     await ask.dialog.getByText('Steps (').waitFor();
     await page.screenshot({ path: join(SHOTS, 'points-in-time.png') });
     await ask.confirm('Enable PITR');
-    await line().getByText(/^PITR on: any second since .*, kept 3 days$/).waitFor({ timeout: 120_000 });
+    await line()
+      .getByText(/^PITR on: any second since .*, kept 3 days$/)
+      .waitFor({ timeout: 120_000 });
     await line().getByText('WAL archive', { exact: true }).click();
-    await line().getByRole('list', { name: 'Where the WAL archive is stored' }).getByText(/^local: stored up to/).waitFor({ timeout: 60_000 });
+    await line()
+      .getByRole('list', { name: 'Where the WAL archive is stored' })
+      .getByText(/^local: stored up to/)
+      .waitFor({ timeout: 60_000 });
     await clusters.idle();
   });
 
@@ -72,8 +86,12 @@ describe('any moment', () => {
     const field = dialog.getByLabel(/^Date and time/);
     await field.fill('2001-01-01T00:00:00');
     await dialog.getByText(/^Point-in-time recovery starts at/).waitFor();
-    expect(await dialog.getByRole('button', { name: 'Restore to a new cluster' }).isDisabled()).toBe(true);
-    const local = new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+    expect(
+      await dialog.getByRole('button', { name: 'Restore to a new cluster' }).isDisabled(),
+    ).toBe(true);
+    const local = new Date(at - new Date(at).getTimezoneOffset() * 60_000)
+      .toISOString()
+      .slice(0, 19);
     await field.fill(local);
     await dialog.getByText(`= ${seconds(at).replace('T', ' ').replace('Z', '')} UTC`).waitFor();
     expect(decodeURIComponent(page.url())).toContain(`at=${seconds(at)}`);
@@ -88,7 +106,9 @@ describe('any moment', () => {
   });
 
   it('brings one dropped table back from a point in time, and leaves the others', async () => {
-    psql('create table lost as select generate_series(1, 50) as id; create view seen as select * from lost');
+    psql(
+      'create table lost as select generate_series(1, 50) as id; create view seen as select * from lost',
+    );
     await new Promise((resolve) => setTimeout(resolve, 1100));
     const at = Date.now();
     await new Promise((resolve) => setTimeout(resolve, 1100));
@@ -99,24 +119,43 @@ describe('any moment', () => {
     await page.screenshot({ path: join(SHOTS, 'moment-tables.png') });
     await page.getByRole('button', { name: 'Choose tables…' }).click();
     await page.getByRole('button', { name: 'Open backup' }).click();
-    await page.getByRole('button', { name: 'Copy public.lost to a cluster' }).click({ timeout: 120_000 });
+    await page
+      .getByRole('button', { name: 'Copy public.lost to a cluster' })
+      .click({ timeout: 120_000 });
     await new Asking(page, 'Copy public.lost to a cluster').confirm('Copy');
     await until(async () => saw(psql("select to_regclass('lost') is not null")) === 't');
-    expect(psql('select count(*), (select count(*) from entries where id = 0) from lost')).toBe('50|1');
-    await page.getByText('Copied public.lost with 50 rows to moments.').waitFor({ timeout: 60_000 });
+    expect(psql('select count(*), (select count(*) from entries where id = 0) from lost')).toBe(
+      '50|1',
+    );
+    await page
+      .getByText('Copied public.lost with 50 rows to moments.')
+      .waitFor({ timeout: 60_000 });
     await page.getByText(/Left out: view public\.seen/).waitFor({ timeout: 60_000 });
     await page.screenshot({ path: join(SHOTS, 'moment-tables-done.png') });
-    await page.getByRole('dialog', { name: 'Browse a backup of moments' }).getByRole('button', { name: 'Close' }).click();
-    await page.getByRole('region', { name: 'Operation: Restore selected data, moments' }).getByText('Restored selected data to moments.').waitFor();
-    await page.getByRole('navigation', { name: 'Pages under Backups' }).getByRole('link', { name: 'Restores' }).click();
+    await page
+      .getByRole('dialog', { name: 'Browse a backup of moments' })
+      .getByRole('button', { name: 'Close' })
+      .click();
+    await page
+      .getByRole('region', { name: 'Operation: Restore selected data, moments' })
+      .getByText('Restored selected data to moments.')
+      .waitFor();
+    await page
+      .getByRole('navigation', { name: 'Pages under Backups' })
+      .getByRole('link', { name: 'Restores' })
+      .click();
     await page.getByText('public.lost: 50 rows or keys').waitFor();
-    await page.getByRole('navigation', { name: /^Pages of/ }).getByRole('link', { name: 'Backups' }).click();
+    await page
+      .getByRole('navigation', { name: /^Pages of/ })
+      .getByRole('link', { name: 'Backups' })
+      .click();
     psql('delete from entries where id = 0');
   });
 
   it('changes the rules, and lists what they would delete before they do', async () => {
     await clusters.idle();
-    for (let n = 0; n < 3; n += 1) world.cli('backup', 'create', 'moments', '--description', `by hand ${n}`);
+    for (let n = 0; n < 3; n += 1)
+      world.cli('backup', 'create', 'moments', '--description', `by hand ${n}`);
     await card().getByRole('button', { name: 'Change rules…' }).click();
     const ask = new Asking(page, 'Backup rules for moments');
     await ask.dialog.getByRole('radio', { name: 'The primary' }).check();
@@ -127,8 +166,16 @@ describe('any moment', () => {
     const typed = ask.dialog.getByRole('textbox', { name: 'Type moments to confirm' });
     if (await typed.count()) await ask.type('moments');
     await ask.confirm('Save rules');
-    await card().getByText('Taken from the primary. The last good backup is always kept.').waitFor();
-    expect((JSON.parse(world.cli('cluster', 'backup-policy', 'moments', '--output', 'json')) as { from: string }).from).toBe('primary');
+    await card()
+      .getByText('Taken from the primary. The last good backup is always kept.')
+      .waitFor();
+    expect(
+      (
+        JSON.parse(world.cli('cluster', 'backup-policy', 'moments', '--output', 'json')) as {
+          from: string;
+        }
+      ).from,
+    ).toBe('primary');
   });
 
   it('keeps the checks of restore tests, tried on live data before', async () => {
@@ -162,15 +209,25 @@ describe('any moment', () => {
     const ask = new Asking(page, 'Point-in-time recovery of moments');
     await ask.dialog.getByRole('radio', { name: 'Off' }).check();
     await ask.confirm('Disable PITR');
-    await line().getByText(/^PITR off\. You can restore to any second from/).waitFor({ timeout: 60_000 });
+    await line()
+      .getByText(/^PITR off\. You can restore to any second from/)
+      .waitFor({ timeout: 60_000 });
     await clusters.idle();
   });
 });
 
 function count(cluster: string): string {
   try {
-    const at = (JSON.parse(world.cli('cluster', 'credentials', cluster, '--output', 'json')) as { url: string }).url;
-    return execFileSync('psql', [at, '-qAtX', '-c', 'select count(*) from entries'], { encoding: 'utf8', timeout: 30_000, stdio: ['ignore', 'pipe', 'ignore'] }).trim();
+    const at = (
+      JSON.parse(world.cli('cluster', 'credentials', cluster, '--output', 'json')) as {
+        url: string;
+      }
+    ).url;
+    return execFileSync('psql', [at, '-qAtX', '-c', 'select count(*) from entries'], {
+      encoding: 'utf8',
+      timeout: 30_000,
+      stdio: ['ignore', 'pipe', 'ignore'],
+    }).trim();
   } catch {
     return '';
   }

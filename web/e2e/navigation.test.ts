@@ -32,7 +32,10 @@ it.each([
   ['settings', 'Settings'],
 ])('opens the link "%s" of release 0.1 under %s', async (link, place) => {
   await new Clusters(page).open('shop', link);
-  const current = await page.getByRole('navigation', { name: /^Pages / }).locator('[aria-current]').allTextContents();
+  const current = await page
+    .getByRole('navigation', { name: /^Pages / })
+    .locator('[aria-current]')
+    .allTextContents();
   expect(current.join(', ').replace(/\d+$/, '')).toBe(place);
   expect(page.url()).toContain(link);
   expect(await page.getByText('Page not found').count()).toBe(0);
@@ -46,7 +49,8 @@ it('has seven tabs, and the databases under Data', async () => {
 
 it('shows usage against the plan', async () => {
   await new Mouse(page).tab('Overview');
-  for (const text of [/% of 1 CPU/, /MB of 2 GB/, /MB of 20 GB/]) await page.getByRole('region', { name: 'Usage' }).getByText(text).waitFor();
+  for (const text of [/% of 1 CPU/, /MB of 2 GB/, /MB of 20 GB/])
+    await page.getByRole('region', { name: 'Usage' }).getByText(text).waitFor();
   await new Mouse(page).tab('Monitoring');
   await page.getByText('Memory Limit 2 GB').waitFor();
 });
@@ -60,8 +64,16 @@ it('finds "Back up" by "backup"', async () => {
 });
 
 it('groups the sidebar', async () => {
-  const links = page.getByRole('navigation', { name: 'Main' }).getByRole('list', { name: 'Daily work' }).getByRole('link');
-  expect((await links.allInnerTexts()).map((text) => /^[A-Za-z]+/.exec(text)?.[0])).toEqual(['Clusters', 'Alerts', 'Operations', 'Hosts']);
+  const links = page
+    .getByRole('navigation', { name: 'Main' })
+    .getByRole('list', { name: 'Daily work' })
+    .getByRole('link');
+  expect((await links.allInnerTexts()).map((text) => /^[A-Za-z]+/.exec(text)?.[0])).toEqual([
+    'Clusters',
+    'Alerts',
+    'Operations',
+    'Hosts',
+  ]);
 });
 
 it('says that an address has no page, and leads on', async () => {
@@ -83,7 +95,9 @@ it('says on the page of a copy that its creation failed', async () => {
   const ask = new Asking(copying, 'Create a staging copy of shop');
   await ask.dialog.getByLabel('Masking script').fill('DELETE FROM no_such_table;');
   await ask.confirm('Create copy');
-  await copying.getByRole('heading', { level: 1, name: 'shop-staging was not created' }).waitFor({ timeout: 180_000 });
+  await copying
+    .getByRole('heading', { level: 1, name: 'shop-staging was not created' })
+    .waitFor({ timeout: 180_000 });
   await copying.getByRole('link', { name: 'View operation' }).waitFor();
   await world.close(copying);
 });

@@ -7,14 +7,25 @@ import { expectComplaints, ownWorld, saw, until } from './world';
 
 const world = ownWorld();
 
-const PROSE = `about advice backup_note detail error failure fix install_hint keep_reason keep_rule loses lost message note notes problem reason refused remedy
+const PROSE =
+  `about advice backup_note detail error failure fix install_hint keep_reason keep_rule loses lost message note notes problem reason refused remedy
   sentence status_reason stop summary text title trouble unavailable waiting warnings`.split(/\s+/);
 
 const shown = () => JSON.parse(world.cli('cluster', 'show', 'shop', '--output', 'json')) as Cluster;
-const link = (within: Locator, name: string | RegExp) => within.getByRole('link', { name, exact: true });
+const link = (within: Locator, name: string | RegExp) =>
+  within.getByRole('link', { name, exact: true });
 
 beforeAll(() => {
-  world.cli('cluster', 'create', 'shop', '--engine', 'postgres', '--replicas', '1', '--no-auto-failover');
+  world.cli(
+    'cluster',
+    'create',
+    'shop',
+    '--engine',
+    'postgres',
+    '--replicas',
+    '1',
+    '--no-auto-failover',
+  );
   world.cli('backup', 'create', 'shop');
 });
 
@@ -30,7 +41,10 @@ it('leads from a refused request to the control that it advises', async () => {
   const page = await nonsensePage();
   await page.goto('/p/default/clusters/shop/nodes?dialog=stop');
   const ask = new Asking(page, 'Stop shop');
-  await link(ask.dialog.getByRole('alert').filter({ hasText: 'zork' }), 'Termination protection').click();
+  await link(
+    ask.dialog.getByRole('alert').filter({ hasText: 'zork' }),
+    'Termination protection',
+  ).click();
   await ask.dialog.waitFor({ state: 'detached' });
   await page.getByRole('switch', { name: 'Termination protection' }).press('Space');
   await until(async () => !shown().protected);
@@ -44,7 +58,10 @@ it('leads from a finding to the page of its action', async () => {
   await card.getByRole('button', { name: 'Accept…' }).first().waitFor();
   // The titles are nonsense, so all findings are opened. The first is open already.
   for (const title of (await card.locator('summary').all()).slice(1)) await title.click();
-  await link(card.getByRole('listitem', { name: 'shop', exact: true }).filter({ hasText: 'zork' }), 'Add host').click();
+  await link(
+    card.getByRole('listitem', { name: 'shop', exact: true }).filter({ hasText: 'zork' }),
+    'Add host',
+  ).click();
   await page.getByRole('heading', { level: 1, name: 'Hosts' }).waitFor();
   await world.close(page);
 });
@@ -58,7 +75,10 @@ it('leads from the warning of a plan to newer data', async () => {
   const page = await nonsensePage();
   await page.goto(`/p/default/clusters/shop/backups?restore=${older}`);
   const plan = new Asking(page, 'Restore shop').dialog.getByRole('region', { name: 'Plan' });
-  await link(plan.locator('[data-banner]', { hasText: 'zork' }), /^(Choose the newer backup|Point in time)$/).click();
+  await link(
+    plan.locator('[data-banner]', { hasText: 'zork' }),
+    /^(Choose the newer backup|Point in time)$/,
+  ).click();
   await until(async () => !saw(page.url()).includes(older));
   await plan.waitFor();
   await world.close(page);
@@ -67,12 +87,46 @@ it('leads from the warning of a plan to newer data', async () => {
 it('shows values of a later version by their names, and never as good', async () => {
   const page = await world.newPage();
   expectComplaints(page, /status of 4\d\d/);
-  await rewriteResponses(page, { fields: ['status', 'state', 'proof', 'result', 'outcome', 'mode', 'mode_label', 'object_kind', 'severity', 'access'], value: 'half_asleep' });
-  const ofCluster = ['', '/nodes', '/nodes?view=topology', '/backups', '/users', '/access', '/settings', '/logs'].map((path) => `clusters/shop${path}`);
-  for (const path of [...ofCluster, 'clusters', 'backups', 'hosts', 'operations?show=all', 'audit']) {
+  await rewriteResponses(page, {
+    fields: [
+      'status',
+      'state',
+      'proof',
+      'result',
+      'outcome',
+      'mode',
+      'mode_label',
+      'object_kind',
+      'severity',
+      'access',
+    ],
+    value: 'half_asleep',
+  });
+  const ofCluster = [
+    '',
+    '/nodes',
+    '/nodes?view=topology',
+    '/backups',
+    '/users',
+    '/access',
+    '/settings',
+    '/logs',
+  ].map((path) => `clusters/shop${path}`);
+  for (const path of [
+    ...ofCluster,
+    'clusters',
+    'backups',
+    'hosts',
+    'operations?show=all',
+    'audit',
+  ]) {
     await page.goto(`/p/default/${path}`);
     const main = page.getByRole('main');
-    await main.getByText(/half.asleep/i).filter({ visible: true }).first().waitFor();
+    await main
+      .getByText(/half.asleep/i)
+      .filter({ visible: true })
+      .first()
+      .waitFor();
     await until(async () => (await main.locator('.mantine-Skeleton-root').count()) === 0);
     expect(await main.innerText(), path).not.toMatch(/\bundefined\b|Something went wrong/);
     expect(await main.locator('[role="status"][data-tone="good"]').count(), path).toBe(0);
@@ -85,7 +139,10 @@ it('leads from an alert that arrives in the stream to the logs of its node', asy
   await page.goto('/p/default/alerts');
   await page.getByRole('heading', { level: 1, name: 'Alerts' }).waitFor();
   world.server.destroy(shown().nodes.find((node) => node.name === 'shop-1')?.id ?? '');
-  const alerts = page.getByRole('list', { name: 'Active alerts' }).getByRole('listitem').filter({ hasText: 'zork' });
+  const alerts = page
+    .getByRole('list', { name: 'Active alerts' })
+    .getByRole('listitem')
+    .filter({ hasText: 'zork' });
   await link(alerts, 'Logs for shop-1').first().click({ timeout: 180_000 });
   await page.waitForURL('**/clusters/shop/logs?node=shop-1');
   await world.close(page);
@@ -95,15 +152,18 @@ it('leads from an alert that arrives in the stream to the logs of its node', asy
 it.each([
   ['remove', 'Remove shop-2', 'Remove even if data may be lost'],
   ['promote', 'Promote shop-2', 'Promote even if data may be lost'],
-])('names the checkbox of its own dialog when it refuses to %s a node', async (dialog, title, checkbox) => {
-  const page = await nonsensePage();
-  await page.goto(`/p/default/clusters/shop/nodes?dialog=${dialog}&subject=shop-2`);
-  const ask = new Asking(page, title);
-  const refusal = await ask.dialog.getByRole('alert').filter({ hasText: 'zork' }).innerText();
-  // A remedy may follow, as a link to another dialog "with" that dialog's checkbox.
-  expect(refusal.match(/(?<!with )“\w+ even if [^”]+”/g)).toEqual([`“${checkbox}”`]);
-  expect(await ask.dialog.getByRole('checkbox', { name: checkbox }).isChecked()).toBe(false);
-  await ask.button('Cancel').click();
-  await page.waitForURL('**/clusters/shop/nodes');
-  await world.close(page);
-});
+])(
+  'names the checkbox of its own dialog when it refuses to %s a node',
+  async (dialog, title, checkbox) => {
+    const page = await nonsensePage();
+    await page.goto(`/p/default/clusters/shop/nodes?dialog=${dialog}&subject=shop-2`);
+    const ask = new Asking(page, title);
+    const refusal = await ask.dialog.getByRole('alert').filter({ hasText: 'zork' }).innerText();
+    // A remedy may follow, as a link to another dialog "with" that dialog's checkbox.
+    expect(refusal.match(/(?<!with )“\w+ even if [^”]+”/g)).toEqual([`“${checkbox}”`]);
+    expect(await ask.dialog.getByRole('checkbox', { name: checkbox }).isChecked()).toBe(false);
+    await ask.button('Cancel').click();
+    await page.waitForURL('**/clusters/shop/nodes');
+    await world.close(page);
+  },
+);

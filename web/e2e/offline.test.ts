@@ -16,12 +16,24 @@ it('says when the server is gone, keeps what it showed, and is whole when it is 
   await clusters.status('Running').waitFor();
   expectComplaints(page, ...GONE);
   await world.server.down();
-  await page.getByText(/Mainstay has not responded since .*Databases keep running/).waitFor({ timeout: 40_000 });
+  await page
+    .getByText(/Mainstay has not responded since .*Databases keep running/)
+    .waitFor({ timeout: 40_000 });
   await page.getByRole('region', { name: 'Recovery', exact: true }).waitFor();
-  expect(await page.getByRole('button', { name: /Back up now/ }).first().getAttribute('aria-disabled')).toBe('true');
+  expect(
+    await page
+      .getByRole('button', { name: /Back up now/ })
+      .first()
+      .getAttribute('aria-disabled'),
+  ).toBe('true');
   await world.server.up();
   await page.getByText(/Connected again/).waitFor({ timeout: 60_000 });
-  expect(await page.getByRole('button', { name: /Back up now/ }).first().getAttribute('aria-disabled')).toBeNull();
+  expect(
+    await page
+      .getByRole('button', { name: /Back up now/ })
+      .first()
+      .getAttribute('aria-disabled'),
+  ).toBeNull();
   await world.close(page);
 });
 

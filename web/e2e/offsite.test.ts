@@ -11,14 +11,22 @@ import { ownWorld, quiet, saw, SHOTS, until } from './world';
 const world = ownWorld('administrator', ['--disable-task=schedule,scrub,refresh']);
 
 async function api<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T> {
-  const headers = { authorization: `Bearer ${world.server.token}`, ...(body ? { 'content-type': 'application/json' } : {}) };
-  const response = await fetch(`${world.base}/api/v1/${path}`, { method, headers, ...(body ? { body: JSON.stringify(body) } : {}) });
+  const headers = {
+    authorization: `Bearer ${world.server.token}`,
+    ...(body ? { 'content-type': 'application/json' } : {}),
+  };
+  const response = await fetch(`${world.base}/api/v1/${path}`, {
+    method,
+    headers,
+    ...(body ? { body: JSON.stringify(body) } : {}),
+  });
   const text = await response.text();
   expect(response.ok, text).toBe(true);
   return JSON.parse(text) as T;
 }
 
-const offsiteOf = async (name: string) => saw((await api<Cluster>('GET', `clusters/${name}`)).offsite);
+const offsiteOf = async (name: string) =>
+  saw((await api<Cluster>('GET', `clusters/${name}`)).offsite);
 const recovery = (page: Page) => page.getByRole('region', { name: 'Recovery', exact: true });
 
 async function shoot(page: Page, name: string) {
@@ -26,7 +34,10 @@ async function shoot(page: Page, name: string) {
     await page.setViewportSize({ width, height: 900 });
     await quiet(page);
     await page.screenshot({ path: join(SHOTS, `offsite-${name}-${width}.png`), fullPage: true });
-    expect(await page.evaluate(() => document.documentElement.scrollWidth), `${name} scrolls sideways`).toBeLessThanOrEqual(width);
+    expect(
+      await page.evaluate(() => document.documentElement.scrollWidth),
+      `${name} scrolls sideways`,
+    ).toBeLessThanOrEqual(width);
   }
 }
 
@@ -37,9 +48,17 @@ it('sends an existing cluster to a new off-site storage', async () => {
   await recovery(page).getByRole('link', { name: 'Add off-site storage' }).waitFor();
   await shoot(page, 'none');
 
-  await api('POST', 'storages', { name: 'far', kind: 'local', path: mkdtempSync(join(tmpdir(), 'mainstay-web-place-')), offsite: true });
+  await api('POST', 'storages', {
+    name: 'far',
+    kind: 'local',
+    path: mkdtempSync(join(tmpdir(), 'mainstay-web-place-')),
+    offsite: true,
+  });
   await page.goto('/p/default/storages');
-  await page.getByRole('region', { name: 'Storage far' }).getByText('1 cluster does not use far: cache.').waitFor();
+  await page
+    .getByRole('region', { name: 'Storage far' })
+    .getByText('1 cluster does not use far: cache.')
+    .waitFor();
   await shoot(page, 'storages');
   await page.getByRole('button', { name: 'Use for all clusters…' }).click();
   const ask = new Asking(page, 'Use far for all clusters');
@@ -53,10 +72,17 @@ it('sends an existing cluster to a new off-site storage', async () => {
 it('gives a new cluster an off-site restore point with the defaults of the wizard', async () => {
   const page = await world.newPage();
   const clusters = new Clusters(page);
-  await page.goto('/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single&name=orders');
-  await page.getByRole('region', { name: 'Summary' }).getByText(/ in local, far\.$/).waitFor();
+  await page.goto(
+    '/p/default/clusters/new?step=3&engine=postgres&version=15&mode=single&name=orders',
+  );
+  await page
+    .getByRole('region', { name: 'Summary' })
+    .getByText(/ in local, far\.$/)
+    .waitFor();
   await page.getByRole('button', { name: 'Create cluster' }).click();
-  await recovery(page).getByRole('link', { name: 'Save recovery kit' }).waitFor({ timeout: 240_000 });
+  await recovery(page)
+    .getByRole('link', { name: 'Save recovery kit' })
+    .waitFor({ timeout: 240_000 });
   await shoot(page, 'kit');
   const { items: schedules } = await api<{ items: Schedule[] }>('GET', 'clusters/orders/schedules');
   const { point_in_time: pitr } = await api<Cluster>('GET', 'clusters/orders');
@@ -66,8 +92,12 @@ it('gives a new cluster an off-site restore point with the defaults of the wizar
   const { key } = await api<RecoveryKit>('POST', 'system/recovery-kit');
   await api('POST', 'system/recovery-kit/confirm', { key });
   await api('POST', 'system/backups');
-  await recovery(page).getByText(/^Off-site restore point:/).waitFor({ timeout: 180_000 });
-  await recovery(page).getByText(/comes back from storage far/).waitFor();
+  await recovery(page)
+    .getByText(/^Off-site restore point:/)
+    .waitFor({ timeout: 180_000 });
+  await recovery(page)
+    .getByText(/comes back from storage far/)
+    .waitFor();
   await shoot(page, 'overview');
   await clusters.list();
   await page.getByRole('columnheader', { name: 'Off-site to' }).waitFor();

@@ -20,7 +20,10 @@ async function signIn(page: Page, email: string, password: string) {
 
 /** The link that a dialog shows once. */
 async function linkIn(page: Page): Promise<string> {
-  const link = await page.getByRole('dialog').getByRole('textbox', { name: 'the link' }).inputValue();
+  const link = await page
+    .getByRole('dialog')
+    .getByRole('textbox', { name: 'the link' })
+    .inputValue();
   await page.getByRole('button', { name: 'I have copied it' }).click();
   return link;
 }
@@ -96,7 +99,9 @@ it('asks to sign in again over the page, and keeps the place and what was typed'
   await again.waitFor();
   await signIn(page, PERSON.email, PERSON.password);
   await again.waitFor({ state: 'detached' });
-  expect(await page.getByRole('textbox', { name: 'Name', exact: true }).inputValue()).toBe('half-typed');
+  expect(await page.getByRole('textbox', { name: 'Name', exact: true }).inputValue()).toBe(
+    'half-typed',
+  );
   expect(page.url()).toContain('step=3');
   await world.close(page);
 });
@@ -116,8 +121,12 @@ it('tells the other tab when one signs out, and when one signs in again', async 
   await other.getByRole('dialog', { name: 'Sign in again' }).waitFor({ timeout: 5000 });
   await signIn(page, PERSON.email, PERSON.password);
   await page.getByRole('row', { name: /kept/ }).waitFor();
-  await other.getByRole('dialog', { name: 'Sign in again' }).waitFor({ state: 'detached', timeout: 5000 });
-  expect(await other.getByRole('textbox', { name: 'work_mem', exact: true }).inputValue()).toBe('9MB');
+  await other
+    .getByRole('dialog', { name: 'Sign in again' })
+    .waitFor({ state: 'detached', timeout: 5000 });
+  expect(await other.getByRole('textbox', { name: 'work_mem', exact: true }).inputValue()).toBe(
+    '9MB',
+  );
   await world.close(page);
 });
 
@@ -127,7 +136,10 @@ it('shows in a second browser what the first one did', async () => {
   await new Clusters(two).open('kept');
   await two.getByRole('button', { name: /^Connection: Live/ }).waitFor();
   const seen: number[] = [];
-  for (const [n, text] of ['cannot be stopped or deleted', 'can be stopped and deleted'].entries()) {
+  for (const [n, text] of [
+    'cannot be stopped or deleted',
+    'can be stopped and deleted',
+  ].entries()) {
     await two.evaluate((words) => {
       const found = () => document.body.textContent?.includes(words);
       const w = window as unknown as { seen?: number };
@@ -142,10 +154,16 @@ it('shows in a second browser what the first one did', async () => {
     await one.getByRole('switch', { name: 'Termination protection' }).press('Space');
     await one.getByText(text).waitFor();
     const acted = Date.now();
-    await until(async () => saw(await two.evaluate(() => (window as unknown as { seen?: number }).seen)) !== undefined);
-    seen[n] = ((await two.evaluate(() => (window as unknown as { seen?: number }).seen)) ?? 0) - acted;
+    await until(
+      async () =>
+        saw(await two.evaluate(() => (window as unknown as { seen?: number }).seen)) !== undefined,
+    );
+    seen[n] =
+      ((await two.evaluate(() => (window as unknown as { seen?: number }).seen)) ?? 0) - acted;
   }
   // For people to read: a machine that tests is shared.
-  console.log(`the second browser showed it ${seen.map((ms) => `${ms} ms`).join(' and ')} after the first`);
+  console.log(
+    `the second browser showed it ${seen.map((ms) => `${ms} ms`).join(' and ')} after the first`,
+  );
   for (const p of [one, two]) await world.close(p);
 });

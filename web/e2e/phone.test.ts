@@ -16,7 +16,16 @@ const shown = () => JSON.parse(world.cli('cluster', 'show', 'shop', '--output', 
 const nodeId = (name: string) => shown().nodes.find((node) => node.name === name)?.id ?? '';
 
 beforeAll(async () => {
-  world.cli('cluster', 'create', 'shop', '--engine', 'postgres', '--replicas', '1', '--no-auto-failover');
+  world.cli(
+    'cluster',
+    'create',
+    'shop',
+    '--engine',
+    'postgres',
+    '--replicas',
+    '1',
+    '--no-auto-failover',
+  );
   world.sql('shop', 'CREATE TABLE orders AS SELECT generate_series(1, 7) AS id');
   world.cli('backup', 'create', 'shop');
   for (const role of ROLES) phones[role] = await world.joinAs(role, { width: PHONE.width });
@@ -39,7 +48,10 @@ async function openAlert(page: Page): Promise<Locator> {
   await new Clusters(page).list();
   await mouse.press('Menu');
   await mouse.go('Alerts');
-  const alert = page.getByRole('list', { name: 'Active alerts' }).getByRole('listitem').filter({ has: page.getByRole('heading', { name: 'Primary lost' }) });
+  const alert = page
+    .getByRole('list', { name: 'Active alerts' })
+    .getByRole('listitem')
+    .filter({ has: page.getByRole('heading', { name: 'Primary lost' }) });
   await mouse.press('Next steps', alert);
   await alert.getByText('Promote shop-2', { exact: true }).waitFor();
   return alert;
@@ -62,11 +74,14 @@ it.each([
   ['viewer', []],
   ['operator', ['Back up now', 'Restore…']],
   ['admin', ['Back up now', 'Schedule backups…', 'Restore…']],
-] as const)('offers the role %s its work with backups in the menu of a row', async (role, expected) => {
-  await new Clusters(phones[role]).list();
-  const items = await menuItems(phones[role], `row-menu-${role}`);
-  expect(items.filter((item) => /back|restore/i.test(item))).toEqual(expected);
-});
+] as const)(
+  'offers the role %s its work with backups in the menu of a row',
+  async (role, expected) => {
+    await new Clusters(phones[role]).list();
+    const items = await menuItems(phones[role], `row-menu-${role}`);
+    expect(items.filter((item) => /back|restore/i.test(item))).toEqual(expected);
+  },
+);
 
 it('lets an admin add a schedule from the list', async () => {
   const page = phones.admin;
@@ -90,7 +105,12 @@ it('lets an operator restore from the list', async () => {
   await ask.dialog.getByText('rescued gets the data').waitFor();
   await expectToFit(page, 'restore', 'dialog');
   await ask.confirm('Restore to a new cluster');
-  await page.getByRole('list', { name: 'Clusters' }).getByRole('listitem').filter({ hasText: 'rescued' }).getByText('Running', { exact: true }).waitFor({ timeout: 180_000 });
+  await page
+    .getByRole('list', { name: 'Clusters' })
+    .getByRole('listitem')
+    .filter({ hasText: 'rescued' })
+    .getByText('Running', { exact: true })
+    .waitFor({ timeout: 180_000 });
   expect(world.sql('rescued', 'SELECT count(*) FROM orders')).toBe('7');
 });
 
@@ -99,7 +119,9 @@ it('lets an operator restart a replica that hangs', async () => {
   const clusters = new Clusters(page);
   world.server.freeze(nodeId('shop-2'));
   await clusters.open('shop');
-  const restart = page.getByRole('region', { name: 'Next steps' }).getByRole('button', { name: 'Restart', exact: true });
+  const restart = page
+    .getByRole('region', { name: 'Next steps' })
+    .getByRole('button', { name: 'Restart', exact: true });
   await restart.waitFor({ timeout: 120_000 });
   await expectToFit(page, 'remedies');
   await restart.click();
@@ -111,7 +133,9 @@ it('lets an operator restart a replica that hangs', async () => {
 it('lets an operator acknowledge a lost primary, and says who can promote', async () => {
   await until(async () => shown().nodes[1]?.lag_bytes === 0);
   world.server.destroy(nodeId('shop-1'));
-  await until(async () => world.cli('alert', 'list', 'shop', '--output', 'json').includes('primary_lost'));
+  await until(async () =>
+    world.cli('alert', 'list', 'shop', '--output', 'json').includes('primary_lost'),
+  );
   const page = phones.operator;
   const alert = await openAlert(page);
   await alert.getByText('Requires the admin role').first().waitFor();
@@ -125,8 +149,13 @@ it('shows the cluster that has a problem before any advice', async () => {
   const page = phones.owner;
   await new Clusters(page).list();
   const top = async (part: Locator) => (await part.boundingBox())?.y ?? Number.NaN;
-  const shop = page.getByRole('list', { name: 'Clusters' }).getByRole('link', { name: 'shop', exact: true });
-  await until(async () => (await top(shop)) < (await top(page.getByRole('region', { name: 'Production readiness' }))));
+  const shop = page
+    .getByRole('list', { name: 'Clusters' })
+    .getByRole('link', { name: 'shop', exact: true });
+  await until(
+    async () =>
+      (await top(shop)) < (await top(page.getByRole('region', { name: 'Production readiness' }))),
+  );
 });
 
 it('lets an admin promote the replica from the alert', async () => {
@@ -139,5 +168,7 @@ it('lets an admin promote the replica from the alert', async () => {
   await ask.type('shop-2');
   await expectToFit(page, 'promote', 'dialog');
   await ask.confirm('Promote');
-  await until(async () => saw(shown().nodes.find((node) => node.role === 'primary')?.name) === 'shop-2');
+  await until(
+    async () => saw(shown().nodes.find((node) => node.role === 'primary')?.name) === 'shop-2',
+  );
 });

@@ -12,8 +12,18 @@ afterAll(() => clients.forEach((child) => child.kill()));
 
 it('shows a client without TLS, names it before the switch, and logs its refusal', async () => {
   world.cli('cluster', 'create', 'shop', '--engine', 'postgres');
-  const { host, port, user, password } = JSON.parse(world.cli('cluster', 'credentials', 'shop', '--output', 'json')) as Credentials;
-  const env = { ...process.env, PGHOST: host, PGPORT: String(port), PGUSER: user, PGPASSWORD: password, PGDATABASE: 'shop', PGSSLMODE: 'disable' };
+  const { host, port, user, password } = JSON.parse(
+    world.cli('cluster', 'credentials', 'shop', '--output', 'json'),
+  ) as Credentials;
+  const env = {
+    ...process.env,
+    PGHOST: host,
+    PGPORT: String(port),
+    PGUSER: user,
+    PGPASSWORD: password,
+    PGDATABASE: 'shop',
+    PGSSLMODE: 'disable',
+  };
   clients.push(spawn('psql', ['-qAtX'], { env }));
 
   const page = await world.newPage();
@@ -27,9 +37,14 @@ it('shows a client without TLS, names it before the switch, and logs its refusal
   await ask.confirm('Require TLS');
   await page.getByText('Every endpoint refuses clients without it.').waitFor();
 
-  expect(spawnSync('psql', ['-c', 'select 1'], { env, encoding: 'utf8', timeout: 60_000 }).stderr).toContain('requires TLS');
+  expect(
+    spawnSync('psql', ['-c', 'select 1'], { env, encoding: 'utf8', timeout: 60_000 }).stderr,
+  ).toContain('requires TLS');
   await page.getByRole('checkbox', { name: 'Only refused' }).check();
-  await page.getByRole('table', { name: 'Connections to shop' }).getByText('Refused: TLS is required').waitFor();
+  await page
+    .getByRole('table', { name: 'Connections to shop' })
+    .getByText('Refused: TLS is required')
+    .waitFor();
   await world.close(page);
 });
 
@@ -42,7 +57,12 @@ it('preselects TLS in the wizard only if other machines can connect', async () =
 
   await page.route('**/api/v1/hosts?*', async (route) => {
     const list = (await (await route.fetch()).json()) as { items: Host[] };
-    await route.fulfill({ json: { ...list, items: list.items.map((host) => ({ ...host, has_network_endpoints: true })) } });
+    await route.fulfill({
+      json: {
+        ...list,
+        items: list.items.map((host) => ({ ...host, has_network_endpoints: true })),
+      },
+    });
   });
   await page.reload();
   await page.getByText(/^Other machines can connect, with TLS only/).waitFor();

@@ -10,12 +10,16 @@ interface Rewriting {
 /** Passes all responses of the API and its event stream through a filter. It runs in the page, because a route cannot pass on a stream. */
 export async function rewriteResponses(page: Page, rewriting: Rewriting) {
   await page.addInitScript(({ fields, value }: Rewriting) => {
-    const nonsense = (text: string) => `zork ${text.replace(/[^a-z ]/g, '').replace(/[a-z]/g, (letter) => String.fromCharCode(97 + ((letter.charCodeAt(0) - 84) % 26)))}`;
+    const nonsense = (text: string) =>
+      `zork ${text.replace(/[^a-z ]/g, '').replace(/[a-z]/g, (letter) => String.fromCharCode(97 + ((letter.charCodeAt(0) - 84) % 26)))}`;
     const rewritten = (found: unknown, field: string): unknown => {
-      if (typeof found === 'string') return found && fields.includes(field) ? (value ?? nonsense(found)) : found;
+      if (typeof found === 'string')
+        return found && fields.includes(field) ? (value ?? nonsense(found)) : found;
       if (Array.isArray(found)) return found.map((item) => rewritten(item, field));
       if (typeof found !== 'object' || found === null) return found;
-      return Object.fromEntries(Object.entries(found).map(([name, inner]) => [name, rewritten(inner, name)]));
+      return Object.fromEntries(
+        Object.entries(found).map(([name, inner]) => [name, rewritten(inner, name)]),
+      );
     };
     const json = (text: string) => JSON.stringify(rewritten(JSON.parse(text), ''));
     const events = () => {
@@ -24,7 +28,10 @@ export async function rewriteResponses(page: Page, rewriting: Rewriting) {
         transform(chunk, out) {
           const lines = (rest + chunk).split('\n');
           rest = lines.pop() ?? '';
-          for (const line of lines) out.enqueue(`${/^data: ?\{/.test(line) ? `data: ${json(line.slice('data:'.length))}` : line}\n`);
+          for (const line of lines)
+            out.enqueue(
+              `${/^data: ?\{/.test(line) ? `data: ${json(line.slice('data:'.length))}` : line}\n`,
+            );
         },
       });
     };
@@ -34,7 +41,13 @@ export async function rewriteResponses(page: Page, rewriting: Rewriting) {
       const type = response.headers.get('content-type') ?? '';
       if (type.includes('json')) return new Response(json(await response.text()), response);
       if (!type.includes('text/event-stream') || !response.body) return response;
-      return new Response(response.body.pipeThrough(new TextDecoderStream()).pipeThrough(events()).pipeThrough(new TextEncoderStream()), response);
+      return new Response(
+        response.body
+          .pipeThrough(new TextDecoderStream())
+          .pipeThrough(events())
+          .pipeThrough(new TextEncoderStream()),
+        response,
+      );
     };
   }, rewriting);
 }

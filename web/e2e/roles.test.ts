@@ -6,7 +6,8 @@ import { ownWorld, quiet } from './world';
 const world = ownWorld();
 
 beforeAll(() => {
-  for (const name of ['running', 'stopped']) world.cli('cluster', 'create', name, '--engine', 'valkey', '--mode', 'single');
+  for (const name of ['running', 'stopped'])
+    world.cli('cluster', 'create', name, '--engine', 'valkey', '--mode', 'single');
   world.cli('cluster', 'stop', 'stopped', '--yes');
 });
 
@@ -35,15 +36,29 @@ async function offered(page: Page, cluster: string): Promise<string[]> {
   return [...buttons, ...(await page.getByRole('menuitem', { disabled: false }).allInnerTexts())];
 }
 
-it.each(['viewer', 'operator', 'admin', 'owner'])('offers the role %s what the server allows it', async (role) => {
-  const page = await world.joinAs(role);
-  const cookie = (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join('; ');
-  const headers = { cookie, 'content-type': 'application/json', 'x-mainstay-csrf': '1' };
-  const labels: Record<string, string[]> = { running: await offered(page, 'running'), stopped: await offered(page, 'stopped') };
-  for (const { cluster, label, method, path } of ACTIONS) {
-    const { status } = await fetch(`${world.base}/api/v1/clusters/${cluster}${path}?dry_run=true`, { method, headers, body: '{}' });
-    expect([200, 403, 409, 422], `${method} ${path}`).toContain(status);
-    expect(labels[cluster]?.some((text) => label.test(text)), `${label.source}, which the server answers with ${status}`).toBe(status !== 403);
-  }
-  await world.close(page);
-});
+it.each(['viewer', 'operator', 'admin', 'owner'])(
+  'offers the role %s what the server allows it',
+  async (role) => {
+    const page = await world.joinAs(role);
+    const cookie = (await page.context().cookies())
+      .map(({ name, value }) => `${name}=${value}`)
+      .join('; ');
+    const headers = { cookie, 'content-type': 'application/json', 'x-mainstay-csrf': '1' };
+    const labels: Record<string, string[]> = {
+      running: await offered(page, 'running'),
+      stopped: await offered(page, 'stopped'),
+    };
+    for (const { cluster, label, method, path } of ACTIONS) {
+      const { status } = await fetch(
+        `${world.base}/api/v1/clusters/${cluster}${path}?dry_run=true`,
+        { method, headers, body: '{}' },
+      );
+      expect([200, 403, 409, 422], `${method} ${path}`).toContain(status);
+      expect(
+        labels[cluster]?.some((text) => label.test(text)),
+        `${label.source}, which the server answers with ${status}`,
+      ).toBe(status !== 403);
+    }
+    await world.close(page);
+  },
+);

@@ -8,8 +8,12 @@ const WIDTHS = [1440, 390];
 
 beforeAll(() => {
   world.cli('cluster', 'create', 'shop', '--engine', 'postgres', '--mode', 'single');
-  world.sql('shop', "create table orders as select n as id, 'Ada''s order ' || n as note from generate_series(1, 130) n");
-  for (const name of ['job-2', 'job-10', 'job-1', 'deploy', 'report']) world.cli('token', 'create', name, '--role', 'viewer');
+  world.sql(
+    'shop',
+    "create table orders as select n as id, 'Ada''s order ' || n as note from generate_series(1, 130) n",
+  );
+  for (const name of ['job-2', 'job-10', 'job-1', 'deploy', 'report'])
+    world.cli('token', 'create', name, '--role', 'viewer');
 });
 
 async function open(path: string, width: number) {
@@ -19,7 +23,9 @@ async function open(path: string, width: number) {
   const shot = async (name: string) => {
     await quiet(page);
     await page.screenshot({ path: join(SHOTS, `rows-${name}-${width}.png`) });
-    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBeLessThanOrEqual(width);
+    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBeLessThanOrEqual(
+      width,
+    );
   };
   return { page, mouse: new Mouse(page), shot };
 }
@@ -28,7 +34,8 @@ it.each(WIDTHS)('sorts and filters a whole table at %i px', async (width) => {
   const { page, mouse, shot } = await open('/p/default/clusters/shop/data', width);
   await mouse.press('Rows of public.orders');
   const drawer = page.getByRole('dialog');
-  const beginsWith = (id: string) => until(async () => saw(await drawer.getByRole('cell').first().textContent()) === id);
+  const beginsWith = (id: string) =>
+    until(async () => saw(await drawer.getByRole('cell').first().textContent()) === id);
   const filter = async (column: string, operator: string, value: string) => {
     await drawer.getByLabel('Column').selectOption(column);
     await drawer.getByLabel('Operator').selectOption(operator);
@@ -57,7 +64,14 @@ it.each(WIDTHS)('sorts and filters a whole table at %i px', async (width) => {
 it.each(WIDTHS)('sorts and filters a list of several pages at %i px', async (width) => {
   const { page, mouse, shot } = await open('/p/default/clusters', width);
   await quiet(page);
-  await page.route('**/api/v1/tokens?*', (route) => route.continue({ url: route.request().url().replace(/limit=\d+/, 'limit=2') }));
+  await page.route('**/api/v1/tokens?*', (route) =>
+    route.continue({
+      url: route
+        .request()
+        .url()
+        .replace(/limit=\d+/, 'limit=2'),
+    }),
+  );
   await page.goto('/p/default/tokens');
   await page.getByLabel('Filter this list').fill('JOB');
   if (width < 768) await page.getByLabel('Sort by').selectOption('Name, ascending');

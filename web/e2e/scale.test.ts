@@ -35,10 +35,12 @@ async function patient(): Promise<Page> {
 }
 
 /** Rows of a table as they are drawn now, its head among them. */
-const rowsOf = (page: Page, table: string) => page.getByRole('region', { name: table, exact: true }).getByRole('row');
+const rowsOf = (page: Page, table: string) =>
+  page.getByRole('region', { name: table, exact: true }).getByRole('row');
 
 /** How many rows a table says it has, its head among them. */
-const length = async (page: Page, table: string) => Number(await page.getByRole('table', { name: table, exact: true }).getAttribute('aria-rowcount'));
+const length = async (page: Page, table: string) =>
+  Number(await page.getByRole('table', { name: table, exact: true }).getAttribute('aria-rowcount'));
 
 /** What of a table is changed by what the stream brings, and for how long the page was busy with it. */
 async function onEvent(page: Page, change: Thing): Promise<{ rows: string[]; busy: number }> {
@@ -51,7 +53,13 @@ async function onEvent(page: Page, change: Thing): Promise<{ rows: string[]; bus
         rows.add(at?.closest('tr')?.dataset['row'] ?? at?.tagName ?? '');
       }
     });
-    for (const body of document.querySelectorAll('main [role="region"] tbody')) changes.observe(body, { subtree: true, childList: true, attributes: true, characterData: true });
+    for (const body of document.querySelectorAll('main [role="region"] tbody'))
+      changes.observe(body, {
+        subtree: true,
+        childList: true,
+        attributes: true,
+        characterData: true,
+      });
     const watch = new PerformanceObserver((list) => {
       for (const entry of list.getEntries()) busy = Math.max(busy, entry.duration);
     });
@@ -79,7 +87,11 @@ it('draws 500 clusters, and moves little to do so', async () => {
   await page.route('**/api/v1/clusters?*', async (route) => {
     const answer = await route.fetch();
     const list = (await answer.json()) as { items: Thing[] };
-    const items = Array.from({ length: 500 }, (_, n) => ({ ...list.items[0], id: `cl_${n}`, name: `cluster-${n}` }));
+    const items = Array.from({ length: 500 }, (_, n) => ({
+      ...list.items[0],
+      id: `cl_${n}`,
+      name: `cluster-${n}`,
+    }));
     await route.fulfill({ response: answer, body: JSON.stringify({ ...list, items }) });
   });
   const began = Date.now();
@@ -89,11 +101,17 @@ it('draws 500 clusters, and moves little to do so', async () => {
   expect(await length(page, 'Clusters')).toBe(501);
   expect(await rowsOf(page, 'Clusters').count()).toBeLessThan(DRAWN);
   const took = await drawnAfter(page, 'th button');
-  console.log(`500 clusters: there after ${first} ms, sorted and drawn anew in ${Math.round(took)} ms; scripts of the first page ${Math.round(script / 1000)} kB`);
+  console.log(
+    `500 clusters: there after ${first} ms, sorted and drawn anew in ${Math.round(took)} ms; scripts of the first page ${Math.round(script / 1000)} kB`,
+  );
   // By key from row to row, over what was not drawn before; then to the end at once.
   await page.locator('tr[data-row]').first().focus();
   for (let n = 0; n < 90; n += 1) await page.keyboard.press('j');
-  await until(async () => saw(await page.evaluate(() => document.activeElement?.getAttribute('aria-rowindex'))) === '92');
+  await until(
+    async () =>
+      saw(await page.evaluate(() => document.activeElement?.getAttribute('aria-rowindex'))) ===
+      '92',
+  );
   await page.mouse.move(700, 500);
   await page.mouse.wheel(0, 1_000_000);
   await page.getByRole('row', { name: /cluster-499/ }).waitFor();
@@ -114,7 +132,17 @@ it('goes through 10,000 backups of 500 clusters', async () => {
   await page.route('**/api/v1/clusters?*', async (route) => {
     const answer = await route.fetch();
     const list = (await answer.json()) as { items: Thing[] };
-    await route.fulfill({ response: answer, body: JSON.stringify({ ...list, items: Array.from({ length: 500 }, (_, n) => ({ ...list.items[0], id: `cl_${n}`, name: `cluster-${n}` })) }) });
+    await route.fulfill({
+      response: answer,
+      body: JSON.stringify({
+        ...list,
+        items: Array.from({ length: 500 }, (_, n) => ({
+          ...list.items[0],
+          id: `cl_${n}`,
+          name: `cluster-${n}`,
+        })),
+      }),
+    });
   });
   await page.route('**/api/v1/backups?*', async (route) => {
     const { searchParams } = new URL(route.request().url());
@@ -122,11 +150,17 @@ it('goes through 10,000 backups of 500 clusters', async () => {
     const from = Number(searchParams.get('cursor') ?? 0);
     const to = from === 0 ? FIRST : from + PAGE;
     const items = Array.from({ length: to - from }, (_, i) => backup(from + i));
-    await route.fulfill({ contentType: 'application/json', body: JSON.stringify({ items, next: to < 10_000 ? String(to) : null }) });
+    await route.fulfill({
+      contentType: 'application/json',
+      body: JSON.stringify({ items, next: to < 10_000 ? String(to) : null }),
+    });
   });
   const began = Date.now();
   await page.goto('/p/default/backups');
-  await page.getByRole('row', { name: /cluster-/ }).first().waitFor();
+  await page
+    .getByRole('row', { name: /cluster-/ })
+    .first()
+    .waitFor();
   const first = Date.now() - began;
   for (let loaded = FIRST; loaded < 10_000; loaded += PAGE) {
     await page.getByText(`The latest ${loaded} backups are loaded`).waitFor();
@@ -138,9 +172,23 @@ it('goes through 10,000 backups of 500 clusters', async () => {
   const took = await drawnAfter(page, '[aria-label="Backups"] th button');
   await page.mouse.wheel(0, -1_000_000);
   await rowsOf(page, 'Backups').nth(1).waitFor();
-  const [shown, at] = await rowsOf(page, 'Backups').nth(1).evaluate((row) => [row.dataset['row'] ?? '', Number(row.dataset['row']?.slice(3))] as const);
-  const near = await onEvent(page, { seq: 1, noun: 'backup', id: shown, action: 'put', object: { ...backup(at), status: 'partial', proof: 'suspicious' } });
-  const far = await onEvent(page, { seq: 2, noun: 'backup', id: 'bk_5003', action: 'put', object: { ...backup(5003), status: 'partial' } });
+  const [shown, at] = await rowsOf(page, 'Backups')
+    .nth(1)
+    .evaluate((row) => [row.dataset['row'] ?? '', Number(row.dataset['row']?.slice(3))] as const);
+  const near = await onEvent(page, {
+    seq: 1,
+    noun: 'backup',
+    id: shown,
+    action: 'put',
+    object: { ...backup(at), status: 'partial', proof: 'suspicious' },
+  });
+  const far = await onEvent(page, {
+    seq: 2,
+    noun: 'backup',
+    id: 'bk_5003',
+    action: 'put',
+    object: { ...backup(5003), status: 'partial' },
+  });
   console.log(
     `10,000 backups: the first ${FIRST} there after ${first} ms, all sorted in ${Math.round(took)} ms; an event for a row kept the page busy for ${Math.round(near.busy)} ms, one for a row that is not drawn for ${Math.round(far.busy)} ms`,
   );
@@ -175,7 +223,15 @@ function backup(n: number): Thing {
     checks: [],
     pinned: false,
     error: n % 97 === 0 ? 'the storage did not answer' : null,
-    copies: [{ storage: 'local', status: n % 97 === 0 ? 'failed' : 'completed', added_bytes: 1000, verified_at: at, error: null }],
+    copies: [
+      {
+        storage: 'local',
+        status: n % 97 === 0 ? 'failed' : 'completed',
+        added_bytes: 1000,
+        verified_at: at,
+        error: null,
+      },
+    ],
   };
 }
 
@@ -194,7 +250,16 @@ it('shows all active alerts, and older resolved ones on request', async () => {
     const { searchParams } = new URL(route.request().url());
     const number = Number(searchParams.get('cursor') ?? 1);
     const state = searchParams.get('state') ?? 'open';
-    const alert = { id: `al_${state}${number}`, kind: 'disk_full', state, object: 'kept', object_kind: 'cluster', object_name: 'kept', raised_at: new Date().toISOString(), sentence: `alert of page ${number}` };
+    const alert = {
+      id: `al_${state}${number}`,
+      kind: 'disk_full',
+      state,
+      object: 'kept',
+      object_kind: 'cluster',
+      object_name: 'kept',
+      raised_at: new Date().toISOString(),
+      sentence: `alert of page ${number}`,
+    };
     await route.fulfill({ json: { items: [alert], next: number < 3 ? String(number + 1) : null } });
   });
   await page.goto('/p/default/alerts');
@@ -221,13 +286,31 @@ it('holds no more after an hour of live updates than before', async () => {
   let seq = 1_000_000;
   const hour = async (round: number) => {
     const changes: Thing[] = [];
-    const put = (noun: string, id: string, object: Thing) => changes.push({ seq: (seq += 1), noun, id, action: 'put', object });
+    const put = (noun: string, id: string, object: Thing) =>
+      changes.push({ seq: (seq += 1), noun, id, action: 'put', object });
     for (let n = 0; n < HOUR.observations; n += 1) {
-      put('cluster', cluster.id, { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, connections: n, lag_bytes: n, observed_at: new Date().toISOString() })) });
+      put('cluster', cluster.id, {
+        ...cluster,
+        nodes: cluster.nodes.map((node) => ({
+          ...node,
+          connections: n,
+          lag_bytes: n,
+          observed_at: new Date().toISOString(),
+        })),
+      });
     }
     for (let n = 0; n < HOUR.operations; n += 1) {
       const id = `op_${round}_${n}`;
-      for (let step = 0; step <= HOUR.steps; step += 1) put('operation', id, { ...operation, id, cluster: 'kept', status: step < HOUR.steps ? 'running' : 'succeeded', percent: step, created_at: new Date().toISOString(), finished_at: step < HOUR.steps ? null : new Date(Date.now() - 7_200_000).toISOString() });
+      for (let step = 0; step <= HOUR.steps; step += 1)
+        put('operation', id, {
+          ...operation,
+          id,
+          cluster: 'kept',
+          status: step < HOUR.steps ? 'running' : 'succeeded',
+          percent: step,
+          created_at: new Date().toISOString(),
+          finished_at: step < HOUR.steps ? null : new Date(Date.now() - 7_200_000).toISOString(),
+        });
     }
     for (let n = 0; n < HOUR.backups; n += 1) {
       const [first] = made.items;
@@ -249,10 +332,15 @@ it('holds no more after an hour of live updates than before', async () => {
   await hour(2);
   const after = await held(cdp);
   const mb = (n: number) => `${(n / 1e6).toFixed(1)} MB`;
-  console.log(`two more hours of ${events} events each: heap ${mb(before.heap)} to ${mb(after.heap)}, ${before.nodes} to ${after.nodes} nodes, ${before.listeners} to ${after.listeners} listeners`);
+  console.log(
+    `two more hours of ${events} events each: heap ${mb(before.heap)} to ${mb(after.heap)}, ${before.nodes} to ${after.nodes} nodes, ${before.listeners} to ${after.listeners} listeners`,
+  );
   expect(after.heap - before.heap).toBeLessThan(12_000_000);
   expect(after.nodes - before.nodes).toBeLessThan(3000);
   expect(after.listeners - before.listeners).toBeLessThan(1500);
-  await until(async () => saw(await page.getByRole('region', { name: 'Recovery', exact: true }).count()) === 1);
+  await until(
+    async () =>
+      saw(await page.getByRole('region', { name: 'Recovery', exact: true }).count()) === 1,
+  );
   await world.close(page);
 });

@@ -1,25 +1,55 @@
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
-import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import {
+  chmodSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { saw, until } from './wait';
 
-export const BINARY = process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../../target/debug/mainstay');
+export const BINARY =
+  process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../../target/debug/mainstay');
 /** No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and no backup starves. */
-const FLAGS = process.env.MAINSTAY_SOAK ? ['--disable-task=schedule'] : ['--disable-task=schedule,self_backup,scrub,refresh', '--task-period=archive_wal=3s', '--backup-priority=normal'];
+const FLAGS = process.env.MAINSTAY_SOAK
+  ? ['--disable-task=schedule']
+  : [
+      '--disable-task=schedule,self_backup,scrub,refresh',
+      '--task-period=archive_wal=3s',
+      '--backup-priority=normal',
+    ];
 const disablesTasks = (flag: string) => flag.startsWith('--disable-task=');
 /** A test's own list of disabled tasks replaces the usual one. */
-const withTasks = (flags: string[]) => [...FLAGS.filter((flag) => !disablesTasks(flag) || !flags.some(disablesTasks)), ...flags];
+const withTasks = (flags: string[]) => [
+  ...FLAGS.filter((flag) => !disablesTasks(flag) || !flags.some(disablesTasks)),
+  ...flags,
+];
 /** In a test's flags, it gives clusters the default protection, as users have it. Other tests set up what they need. */
 export const PROTECTED = 'protected';
-const withDefaults = (flags: string[]) => (flags.includes(PROTECTED) ? withTasks(flags.filter((flag) => flag !== PROTECTED)) : ['--no-default-protection', ...withTasks(flags)]);
+const withDefaults = (flags: string[]) =>
+  flags.includes(PROTECTED)
+    ? withTasks(flags.filter((flag) => flag !== PROTECTED))
+    : ['--no-default-protection', ...withTasks(flags)];
 const RUNNING = /Mainstay is running at (\S+) /;
 
 export const PERSON = { name: 'Ada', email: 'ada@example.org', password: 'correct horse battery' };
 
 /** What a signed-in browser holds. */
 export interface Session {
-  cookies: { name: string; value: string; domain: string; path: string; expires: number; httpOnly: boolean; secure: boolean; sameSite: 'Strict' }[];
+  cookies: {
+    name: string;
+    value: string;
+    domain: string;
+    path: string;
+    expires: number;
+    httpOnly: boolean;
+    secure: boolean;
+    sameSite: 'Strict';
+  }[];
   origins: never[];
 }
 
@@ -51,7 +81,9 @@ export class Server implements Address {
   }
 
   private command(...args: string[]): [string, string[]] {
-    return this.namespace ? ['nsenter', [`--net=${this.namespace}`, BINARY, ...args]] : [BINARY, args];
+    return this.namespace
+      ? ['nsenter', [`--net=${this.namespace}`, BINARY, ...args]]
+      : [BINARY, args];
   }
 
   async start(port = 0) {
@@ -62,7 +94,17 @@ export class Server implements Address {
 
   /** Starts it, for the first time or again; what it prints holds its address and the first link. */
   async up(port = this.port) {
-    const server = spawn(...this.command('up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`, ...withDefaults(this.flags)), { stdio: ['ignore', 'pipe', 'pipe'] });
+    const server = spawn(
+      ...this.command(
+        'up',
+        '--data-dir',
+        this.dir,
+        '--listen',
+        `127.0.0.1:${port}`,
+        ...withDefaults(this.flags),
+      ),
+      { stdio: ['ignore', 'pipe', 'pipe'] },
+    );
     this.process = server;
     let said = '';
     const hear = (chunk: Buffer) => {
@@ -86,10 +128,30 @@ export class Server implements Address {
   async signUp() {
     const token = new URLSearchParams(new URL(this.link).hash.slice(1)).get('token');
     const headers = { 'content-type': 'application/json', 'x-mainstay-csrf': '1' };
-    const answer = await fetch(`${this.base}/api/v1/welcome`, { method: 'POST', headers, body: JSON.stringify({ token, ...PERSON }) });
-    const [name = '', value = ''] = (answer.headers.getSetCookie()[0] ?? '').split(';')[0]?.split(/=(.*)/s) ?? [];
-    if (!answer.ok || !value) throw new Error(`the first link does not work: ${answer.status} ${await answer.text()}`);
-    this.session = { cookies: [{ name, value, domain: '127.0.0.1', path: '/', expires: -1, httpOnly: true, secure: false, sameSite: 'Strict' }], origins: [] };
+    const answer = await fetch(`${this.base}/api/v1/welcome`, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify({ token, ...PERSON }),
+    });
+    const [name = '', value = ''] =
+      (answer.headers.getSetCookie()[0] ?? '').split(';')[0]?.split(/=(.*)/s) ?? [];
+    if (!answer.ok || !value)
+      throw new Error(`the first link does not work: ${answer.status} ${await answer.text()}`);
+    this.session = {
+      cookies: [
+        {
+          name,
+          value,
+          domain: '127.0.0.1',
+          path: '/',
+          expires: -1,
+          httpOnly: true,
+          secure: false,
+          sameSite: 'Strict',
+        },
+      ],
+      origins: [],
+    };
   }
 
   /** Mainstay ends; databases go on. */
@@ -103,7 +165,9 @@ export class Server implements Address {
 
   /** As the kernel does where memory is short. */
   killEngines() {
-    for (const file of readdirSync(this.dir, { recursive: true, encoding: 'utf8' }).filter((f) => f.endsWith('/postmaster.pid'))) {
+    for (const file of readdirSync(this.dir, { recursive: true, encoding: 'utf8' }).filter((f) =>
+      f.endsWith('/postmaster.pid'),
+    )) {
       process.kill(Number(readFileSync(join(this.dir, file), 'utf8').split('\n')[0]), 'SIGKILL');
     }
   }
@@ -118,14 +182,22 @@ export class Server implements Address {
 
   /** A PostgreSQL node hangs, with its sessions. */
   freeze(node: string) {
-    const pid = readFileSync(join(this.dir, 'nodes', node, 'data', 'postmaster.pid'), 'utf8').split('\n')[0] ?? '';
+    const pid =
+      readFileSync(join(this.dir, 'nodes', node, 'data', 'postmaster.pid'), 'utf8').split(
+        '\n',
+      )[0] ?? '';
     process.kill(Number(pid), 'SIGSTOP');
-    for (const child of readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []) process.kill(Number(child), 'SIGSTOP');
+    for (const child of readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ??
+      [])
+      process.kill(Number(child), 'SIGSTOP');
   }
 
   async stop() {
     try {
-      execFileSync(...this.command('down', '--engines', '--data-dir', this.dir), { timeout: 200_000, stdio: ['ignore', 'ignore', 'pipe'] });
+      execFileSync(...this.command('down', '--engines', '--data-dir', this.dir), {
+        timeout: 200_000,
+        stdio: ['ignore', 'ignore', 'pipe'],
+      });
     } finally {
       await this.down();
       rmSync(this.dir, { recursive: true, force: true });
@@ -134,5 +206,11 @@ export class Server implements Address {
 }
 
 export function cli({ base, token }: Address, ...args: string[]): string {
-  return saw(execFileSync(BINARY, [...args, '--server', base, '--token', token], { encoding: 'utf8', timeout: 200_000, stdio: ['ignore', 'pipe', 'pipe'] }));
+  return saw(
+    execFileSync(BINARY, [...args, '--server', base, '--token', token], {
+      encoding: 'utf8',
+      timeout: 200_000,
+      stdio: ['ignore', 'pipe', 'pipe'],
+    }),
+  );
 }

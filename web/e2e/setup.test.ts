@@ -12,7 +12,10 @@ beforeAll(() => {
   world.cli('cluster', 'create', 'kept', '--engine', 'valkey', '--mode', 'single');
 });
 
-const step = (page: Page, name: string) => page.getByRole('region', { name: 'Production readiness' }).getByRole('listitem', { name, exact: true });
+const step = (page: Page, name: string) =>
+  page
+    .getByRole('region', { name: 'Production readiness' })
+    .getByRole('listitem', { name, exact: true });
 
 /** Opens a later step of the checklist, and follows its link. */
 async function follow(page: Page, title: string, link: string) {
@@ -28,7 +31,11 @@ it('generates the secret of a webhook that is given none, and shows it once', as
   await page.route('**/api/v1/notifiers?*', (route) => {
     if (route.request().method() !== 'POST') return route.fallback();
     sent = route.request().postDataJSON() as typeof sent;
-    return route.fulfill({ status: 201, contentType: 'application/json', body: JSON.stringify({ id: 'nf_chat', name: 'chat' }) });
+    return route.fulfill({
+      status: 201,
+      contentType: 'application/json',
+      body: JSON.stringify({ id: 'nf_chat', name: 'chat' }),
+    });
   });
   await follow(page, 'No one is notified of alerts', 'Add channel');
   const ask = new Asking(page, /^Add/);
@@ -55,10 +62,15 @@ it('opens the first step, which leads to its dialog', async () => {
 it('asks an administrator for the recovery kit alone, until it is saved', async () => {
   const page = await world.newPage();
   const kit = 'Recovery kit not saved, or out of date';
-  const mark = page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: /^Recovery kit.*not saved/ });
+  const mark = page
+    .getByRole('navigation', { name: 'Main' })
+    .getByRole('link', { name: /^Recovery kit.*not saved/ });
   await follow(page, kit, 'Save recovery kit');
   await new Asking(page, 'Save the recovery kit').button('Continue').click();
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Download recovery kit' }).click()]);
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    page.getByRole('button', { name: 'Download recovery kit' }).click(),
+  ]);
   expect(download.suggestedFilename()).toBe('recovery.kit');
   await mark.waitFor();
   await page.getByRole('button', { name: 'I have saved it' }).click();
@@ -97,7 +109,9 @@ it('adds a heartbeat by its address alone', async () => {
   const title = 'No one is notified if Mainstay is down';
   await follow(page, title, 'Add heartbeat');
   const ask = new Asking(page, 'Add a heartbeat');
-  await ask.dialog.getByRole('textbox', { name: 'Address' }).fill(`http://127.0.0.1:${(monitor.address() as AddressInfo).port}/ping`);
+  await ask.dialog
+    .getByRole('textbox', { name: 'Address' })
+    .fill(`http://127.0.0.1:${(monitor.address() as AddressInfo).port}/ping`);
   await ask.confirm('Add heartbeat');
   await page.getByText('A heartbeat every minute').waitFor();
   await new Clusters(page).list();

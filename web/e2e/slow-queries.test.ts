@@ -10,22 +10,40 @@ import { expectComplaints, ownWorld, saw, until } from './world';
 const world = ownWorld('administrator', ['--query-interval=10s']);
 
 const SLOW = 'SELECT sum(total) AS spent FROM orders WHERE customer = 7;'.repeat(15);
-const shown = <T>(verb: string, ...args: string[]) => JSON.parse(world.cli('cluster', verb, 'shop', ...args, '--output', 'json')) as T;
+const shown = <T>(verb: string, ...args: string[]) =>
+  JSON.parse(world.cli('cluster', verb, 'shop', ...args, '--output', 'json')) as T;
 
 beforeAll(async () => {
   world.cli('cluster', 'create', 'shop', '--engine', 'postgres', '--mode', 'single');
-  world.sql('shop', 'CREATE TABLE orders AS SELECT n AS id, n % 5000 AS customer, n % 97 AS total FROM generate_series(1, 100000) n');
-  world.sql('shop', 'CREATE INDEX by_total ON orders (total); CREATE INDEX by_total_again ON orders (total); CREATE INDEX "<b>never read</b>" ON orders (id); ANALYZE orders');
+  world.sql(
+    'shop',
+    'CREATE TABLE orders AS SELECT n AS id, n % 5000 AS customer, n % 97 AS total FROM generate_series(1, 100000) n',
+  );
+  world.sql(
+    'shop',
+    'CREATE INDEX by_total ON orders (total); CREATE INDEX by_total_again ON orders (total); CREATE INDEX "<b>never read</b>" ON orders (id); ANALYZE orders',
+  );
   world.sql('shop', `${SLOW} SELECT now() - interval '1 day' AS earlier`);
-  world.sql('shop', `CREATE TABLE notes (author int); SELECT ${Array.from({ length: 12 }, (_, n) => `notes.author AS wide_${n}`).join(', ')} FROM notes WHERE author = 1`);
-  await until(async () => saw(shown<IndexAdvice>('index-advice').findings).some((finding) => finding.problem === 'scanned'));
+  world.sql(
+    'shop',
+    `CREATE TABLE notes (author int); SELECT ${Array.from({ length: 12 }, (_, n) => `notes.author AS wide_${n}`).join(', ')} FROM notes WHERE author = 1`,
+  );
+  await until(async () =>
+    saw(shown<IndexAdvice>('index-advice').findings).some(
+      (finding) => finding.problem === 'scanned',
+    ),
+  );
 });
 
 async function tour(page: Page, role: string, stops: Stop[]) {
   const faults: string[] = [];
   for (const stop of stops) {
     await visit(page, stop);
-    faults.push(...(await inspect(page, `page-${stop[0]}-${role}`, false)).map((fault) => `${stop[0]}, ${fault}`));
+    faults.push(
+      ...(await inspect(page, `page-${stop[0]}-${role}`, false)).map(
+        (fault) => `${stop[0]}, ${fault}`,
+      ),
+    );
   }
   expect(faults).toEqual([]);
 }
@@ -55,7 +73,11 @@ it('asks an administrator for the values that a plan needs', async () => {
 it('shows the table and the condition of a query with many columns', async () => {
   const page = await world.newPage();
   await new Clusters(page).open('shop', 'activity?view=queries');
-  await page.getByRole('row').filter({ hasText: 'SELECT … FROM notes WHERE author = $1' }).getByRole('button', { name: 'Show whole query' }).click();
+  await page
+    .getByRole('row')
+    .filter({ hasText: 'SELECT … FROM notes WHERE author = $1' })
+    .getByRole('button', { name: 'Show whole query' })
+    .click();
   await page.getByText(/AS wide_11 FROM notes/).waitFor();
   await world.close(page);
 });
@@ -66,12 +88,22 @@ it('leads from a scanned table to the missing index, and shows the cure', async 
   await new Clusters(page).open('shop');
   await page.setViewportSize({ width: 390, height: 844 });
   await mouse.tab('Monitoring', 'Indexes');
-  await page.getByRole('region', { name: 'Duplicate indexes' }).getByText('DROP INDEX CONCURRENTLY public.by_total_again;').waitFor();
-  await page.getByRole('region', { name: 'Unused indexes' }).getByText('DROP INDEX CONCURRENTLY public."<b>never read</b>";').waitFor();
+  await page
+    .getByRole('region', { name: 'Duplicate indexes' })
+    .getByText('DROP INDEX CONCURRENTLY public.by_total_again;')
+    .waitFor();
+  await page
+    .getByRole('region', { name: 'Unused indexes' })
+    .getByText('DROP INDEX CONCURRENTLY public."<b>never read</b>";')
+    .waitFor();
   await mouse.press('Open query 1');
   await mouse.press('Show plan');
   const plan = page.getByRole('region', { name: 'Plan' });
-  await plan.getByRole('listitem').filter({ hasText: 'Costliest step' }).getByText('Seq Scan on orders').waitFor();
+  await plan
+    .getByRole('listitem')
+    .filter({ hasText: 'Costliest step' })
+    .getByText('Seq Scan on orders')
+    .waitFor();
   const statement = await plan.getByText(/^CREATE INDEX/).innerText();
 
   const id = new URL(page.url()).searchParams.get('query') ?? '';

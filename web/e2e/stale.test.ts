@@ -8,23 +8,49 @@ beforeAll(() => {
   world.cli('cluster', 'create', 'cache', '--engine', 'valkey', '--mode', 'single');
 });
 
-const FAILURE = { status: 500, json: { type: 'about:blank#internal', status: 500, code: 'internal', detail: 'the store does not answer' } };
+const FAILURE = {
+  status: 500,
+  json: {
+    type: 'about:blank#internal',
+    status: 500,
+    code: 'internal',
+    detail: 'the store does not answer',
+  },
+};
 
 it.each([
-  ['bin', /\/backups\?.*status=deleting/, 'Could not load the deleted backups', 'The recycle bin is empty'],
-  ['clusters/cache/restores', /\/operations\?.*kind=extract/, 'Could not load the restored tables', 'No restores yet'],
-  ['operations', /\/operations\?.*active=true/, 'Could not load the operations', 'Nothing is running'],
+  [
+    'bin',
+    /\/backups\?.*status=deleting/,
+    'Could not load the deleted backups',
+    'The recycle bin is empty',
+  ],
+  [
+    'clusters/cache/restores',
+    /\/operations\?.*kind=extract/,
+    'Could not load the restored tables',
+    'No restores yet',
+  ],
+  [
+    'operations',
+    /\/operations\?.*active=true/,
+    'Could not load the operations',
+    'Nothing is running',
+  ],
   ['clusters/cache/backups', /\/schedules\?/, 'No backups: this cluster', 'and no schedule'],
   ['clusters/new?step=3', /\/hosts\?/, 'Could not load the hosts', 'Only this server can connect'],
-])('does not show %s as empty or safe when a request has failed', async (path, request, shown, hidden) => {
-  const page = await world.newPage();
-  expectComplaints(page, /status of 500/);
-  await page.route(request, (route) => route.fulfill(FAILURE));
-  await page.goto(`/p/default/${path}`);
-  await page.getByText(shown).first().waitFor();
-  expect(await page.getByText(hidden).count()).toBe(0);
-  await world.close(page);
-});
+])(
+  'does not show %s as empty or safe when a request has failed',
+  async (path, request, shown, hidden) => {
+    const page = await world.newPage();
+    expectComplaints(page, /status of 500/);
+    await page.route(request, (route) => route.fulfill(FAILURE));
+    await page.goto(`/p/default/${path}`);
+    await page.getByText(shown).first().waitFor();
+    expect(await page.getByText(hidden).count()).toBe(0);
+    await world.close(page);
+  },
+);
 
 it('says that metrics are old when they cannot be updated', async () => {
   const page = await world.newPage();
@@ -59,14 +85,21 @@ it('does not save a draft over a change that another user has made', async () =>
   await ask.dialog.getByRole('textbox', { name: /^Manual backups to keep/ }).fill('4');
   world.cli('cluster', 'backup-policy', 'cache', '--min-keep', '9');
   // The page reads the rules again when its window gets the focus.
-  const reread = page.waitForResponse((response) => response.url().includes('/backup-policy') && response.request().method() === 'GET');
+  const reread = page.waitForResponse(
+    (response) =>
+      response.url().includes('/backup-policy') && response.request().method() === 'GET',
+  );
   await page.evaluate(() => window.dispatchEvent(new Event('visibilitychange')));
   await reread;
   await quiet(page);
   await ask.button('Save rules').click();
   await ask.dialog.getByText('This item changed after you opened it').waitFor();
-  expect(await ask.dialog.getByRole('textbox', { name: /^Good backups to always keep/ }).inputValue()).toBe('9');
-  expect(JSON.parse(world.cli('cluster', 'backup-policy', 'cache', '--output', 'json'))).toMatchObject({ min_keep: 9 });
+  expect(
+    await ask.dialog.getByRole('textbox', { name: /^Good backups to always keep/ }).inputValue(),
+  ).toBe('9');
+  expect(
+    JSON.parse(world.cli('cluster', 'backup-policy', 'cache', '--output', 'json')),
+  ).toMatchObject({ min_keep: 9 });
   await world.close(page);
 });
 
@@ -84,7 +117,11 @@ it('stays on the page if signing out fails', async () => {
 
 it('shows an administrator the audit entries that belong to no project', async () => {
   const headers = { 'content-type': 'application/json', 'x-mainstay-csrf': '1' };
-  await fetch(`${world.base}/api/v1/session`, { method: 'POST', headers, body: JSON.stringify({ user: PERSON.email, password: 'a wrong guess' }) });
+  await fetch(`${world.base}/api/v1/session`, {
+    method: 'POST',
+    headers,
+    body: JSON.stringify({ user: PERSON.email, password: 'a wrong guess' }),
+  });
   const page = await world.newPage();
   await page.goto('/p/default/audit?result=refused');
   await page.getByRole('checkbox', { name: 'Whole installation' }).click();
@@ -93,7 +130,9 @@ it('shows an administrator the audit entries that belong to no project', async (
 });
 
 it('loads the page anew when another user signs in', async () => {
-  const { url } = JSON.parse(world.cli('member', 'invite', 'bob@example.org', '--role', 'admin', '--output', 'json')) as { url: string };
+  const { url } = JSON.parse(
+    world.cli('member', 'invite', 'bob@example.org', '--role', 'admin', '--output', 'json'),
+  ) as { url: string };
   const page = await world.newPage();
   await page.goto('/p/default/clusters/cache/settings');
   await quiet(page);

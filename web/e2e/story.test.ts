@@ -14,7 +14,11 @@ let clusters: Clusters;
 /** What the page shows once is needed later. */
 let url = '';
 
-const psql = (sql: string) => execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', sql], { encoding: 'utf8', timeout: 30_000 }).trim();
+const psql = (sql: string) =>
+  execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', sql], {
+    encoding: 'utf8',
+    timeout: 30_000,
+  }).trim();
 
 beforeAll(async () => {
   page = await world.newPage({ fresh: true });
@@ -22,7 +26,8 @@ beforeAll(async () => {
 });
 
 afterEach(async ({ task }) => {
-  if (task.result?.state === 'fail') await page.screenshot({ path: join(SHOTS, 'failed.png') }).catch(() => undefined);
+  if (task.result?.state === 'fail')
+    await page.screenshot({ path: join(SHOTS, 'failed.png') }).catch(() => undefined);
 });
 
 describe('a first cluster and its backup', () => {
@@ -67,7 +72,9 @@ describe('a first cluster and its backup', () => {
     await page.getByRole('button', { name: 'Create cluster' }).click();
     await new Mouse(page).service('PostgreSQL');
     await page.getByRole('button', { name: 'Continue' }).click();
-    await page.getByText('Both nodes will run on this machine. If it fails, the cluster is down.').waitFor();
+    await page
+      .getByText('Both nodes will run on this machine. If it fails, the cluster is down.')
+      .waitFor();
     await page.getByRole('radio', { name: /^Plan This machine/ }).waitFor();
     await page.getByRole('button', { name: 'Continue' }).click();
     await page.getByRole('button', { name: 'Create cluster' }).click();
@@ -78,10 +85,23 @@ describe('a first cluster and its backup', () => {
     await page.getByRole('button', { name: 'Create cluster' }).click();
     await page.getByRole('heading', { level: 1, name: /orders-db/ }).waitFor();
     await clusters.status('Running').waitFor({ timeout: 180_000 });
-    await page.getByRole('region', { name: 'Recovery', exact: true }).getByText(/^The latest restore point is/).waitFor();
-    const created: unknown = await page.evaluate(async () => (await fetch('/api/v1/clusters/orders-db')).json());
-    expect(created).toMatchObject({ point_in_time: { on: true, from: expect.any(String) }, maintenance_window: { window: 'sun 03:00-05:00', auto_upgrade: true } });
-    const turnedDown = await page.evaluate(async () => (await (await fetch('/api/v1/audit?action=createCluster&result=refused')).json()) as { items: unknown[] });
+    await page
+      .getByRole('region', { name: 'Recovery', exact: true })
+      .getByText(/^The latest restore point is/)
+      .waitFor();
+    const created: unknown = await page.evaluate(async () =>
+      (await fetch('/api/v1/clusters/orders-db')).json(),
+    );
+    expect(created).toMatchObject({
+      point_in_time: { on: true, from: expect.any(String) },
+      maintenance_window: { window: 'sun 03:00-05:00', auto_upgrade: true },
+    });
+    const turnedDown = await page.evaluate(
+      async () =>
+        (await (await fetch('/api/v1/audit?action=createCluster&result=refused')).json()) as {
+          items: unknown[];
+        },
+    );
     expect(turnedDown.items).toEqual([]);
     await page.screenshot({ path: join(SHOTS, 'ready.png') });
   });
@@ -92,7 +112,9 @@ describe('a first cluster and its backup', () => {
     await page.getByText('Viewing it is logged').waitFor();
     url = await page.getByRole('textbox', { name: 'URL snippet' }).inputValue();
     await page.getByRole('button', { name: 'Hide password' }).click();
-    psql('create table orders (id int primary key); insert into orders select generate_series(1, 1000)');
+    psql(
+      'create table orders (id int primary key); insert into orders select generate_series(1, 1000)',
+    );
     expect(psql('select count(*) from orders')).toBe('1000');
     expect(await page.content()).not.toContain(decodeURIComponent(new URL(url).password));
   });
@@ -102,7 +124,9 @@ describe('a first cluster and its backup', () => {
     const ask = new Asking(page, 'Back up orders-db');
     await ask.dialog.getByRole('textbox', { name: 'Description' }).fill('the first by hand');
     await ask.confirm('Back up now');
-    await page.getByText(/The latest restore point is .* today\. Backup verified/).waitFor({ timeout: 180_000 });
+    await page
+      .getByText(/The latest restore point is .* today\. Backup verified/)
+      .waitFor({ timeout: 180_000 });
     await clusters.idle();
   });
 });

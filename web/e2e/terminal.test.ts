@@ -6,7 +6,17 @@ import { expectComplaints, GONE, ownWorld, PERSON, SHOTS, saw, until } from './w
 const world = ownWorld();
 
 beforeAll(() => {
-  world.cli('cluster', 'create', 'kept', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
+  world.cli(
+    'cluster',
+    'create',
+    'kept',
+    '--engine',
+    'postgres',
+    '--mode',
+    'primary-replica',
+    '--replicas',
+    '1',
+  );
 });
 
 it('talks to the engine: rows, errors, a transaction, a statement that is cancelled', async () => {
@@ -37,7 +47,12 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
   await terminal.sees('line 1: selct 1;');
   await page.screenshot({ path: join(SHOTS, 'terminal-1440-light.png') });
   // The last row ends above the padding, whatever part of a row is left over.
-  const overhang = () => terminal.screen.evaluate((screen) => (screen.querySelector('.xterm-screen')?.getBoundingClientRect().bottom ?? Infinity) - screen.getBoundingClientRect().bottom);
+  const overhang = () =>
+    terminal.screen.evaluate(
+      (screen) =>
+        (screen.querySelector('.xterm-screen')?.getBoundingClientRect().bottom ?? Infinity) -
+        screen.getBoundingClientRect().bottom,
+    );
   for (const height of [888, 894, 900]) {
     await page.setViewportSize({ width: 1440, height });
     await expect.poll(overhang, { timeout: 10_000 }).toBeLessThanOrEqual(-8);
@@ -67,7 +82,11 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
   await page.getByText('Session ended.', { exact: true }).first().waitFor();
   await page.getByRole('button', { name: 'Open again' }).click();
   await page.getByRole('button', { name: 'End session' }).waitFor();
-  await until(async () => saw(await terminal.text()).trimEnd().endsWith('kept=>'));
+  await until(async () =>
+    saw(await terminal.text())
+      .trimEnd()
+      .endsWith('kept=>'),
+  );
   await terminal.type('select count(*) from seen;');
   await terminal.sees('(1 row)');
   expect(await terminal.text()).toMatch(/^\s+2\s*$/m);
@@ -75,7 +94,10 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
 });
 
 const running = () => {
-  const out = world.sql('kept', "select count(*) as n from pg_stat_activity where query like 'select pg_sleep(3600)%' and state = 'active'");
+  const out = world.sql(
+    'kept',
+    "select count(*) as n from pg_stat_activity where query like 'select pg_sleep(3600)%' and state = 'active'",
+  );
   return Number(out);
 };
 
@@ -98,7 +120,11 @@ it('is read only on a replica, and says so', async () => {
   const page = await world.newPage({ dark: true });
   const terminal = new Terminal(page);
   await page.goto('/p/default/clusters/kept/terminal');
-  const replica = await page.getByRole('combobox', { name: 'Node' }).locator('option', { hasText: 'replica' }).first().getAttribute('value');
+  const replica = await page
+    .getByRole('combobox', { name: 'Node' })
+    .locator('option', { hasText: 'replica' })
+    .first()
+    .getAttribute('value');
   await page.getByRole('combobox', { name: 'Node' }).selectOption(replica ?? '');
   await page.waitForURL(new RegExp(`node=${replica}`));
   await page.getByRole('button', { name: 'Open console' }).click();
@@ -120,9 +146,16 @@ it('can be used on a phone', async () => {
     await terminal.type("select 'a line that is longer than a phone is wide' as long;");
     await terminal.sees('(1 row)');
     await page.getByRole('button', { name: 'Previous line' }).click();
-    await until(async () => saw(await terminal.text()).replaceAll(/\s/g, '').split('longerthan').length > 3);
+    await until(
+      async () =>
+        saw(await terminal.text())
+          .replaceAll(/\s/g, '')
+          .split('longerthan').length > 3,
+    );
     await page.screenshot({ path: join(SHOTS, `terminal-390-${scheme}.png`) });
-    const wider = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
+    const wider = await page.evaluate(
+      () => document.documentElement.scrollWidth - document.documentElement.clientWidth,
+    );
     expect(wider).toBeLessThanOrEqual(0);
     await world.close(page);
   }
@@ -147,13 +180,24 @@ it('ends when the person signs out in another tab, and with a reload', async () 
   await other.goto('/p/default/clusters');
   await other.getByRole('heading', { level: 1, name: 'Clusters' }).waitFor();
   for (const tab of [page, other]) expectComplaints(tab, /status of 401/);
-  await other.evaluate(() => fetch('/api/v1/session', { method: 'DELETE', headers: { 'x-mainstay-csrf': '1' } }));
-  await page.getByText('Session ended: you are no longer signed in or no longer have the required role.').first().waitFor();
+  await other.evaluate(() =>
+    fetch('/api/v1/session', { method: 'DELETE', headers: { 'x-mainstay-csrf': '1' } }),
+  );
+  await page
+    .getByText('Session ended: you are no longer signed in or no longer have the required role.')
+    .first()
+    .waitFor();
   await until(async () => saw(open()) === 0);
   await world.close(page);
 });
 
-const open = () => Number(world.sql('kept', "select count(*) as n from pg_stat_activity where application_name = 'mainstay terminal'"));
+const open = () =>
+  Number(
+    world.sql(
+      'kept',
+      "select count(*) as n from pg_stat_activity where application_name = 'mainstay terminal'",
+    ),
+  );
 
 it('says when Mainstay is gone, and opens again when it is back', async () => {
   const page = await world.newPage();
@@ -161,9 +205,15 @@ it('says when Mainstay is gone, and opens again when it is back', async () => {
   await terminal.open('kept');
   expectComplaints(page, ...GONE);
   await world.server.down();
-  await page.getByText(/Session ended: Mainstay stopped/).first().waitFor();
+  await page
+    .getByText(/Session ended: Mainstay stopped/)
+    .first()
+    .waitFor();
   await world.server.up();
-  await page.getByText(/Open the console again to continue/).first().waitFor({ timeout: 60_000 });
+  await page
+    .getByText(/Open the console again to continue/)
+    .first()
+    .waitFor({ timeout: 60_000 });
   await page.getByRole('button', { name: 'Open again' }).click();
   await until(async () => saw(await terminal.text()).includes('kept=>'));
   await world.close(page);
@@ -174,7 +224,11 @@ it('is not for those who may less', async () => {
   await page.route('**/api/v1/me', async (route) => {
     const answer = await route.fetch();
     const me = (await answer.json()) as { roles: { role: string }[] };
-    const lowered = { ...me, administrator: false, roles: me.roles.map((r) => ({ ...r, role: 'operator' })) };
+    const lowered = {
+      ...me,
+      administrator: false,
+      roles: me.roles.map((r) => ({ ...r, role: 'operator' })),
+    };
     await route.fulfill({ response: answer, body: JSON.stringify(lowered) });
   });
   await page.goto('/p/default/clusters/kept/terminal');

@@ -5,8 +5,21 @@ import type { BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
 import { fill, inspect, leave, menu, see, visit, type Stop } from './tour/guide';
-import { brokenTokens, CRASH, endingSession, OFFLINE, SESSION_END, withoutEvents } from './tour/interruptions';
-import { ADMINISTRATOR_DIALOGS, ON_CALL_DIALOGS, ON_CALL_PAGES, outage, withPrefix } from './tour/on-call';
+import {
+  brokenTokens,
+  CRASH,
+  endingSession,
+  OFFLINE,
+  SESSION_END,
+  withoutEvents,
+} from './tour/interruptions';
+import {
+  ADMINISTRATOR_DIALOGS,
+  ON_CALL_DIALOGS,
+  ON_CALL_PAGES,
+  outage,
+  withPrefix,
+} from './tour/on-call';
 import { OTHER_DIALOGS, OTHER_PAGES, otherStates } from './tour/other-states';
 import { SIGN_IN_PAGES } from './tour/sign-in';
 import { staged, STAGED_DIALOGS } from './tour/staged';
@@ -22,8 +35,13 @@ let hook = '';
 beforeAll(async () => {
   await once(receiver.listen(0, '127.0.0.1'), 'listening');
   hook = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/hook`;
-  world.sql('kept', 'CREATE EXTENSION citext; CREATE TABLE orders AS SELECT n AS id, md5(n::text) AS customer FROM generate_series(1, 30) n');
-  const [backup] = JSON.parse(world.cli('backup', 'list', 'sessions', '--output', 'json')) as { id: string }[];
+  world.sql(
+    'kept',
+    'CREATE EXTENSION citext; CREATE TABLE orders AS SELECT n AS id, md5(n::text) AS customer FROM generate_series(1, 30) n',
+  );
+  const [backup] = JSON.parse(world.cli('backup', 'list', 'sessions', '--output', 'json')) as {
+    id: string;
+  }[];
   const commands = [
     'backup create kept',
     'database create kept reports',
@@ -46,7 +64,10 @@ beforeAll(async () => {
 });
 afterAll(() => void receiver.close());
 
-async function newTab(prepare?: (page: Page) => Promise<void>, person: Person = 'administrator'): Promise<Page> {
+async function newTab(
+  prepare?: (page: Page) => Promise<void>,
+  person: Person = 'administrator',
+): Promise<Page> {
   const page = await world.newTab(contexts[person]);
   // A dialog that shows why its plan is refused is worth a picture too.
   expectComplaints(page, /status of 4\d\d/);
@@ -58,7 +79,12 @@ async function newTab(prepare?: (page: Page) => Promise<void>, person: Person = 
 }
 
 /** Each stop is a test. They share a tab, which is replaced after a miss. */
-function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page: Page) => Promise<void>, person?: Person) {
+function tour(
+  kind: 'page' | 'dialog' | 'staged',
+  stops: Stop[],
+  prepare?: (page: Page) => Promise<void>,
+  person?: Person,
+) {
   describe(kind, () => {
     let page: Page | undefined;
     const close = async () => {
@@ -70,7 +96,10 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page
     for (const stop of stops) {
       it(stop[0], async () => {
         page ??= await newTab(prepare, person);
-        const missed = await visit(page, stop).then(() => [], (error: Error) => [error.message]);
+        const missed = await visit(page, stop).then(
+          () => [],
+          (error: Error) => [error.message],
+        );
         const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
         if (missed.length > 0 || !(await leave(page))) await close();
         expect([...missed, ...faults].join('\n')).toBe('');
@@ -79,7 +108,15 @@ function tour(kind: 'page' | 'dialog' | 'staged', stops: Stop[], prepare?: (page
   });
 }
 
-const channelSecret: Stop = ['channel-secret', 'alerts', 'Add channel', fill('Name', 'second'), (page) => page.getByLabel('Address').fill(hook), 'Add channel', see('Copy the secret')];
+const channelSecret: Stop = [
+  'channel-secret',
+  'alerts',
+  'Add channel',
+  fill('Name', 'second'),
+  (page) => page.getByLabel('Address').fill(hook),
+  'Add channel',
+  see('Copy the secret'),
+];
 
 tour('page', PAGES);
 tour('dialog', [...CLUSTER_DIALOGS, channelSecret, ...PROJECT_DIALOGS]);
@@ -99,7 +136,9 @@ it('page crash', async ({ onTestFinished }) => {
   const page = await newTab(brokenTokens);
   onTestFinished(() => page.close());
   await visit(page, CRASH);
-  expect(await inspect(page, 'page-crash', false)).toEqual([1440, 390].map((width) => `${width} px: it shows "Something went wrong on this page"`));
+  expect(await inspect(page, 'page-crash', false)).toEqual(
+    [1440, 390].map((width) => `${width} px: it shows "Something went wrong on this page"`),
+  );
 });
 
 it('points to the warnings that the footer covers', async () => {
@@ -113,7 +152,13 @@ it('points to the warnings that the footer covers', async () => {
 
 it('changes the address of a notification channel', async () => {
   const page = await newTab();
-  await visit(page, ['', 'alerts', menu('ops'), 'Change address…', fill('New address', `${hook}/moved`)]);
+  await visit(page, [
+    '',
+    'alerts',
+    menu('ops'),
+    'Change address…',
+    fill('New address', `${hook}/moved`),
+  ]);
   await new Asking(page, 'Change the address of ops').confirm('Change address');
   const paths: unknown[] = [];
   receiver.on('request', (request) => paths.push(request.url));
@@ -124,7 +169,14 @@ it('changes the address of a notification channel', async () => {
 
 it('empties the recycle bin', async () => {
   const page = await newTab();
-  await visit(page, ['', 'bin', /^Delete permanently/, fill('Type old to confirm', 'old'), 'Delete permanently', see('The recycle bin is empty')]);
+  await visit(page, [
+    '',
+    'bin',
+    /^Delete permanently/,
+    fill('Type old to confirm', 'old'),
+    'Delete permanently',
+    see('The recycle bin is empty'),
+  ]);
   await page.close();
 });
 

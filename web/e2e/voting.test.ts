@@ -12,19 +12,56 @@ const SOAK = Boolean(process.env.MAINSTAY_SOAK);
 // Their starts take minutes together.
 const HEAVY = ['rabbitmq', 'opensearch', 'kafka', 'keycloak'];
 const unpacked = ['etcd', ...(SOAK ? HEAVY : [])].map((name) => inProject(`.deps/${name}`));
-process.env.MAINSTAY_ENGINE_DIRS = unpacked.filter((dir) => existsSync(dir)).map((dir) => realpathSync(dir)).join(':');
+process.env.MAINSTAY_ENGINE_DIRS = unpacked
+  .filter((dir) => existsSync(dir))
+  .map((dir) => realpathSync(dir))
+  .join(':');
 const world = ownWorld();
 
-const amqp = (c: Credentials, ...commands: string[]) => execFileSync(inProject('tests/amqp.py'), { input: [c.url, ...commands].join('\n'), encoding: 'utf8', timeout: 60_000 });
-const kafka = (c: Credentials, ...commands: string[]) => execFileSync(inProject('tests/kafka.py'), { input: [c.url, ...commands].join('\n'), encoding: 'utf8', timeout: 120_000 });
+const amqp = (c: Credentials, ...commands: string[]) =>
+  execFileSync(inProject('tests/amqp.py'), {
+    input: [c.url, ...commands].join('\n'),
+    encoding: 'utf8',
+    timeout: 60_000,
+  });
+const kafka = (c: Credentials, ...commands: string[]) =>
+  execFileSync(inProject('tests/kafka.py'), {
+    input: [c.url, ...commands].join('\n'),
+    encoding: 'utf8',
+    timeout: 120_000,
+  });
 const etcdctl = (c: Credentials, ...args: string[]) =>
-  execFileSync(inProject('.deps/etcd/usr/bin/etcdctl'), [`--endpoints=${c.host}:${c.port}`, '--command-timeout=30s', ...args], { env: { ETCDCTL_USER: `${c.user}:${c.password}` }, encoding: 'utf8' });
-const curl = (c: Credentials, method: string, path: string, body = '') => execFileSync('curl', ['-s', '--noproxy', '*', '-X', method, c.url + path, '--json', body], { encoding: 'utf8', timeout: 60_000 });
+  execFileSync(
+    inProject('.deps/etcd/usr/bin/etcdctl'),
+    [`--endpoints=${c.host}:${c.port}`, '--command-timeout=30s', ...args],
+    { env: { ETCDCTL_USER: `${c.user}:${c.password}` }, encoding: 'utf8' },
+  );
+const curl = (c: Credentials, method: string, path: string, body = '') =>
+  execFileSync('curl', ['-s', '--noproxy', '*', '-X', method, c.url + path, '--json', body], {
+    encoding: 'utf8',
+    timeout: 60_000,
+  });
 
 function realms(c: Credentials, method: string, path: string, body = '') {
-  const ask = (to: string, ...args: string[]) => execFileSync('curl', ['-s', '--noproxy', '*', `http://${c.host}:${c.port}/${to}`, ...args], { encoding: 'utf8', timeout: 60_000 });
-  const login = ask('realms/master/protocol/openid-connect/token', '-d', `grant_type=password&client_id=admin-cli&username=${c.user}&password=${c.password}`);
-  return ask(`admin/realms${path}`, '-X', method, '--oauth2-bearer', (JSON.parse(login) as { access_token: string }).access_token, '--json', body);
+  const ask = (to: string, ...args: string[]) =>
+    execFileSync('curl', ['-s', '--noproxy', '*', `http://${c.host}:${c.port}/${to}`, ...args], {
+      encoding: 'utf8',
+      timeout: 60_000,
+    });
+  const login = ask(
+    'realms/master/protocol/openid-connect/token',
+    '-d',
+    `grant_type=password&client_id=admin-cli&username=${c.user}&password=${c.password}`,
+  );
+  return ask(
+    `admin/realms${path}`,
+    '-X',
+    method,
+    '--oauth2-bearer',
+    (JSON.parse(login) as { access_token: string }).access_token,
+    '--json',
+    body,
+  );
 }
 
 const engines = [
@@ -85,78 +122,87 @@ async function leaveFirstNode(mouse: Mouse, clusters: Clusters, name: string, ha
   await clusters.status('Running').waitFor({ timeout: 60_000 });
 }
 
-it.skipIf(isMissing(...unpacked)).each(tried)('creates, backs up and restores $title', async ({ title, name, write, remove, read }) => {
-  const page = await world.newPage();
-  const [mouse, clusters] = [new Mouse(page), new Clusters(page)];
-  const login = (cluster: string) => JSON.parse(world.cli('cluster', 'credentials', cluster, '--output', 'json')) as Credentials;
-  const shot = (what: string) => page.screenshot({ path: join(SHOTS, `${name}-${what}.png`) });
-  await clusters.list();
-  await mouse.press('Create cluster');
-  await mouse.service(title);
-  await mouse.press('Continue');
-  await mouse.press('Continue');
-  await page.getByRole('textbox', { name: 'Name' }).fill(name);
-  await shot('wizard');
-  await mouse.press('Create cluster');
-  await clusters.status('Running').waitFor({ timeout: 180_000 });
-  await clusters.idle();
-  // None of these engines has a terminal. A tab with only one page is named after that page.
-  if (title === 'RabbitMQ') {
-    await mouse.tab('Data');
-    const pages = page.getByRole('navigation', { name: 'Pages under Data' }).getByRole('link');
-    await expect.poll(() => pages.allInnerTexts(), { timeout: 30_000 }).toEqual(['Databases', 'Queues']);
-    await mouse.tab('Overview');
-  } else {
-    await page.getByRole('link', { name: /^(Data|Terminal)$/ }).waitFor({ state: 'detached' });
-  }
-  await shot('overview');
-  write(login(name));
+it.skipIf(isMissing(...unpacked)).each(tried)(
+  'creates, backs up and restores $title',
+  async ({ title, name, write, remove, read }) => {
+    const page = await world.newPage();
+    const [mouse, clusters] = [new Mouse(page), new Clusters(page)];
+    const login = (cluster: string) =>
+      JSON.parse(world.cli('cluster', 'credentials', cluster, '--output', 'json')) as Credentials;
+    const shot = (what: string) => page.screenshot({ path: join(SHOTS, `${name}-${what}.png`) });
+    await clusters.list();
+    await mouse.press('Create cluster');
+    await mouse.service(title);
+    await mouse.press('Continue');
+    await mouse.press('Continue');
+    await page.getByRole('textbox', { name: 'Name' }).fill(name);
+    await shot('wizard');
+    await mouse.press('Create cluster');
+    await clusters.status('Running').waitFor({ timeout: 180_000 });
+    await clusters.idle();
+    // None of these engines has a terminal. A tab with only one page is named after that page.
+    if (title === 'RabbitMQ') {
+      await mouse.tab('Data');
+      const pages = page.getByRole('navigation', { name: 'Pages under Data' }).getByRole('link');
+      await expect
+        .poll(() => pages.allInnerTexts(), { timeout: 30_000 })
+        .toEqual(['Databases', 'Queues']);
+      await mouse.tab('Overview');
+    } else {
+      await page.getByRole('link', { name: /^(Data|Terminal)$/ }).waitFor({ state: 'detached' });
+    }
+    await shot('overview');
+    write(login(name));
 
-  if (title === 'RabbitMQ') {
-    world.cli('cluster', 'stop', name, '--yes');
-    await clusters.status('Stopped').waitFor({ timeout: 60_000 });
-  }
-  await mouse.tab('Backups');
-  await mouse.press('Back up now');
-  const ask = new Asking(page, `Back up ${name}`);
-  expect((await ask.dialog.innerText()).includes('but no messages')).toBe(title === 'RabbitMQ');
-  await ask.dialog.getByRole('textbox', { name: 'Description' }).fill('all of it');
-  await shot('backup');
-  await ask.confirm('Back up now');
-  const row = page.getByRole('row').filter({ hasText: 'all of it' });
-  await row.getByRole('status', { name: 'Completed' }).waitFor({ timeout: 120_000 });
-  await clusters.idle();
-  world.cli('cluster', 'start', name);
-  remove(login(name));
-  expect(read(login(name))).not.toContain('kept');
-  await shot('backups');
+    if (title === 'RabbitMQ') {
+      world.cli('cluster', 'stop', name, '--yes');
+      await clusters.status('Stopped').waitFor({ timeout: 60_000 });
+    }
+    await mouse.tab('Backups');
+    await mouse.press('Back up now');
+    const ask = new Asking(page, `Back up ${name}`);
+    expect((await ask.dialog.innerText()).includes('but no messages')).toBe(title === 'RabbitMQ');
+    await ask.dialog.getByRole('textbox', { name: 'Description' }).fill('all of it');
+    await shot('backup');
+    await ask.confirm('Back up now');
+    const row = page.getByRole('row').filter({ hasText: 'all of it' });
+    await row.getByRole('status', { name: 'Completed' }).waitFor({ timeout: 120_000 });
+    await clusters.idle();
+    world.cli('cluster', 'start', name);
+    remove(login(name));
+    expect(read(login(name))).not.toContain('kept');
+    await shot('backups');
 
-  const dialog = page.getByRole('dialog', { name: `Restore ${name}` });
-  await mouse.menu(/^More actions for the backup/, 'Restore…', row);
-  await dialog.getByRole('radio', { name: /^This cluster/ }).click();
-  await dialog.getByText(/All changes to \w+ since/).waitFor();
-  await dialog.getByRole('textbox', { name: `Type ${name} to confirm` }).fill(name);
-  await shot('plan');
-  await mouse.press('Restore this cluster', dialog);
-  await dialog.waitFor({ state: 'detached' });
-  await clusters.idle();
-  expect(read(login(name))).toContain('kept');
+    const dialog = page.getByRole('dialog', { name: `Restore ${name}` });
+    await mouse.menu(/^More actions for the backup/, 'Restore…', row);
+    await dialog.getByRole('radio', { name: /^This cluster/ }).click();
+    await dialog.getByText(/All changes to \w+ since/).waitFor();
+    await dialog.getByRole('textbox', { name: `Type ${name} to confirm` }).fill(name);
+    await shot('plan');
+    await mouse.press('Restore this cluster', dialog);
+    await dialog.waitFor({ state: 'detached' });
+    await clusters.idle();
+    expect(read(login(name))).toContain('kept');
 
-  await mouse.tab('Backups');
-  await mouse.menu(/^More actions for the backup/, 'Restore…', row);
-  await dialog.getByText('The backup is restored to a new cluster, so no data is overwritten.').waitFor();
-  await mouse.press('Restore to a new cluster', dialog);
-  await dialog.waitFor({ state: 'detached' });
-  await clusters.open(`${name}-restored`);
-  await clusters.status('Running').waitFor({ timeout: 180_000 });
-  expect(read(login(`${name}-restored`))).toContain('kept');
-
-  if (SOAK || title === 'etcd') {
-    world.cli('cluster', 'stop', name, '--yes');
-    await leaveFirstNode(mouse, clusters, `${name}-restored`, title === 'Keycloak');
-    await shot('nodes');
+    await mouse.tab('Backups');
+    await mouse.menu(/^More actions for the backup/, 'Restore…', row);
+    await dialog
+      .getByText('The backup is restored to a new cluster, so no data is overwritten.')
+      .waitFor();
+    await mouse.press('Restore to a new cluster', dialog);
+    await dialog.waitFor({ state: 'detached' });
+    await clusters.open(`${name}-restored`);
+    await clusters.status('Running').waitFor({ timeout: 180_000 });
     expect(read(login(`${name}-restored`))).toContain('kept');
-    world.cli('cluster', 'stop', `${name}-restored`, '--yes');
-  }
-  await world.close(page);
-}, 900_000);
+
+    if (SOAK || title === 'etcd') {
+      world.cli('cluster', 'stop', name, '--yes');
+      await leaveFirstNode(mouse, clusters, `${name}-restored`, title === 'Keycloak');
+      await shot('nodes');
+      expect(read(login(`${name}-restored`))).toContain('kept');
+      world.cli('cluster', 'stop', `${name}-restored`, '--yes');
+    }
+    await world.close(page);
+  },
+  900_000,
+);

@@ -18,7 +18,10 @@ export async function until(condition: () => Promise<boolean>) {
   lastSeen = false;
   while (!(await condition())) {
     const waited = Date.now() - started;
-    if (waited > TIMEOUT_MS) throw new Error(`not within ${TIMEOUT_MS / 1000} s: ${String(condition)}\nlast seen: ${inspect(lastSeen)}`);
+    if (waited > TIMEOUT_MS)
+      throw new Error(
+        `not within ${TIMEOUT_MS / 1000} s: ${String(condition)}\nlast seen: ${inspect(lastSeen)}`,
+      );
     await new Promise((resolve) => setTimeout(resolve, Math.min(50 + waited / 6, 1000)));
   }
 }

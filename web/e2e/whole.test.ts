@@ -16,7 +16,11 @@ let url = '';
 
 /** For looking alone, beside the page, with the credentials that it shows: what is written is written in its terminal. */
 const look = (text: string): string =>
-  execFileSync('psql', [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', 'begin read only', '-c', text, '-c', 'rollback'], { encoding: 'utf8', timeout: 30_000 }).trim();
+  execFileSync(
+    'psql',
+    [url, '-qAtX', '-v', 'ON_ERROR_STOP=1', '-c', 'begin read only', '-c', text, '-c', 'rollback'],
+    { encoding: 'utf8', timeout: 30_000 },
+  ).trim();
 
 /** What somebody types into the cluster's terminal, a line and what the engine says to it at a time. */
 async function write(...lines: [line: string, said: string][]) {
@@ -87,7 +91,11 @@ describe('the whole story, by mouse', () => {
     await page.getByText('Viewing it is logged').waitFor();
     url = await page.getByRole('textbox', { name: 'URL snippet' }).inputValue();
     await mouse.press('Hide password');
-    await write(['create table orders (id int primary key);', 'CREATE TABLE'], ['insert into orders select generate_series(1, 1000);', 'INSERT 0 1000'], ['select count(*) from orders;', '1000']);
+    await write(
+      ['create table orders (id int primary key);', 'CREATE TABLE'],
+      ['insert into orders select generate_series(1, 1000);', 'INSERT 0 1000'],
+      ['select count(*) from orders;', '1000'],
+    );
     await shot('written');
     expect(rows()).toBe('1000');
   });
@@ -98,9 +106,18 @@ describe('the whole story, by mouse', () => {
     const ask = new Asking(page, 'Add a schedule to shop-db');
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('evening');
     await mouse.press('21:00', ask.dialog.getByRole('group', { name: 'Hours' }));
-    await until(async () => saw(await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5);
+    await until(
+      async () =>
+        saw(
+          await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count(),
+        ) === 5,
+    );
     await ask.confirm('Save schedule');
-    await page.getByRole('listitem').filter({ hasText: 'evening' }).getByText(/next in/).waitFor();
+    await page
+      .getByRole('listitem')
+      .filter({ hasText: 'evening' })
+      .getByText(/next in/)
+      .waitFor();
   });
 
   it('backs up and tests a restore', async () => {
@@ -126,7 +143,11 @@ describe('the whole story, by mouse', () => {
     await write(['delete from orders where id > 10;', 'DELETE 990']);
     expect(rows()).toBe('10');
     await mouse.tab('Backups');
-    await mouse.menu(/^More actions for the backup/, 'Restore…', page.getByRole('row').filter({ hasText: 'a thousand orders' }));
+    await mouse.menu(
+      /^More actions for the backup/,
+      'Restore…',
+      page.getByRole('row').filter({ hasText: 'a thousand orders' }),
+    );
     const dialog = page.getByRole('dialog', { name: 'Restore shop-db' });
     await dialog.getByRole('radio', { name: /^This cluster/ }).click();
     await dialog.getByText(/All changes to shop-db since/).waitFor();
@@ -151,13 +172,22 @@ describe('the whole story, by mouse', () => {
 
   it('restores as a new cluster', async () => {
     await mouse.tab('Backups');
-    await mouse.menu(/^More actions for the backup/, 'Restore…', page.getByRole('row').filter({ hasText: 'a thousand orders' }));
+    await mouse.menu(
+      /^More actions for the backup/,
+      'Restore…',
+      page.getByRole('row').filter({ hasText: 'a thousand orders' }),
+    );
     const dialog = page.getByRole('dialog', { name: 'Restore shop-db' });
-    await dialog.getByText('The backup is restored to a new cluster, so no data is overwritten.').waitFor();
+    await dialog
+      .getByText('The backup is restored to a new cluster, so no data is overwritten.')
+      .waitFor();
     await mouse.press('Restore to a new cluster', dialog);
     await dialog.waitFor({ state: 'detached' });
     await mouse.go('Clusters');
-    await page.getByRole('row', { name: /shop-db-restored/ }).getByRole('status', { name: 'Running' }).waitFor({ timeout: 180_000 });
+    await page
+      .getByRole('row', { name: /shop-db-restored/ })
+      .getByRole('status', { name: 'Running' })
+      .waitFor({ timeout: 180_000 });
   });
 
   it('promotes the replica', async () => {
@@ -167,7 +197,10 @@ describe('the whole story, by mouse', () => {
     const ask = new Asking(page, 'Promote shop-db-2');
     await ask.type('shop-db-2');
     await ask.confirm('Promote shop-db-2');
-    await clusters.row('shop-db-2').getByText('Primary', { exact: true }).waitFor({ timeout: 180_000 });
+    await clusters
+      .row('shop-db-2')
+      .getByText('Primary', { exact: true })
+      .waitFor({ timeout: 180_000 });
     await clusters.idle();
     expect(rows()).toBe('10');
   });
@@ -175,7 +208,10 @@ describe('the whole story, by mouse', () => {
   it('adds a node', async () => {
     await mouse.press('Add node');
     await new Asking(page, 'Add a node to shop-db').confirm('Add node');
-    await clusters.row('shop-db-3').getByRole('status', { name: 'Running' }).waitFor({ timeout: 180_000 });
+    await clusters
+      .row('shop-db-3')
+      .getByRole('status', { name: 'Running' })
+      .waitFor({ timeout: 180_000 });
     await clusters.idle();
     await mouse.press('Topology');
     await until(async () => saw(await page.getByTestId('topology-edge').count()) === 2);
@@ -206,7 +242,11 @@ describe('the whole story, by mouse', () => {
     await mouse.press('Restore cluster…, shop-db');
     await new Asking(page, 'Restore the cluster shop-db').confirm('Restore cluster');
     await mouse.go('Clusters');
-    await page.getByRole('row', { name: /^Select shop-db|shop-db / }).filter({ hasNotText: 'shop-db-restored' }).getByRole('status', { name: 'Running' }).waitFor({ timeout: 240_000 });
+    await page
+      .getByRole('row', { name: /^Select shop-db|shop-db / })
+      .filter({ hasNotText: 'shop-db-restored' })
+      .getByRole('status', { name: 'Running' })
+      .waitFor({ timeout: 240_000 });
     await mouse.open('shop-db');
     await clusters.idle();
     await until(async () => saw(rows()) === '10');

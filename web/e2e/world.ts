@@ -1,7 +1,13 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { chromium, type Browser, type BrowserContext, type Page, type Request } from 'playwright-core';
+import {
+  chromium,
+  type Browser,
+  type BrowserContext,
+  type Page,
+  type Request,
+} from 'playwright-core';
 import { afterAll, beforeAll } from 'vitest';
 import { expectComplaints, listen } from './complaints';
 import { cli, Server, type Address, type Session } from './server';
@@ -13,7 +19,13 @@ export { expectFast, saw, until } from './wait';
 /** Chromium without its windows, which take longer to draw than the pages in them. */
 const CHROMIUM = process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell';
 /** What a browser says while no server is there. */
-export const GONE = [/ERR_CONNECTION_REFUSED/, /ERR_CONNECTION_RESET/, /ERR_EMPTY_RESPONSE/, /ERR_INCOMPLETE_CHUNKED_ENCODING/, /WebSocket connection to/];
+export const GONE = [
+  /ERR_CONNECTION_REFUSED/,
+  /ERR_CONNECTION_RESET/,
+  /ERR_EMPTY_RESPONSE/,
+  /ERR_INCOMPLETE_CHUNKED_ENCODING/,
+  /WebSocket connection to/,
+];
 
 export const SHOTS = join(import.meta.dirname, 'out');
 
@@ -47,7 +59,8 @@ export class World {
   }
 
   async shut() {
-    for (const context of this.browser?.contexts() ?? []) await leave(context).catch(() => undefined);
+    for (const context of this.browser?.contexts() ?? [])
+      await leave(context).catch(() => undefined);
     await this.browser?.close();
   }
 
@@ -62,8 +75,13 @@ export class World {
 
   /** The first value that a statement answers, over the endpoint: terminals are few in a minute, and looking is not what they are for. */
   sql(cluster: string, statement: string): string {
-    const { url } = JSON.parse(this.cli('cluster', 'credentials', cluster, '--output', 'json')) as { url: string };
-    return execFileSync('psql', [url, '-qAtXc', statement], { encoding: 'utf8', timeout: 60_000 }).trim();
+    const { url } = JSON.parse(this.cli('cluster', 'credentials', cluster, '--output', 'json')) as {
+      url: string;
+    };
+    return execFileSync('psql', [url, '-qAtXc', statement], {
+      encoding: 'utf8',
+      timeout: 60_000,
+    }).trim();
   }
 
   async newPage(options: PageOptions = {}): Promise<Page> {
@@ -72,7 +90,9 @@ export class World {
 
   /** Invites a new member with this role in the default project, who joins in a browser of their own. */
   async joinAs(role: string, options: PageOptions = {}): Promise<Page> {
-    const { url } = JSON.parse(this.cli('member', 'invite', `${role}@example.org`, '--role', role, '--output', 'json')) as { url: string };
+    const { url } = JSON.parse(
+      this.cli('member', 'invite', `${role}@example.org`, '--role', role, '--output', 'json'),
+    ) as { url: string };
     const page = await this.newPage({ ...options, fresh: true });
     await page.goto(url);
     await page.getByRole('textbox', { name: 'Name', exact: true }).fill(role);
@@ -83,7 +103,12 @@ export class World {
   }
 
   /** Tabs of one context share what they loaded, as in anybody's browser: the second one is there much sooner. */
-  newContext({ width = 1440, dark = false, fresh = false, timeZone }: PageOptions = {}): Promise<BrowserContext> {
+  newContext({
+    width = 1440,
+    dark = false,
+    fresh = false,
+    timeZone,
+  }: PageOptions = {}): Promise<BrowserContext> {
     return this.browser.newContext({
       viewport: { width, height: width < 768 ? 844 : 900 },
       colorScheme: dark ? 'dark' : 'light',
@@ -119,7 +144,7 @@ function count(page: Page) {
 
 /** Until a page has all it asked for, and draws it: no request, nothing that loads or moves for a moment. */
 export async function quiet(page: Page) {
-  for (let calm = 0; calm < 3; ) {
+  for (let calm = 0; calm < 3;) {
     calm = (asking.get(page)?.size ?? 0) === 0 && (await still(page)) ? calm + 1 : 0;
     await page.waitForTimeout(100);
   }
@@ -128,8 +153,17 @@ export async function quiet(page: Page) {
 const still = (page: Page) =>
   page.evaluate(() => {
     // What turns as long as something runs has no end.
-    const moves = document.getAnimations().some((a) => a.playState === 'running' && a.effect?.getComputedTiming().iterations !== Infinity);
-    return !moves && document.querySelector('[aria-busy="true"], [aria-label="Loading"], .mantine-Skeleton-root') === null;
+    const moves = document
+      .getAnimations()
+      .some(
+        (a) => a.playState === 'running' && a.effect?.getComputedTiming().iterations !== Infinity,
+      );
+    return (
+      !moves &&
+      document.querySelector(
+        '[aria-busy="true"], [aria-label="Loading"], .mantine-Skeleton-root',
+      ) === null
+    );
   });
 
 async function leave(context: BrowserContext) {
@@ -139,7 +173,10 @@ async function leave(context: BrowserContext) {
 }
 
 /** A Mainstay for this file alone, with nobody in it, or with its administrator. */
-export function ownWorld(people: 'nobody' | 'administrator' = 'administrator', flags: string[] = []): World & { server: Server } {
+export function ownWorld(
+  people: 'nobody' | 'administrator' = 'administrator',
+  flags: string[] = [],
+): World & { server: Server } {
   const server = new Server(undefined, flags);
   const world = new World(server);
   beforeAll(async () => {
@@ -158,7 +195,17 @@ export function ownWorld(people: 'nobody' | 'administrator' = 'administrator', f
 export function seededWorld(): World {
   const world = ownWorld();
   beforeAll(() => {
-    world.cli('cluster', 'create', 'kept', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
+    world.cli(
+      'cluster',
+      'create',
+      'kept',
+      '--engine',
+      'postgres',
+      '--mode',
+      'primary-replica',
+      '--replicas',
+      '1',
+    );
     world.cli('cluster', 'create', 'sessions', '--engine', 'valkey', '--mode', 'single');
     world.cli('group', 'create', 'shop', 'kept', 'sessions');
     world.cli('schedule', 'set', '--group', 'shop', '--name', 'weekly', '--days', 'sun');

@@ -6,7 +6,9 @@ const RESULTS = 20;
 const SYMPTOM_BOOST = 4;
 const EXCERPT = 160;
 /** People type these words in a question, but the section that answers it need not have them. */
-const FILLERS = new Set('a an the my our i we is are was has have do does how why what to of in on it s t'.split(' '));
+const FILLERS = new Set(
+  'a an the my our i we is are was has have do does how why what to of in on it s t'.split(' '),
+);
 
 const menu = document.querySelector('.menu');
 const form = document.querySelector('[role=search]');
@@ -20,7 +22,9 @@ const wordsOf = (text) => text.match(/[\p{L}\p{N}_]+/gu) ?? [];
 /** A title such as "Leaving Mainstay" is found by "leave" too. Other verbs are the beginning of their form with "ing" anyway. */
 function termsOf(word, field) {
   const term = word.toLowerCase();
-  return (field === 'title' || field === 'page') && /...ing$/.test(term) ? [term, term.replace(/ing$/, 'e')] : term;
+  return (field === 'title' || field === 'page') && /...ing$/.test(term)
+    ? [term, term.replace(/ing$/, 'e')]
+    : term;
 }
 
 function element(tag, properties, ...children) {
@@ -43,11 +47,15 @@ async function buildIndex() {
   const index = new MiniSearch({
     fields: ['title', 'page', 'text'],
     // A name such as node_down is found whole, and by its parts.
-    tokenize: (text) => wordsOf(text).flatMap((word) => (word.includes('_') ? [word, ...word.split('_')] : word)),
+    tokenize: (text) =>
+      wordsOf(text).flatMap((word) => (word.includes('_') ? [word, ...word.split('_')] : word)),
     processTerm: termsOf,
     searchOptions: { tokenize: wordsOf, prefix: true, boost: { title: 4 } },
   });
-  await index.addAllAsync(window.manualSections.map((section, id) => ({ ...section, id })), { chunkSize: 100 });
+  await index.addAllAsync(
+    window.manualSections.map((section, id) => ({ ...section, id })),
+    { chunkSize: 100 },
+  );
   return index;
 }
 
@@ -61,10 +69,19 @@ function loadIndex() {
 
 /** Sections with all words, or else with some of them or with similar ones. */
 function find(index, query) {
-  const spelled = query.replace(/\bcan['’]?t\b/gi, 'cannot').replace(/\b(wo|does|do|is)n['’]?t\b/gi, 'not');
-  const words = wordsOf(spelled).filter((word) => !FILLERS.has(word.toLowerCase())).join(' ') || query;
+  const spelled = query
+    .replace(/\bcan['’]?t\b/gi, 'cannot')
+    .replace(/\b(wo|does|do|is)n['’]?t\b/gi, 'not');
+  const words =
+    wordsOf(spelled)
+      .filter((word) => !FILLERS.has(word.toLowerCase()))
+      .join(' ') || query;
   // One word names a topic. Several words that a section on troubleshooting has are most likely a symptom.
-  const boostDocument = (id) => window.manualSections[id].weight * (words.includes(' ') && window.manualSections[id].url.startsWith('troubleshooting.html#') ? SYMPTOM_BOOST : 1);
+  const boostDocument = (id) =>
+    window.manualSections[id].weight *
+    (words.includes(' ') && window.manualSections[id].url.startsWith('troubleshooting.html#')
+      ? SYMPTOM_BOOST
+      : 1);
   const exact = index.search(words, { combineWith: 'AND', boostDocument });
   return exact.length > 0 ? exact : index.search(words, { fuzzy: 0.2, boostDocument });
 }
@@ -80,7 +97,16 @@ function excerpt(title, text, terms) {
 function result({ id, terms }) {
   const { url, page, title, text } = window.manualSections[id];
   const name = element('strong', {}, page === title ? page : `${page} › ${title}`);
-  return element('li', {}, element('a', { href: new URL(url, ROOT) }, name, element('span', {}, ...excerpt(title, text, terms))));
+  return element(
+    'li',
+    {},
+    element(
+      'a',
+      { href: new URL(url, ROOT) },
+      name,
+      element('span', {}, ...excerpt(title, text, terms)),
+    ),
+  );
 }
 
 async function search() {
@@ -90,8 +116,10 @@ async function search() {
   const hits = index ? find(index, input.value) : [];
   list.replaceChildren(...hits.slice(0, RESULTS).map(result));
   results.scrollTop = 0;
-  if (!index) summary.textContent = 'The search could not be loaded. Check the connection, and type again.';
-  else if (hits.length > RESULTS) summary.textContent = `The best ${RESULTS} of ${hits.length} results`;
+  if (!index)
+    summary.textContent = 'The search could not be loaded. Check the connection, and type again.';
+  else if (hits.length > RESULTS)
+    summary.textContent = `The best ${RESULTS} of ${hits.length} results`;
   else summary.textContent = hits.length === 1 ? '1 result' : `${hits.length || 'No'} results`;
 }
 
@@ -127,7 +155,11 @@ document.addEventListener('keydown', (event) => {
 
 document.addEventListener('click', ({ target }) => {
   if (!form.contains(target) || target.closest('a')) results.hidden = true;
-  if (!target.closest('summary')) menu.setAttribute('aria-expanded', target === menu && menu.getAttribute('aria-expanded') === 'false');
+  if (!target.closest('summary'))
+    menu.setAttribute(
+      'aria-expanded',
+      target === menu && menu.getAttribute('aria-expanded') === 'false',
+    );
 });
 
 // What scrolls sideways must be reachable with the keyboard.

@@ -16,9 +16,13 @@ markdown.renderer.rules.html_block = (tokens, n) => {
   return text ? `<p>${markdown.utils.escapeHtml(text)}</p>\n` : '';
 };
 
-const textOf = (inline) => inline.children.map((child) => (child.type === 'softbreak' ? ' ' : child.content)).join('');
+const textOf = (inline) =>
+  inline.children.map((child) => (child.type === 'softbreak' ? ' ' : child.content)).join('');
 
-const linksOf = (tokens) => tokens.flatMap((token) => token.children ?? []).filter((child) => ['link_open', 'image'].includes(child.type));
+const linksOf = (tokens) =>
+  tokens
+    .flatMap((token) => token.children ?? [])
+    .filter((child) => ['link_open', 'image'].includes(child.type));
 
 markdown.core.ruler.push('headings', ({ tokens }) => {
   const slugger = new Slugger();
@@ -31,7 +35,11 @@ markdown.core.ruler.push('links', ({ tokens, env }) => {
   for (const link of linksOf(tokens)) {
     const attribute = link.type === 'image' ? 'src' : 'href';
     link.meta = targetOf(env.source, link.attrGet(attribute));
-    if (link.meta) link.attrSet(attribute, linkBetween(outputOf(env.source), outputOf(link.meta.source)) + link.meta.anchor);
+    if (link.meta)
+      link.attrSet(
+        attribute,
+        linkBetween(outputOf(env.source), outputOf(link.meta.source)) + link.meta.anchor,
+      );
   }
 });
 
@@ -54,7 +62,8 @@ markdown.core.ruler.push('tables', ({ tokens, env }) => {
   }
 });
 
-const isCode = (child) => child.type === 'code_inline' && /^[a-z\d]+(_[a-z\d]+)+$/.test(child.content);
+const isCode = (child) =>
+  child.type === 'code_inline' && /^[a-z\d]+(_[a-z\d]+)+$/.test(child.content);
 
 /**
  * The title of a page, the files that it links to, and its sections for the search. A row with a code is a section too.
@@ -71,7 +80,12 @@ export function outline(source, text) {
     const before = tokens[n - 1]?.type;
     const isFirstCell = before === 'td_open' && tokens[n - 2].type === 'tr_open';
     if (before === 'heading_open') {
-      heading = { level: tokens[n - 1].tag, anchor: tokens[n - 1].attrGet('id'), title: textOf(token), text: '' };
+      heading = {
+        level: tokens[n - 1].tag,
+        anchor: tokens[n - 1].attrGet('id'),
+        title: textOf(token),
+        text: '',
+      };
       sections.push(heading);
       section = heading;
       continue;
@@ -88,5 +102,12 @@ export function outline(source, text) {
       section.text += `${token.children ? textOf(token) : token.content} `;
     }
   }
-  return { source, output: outputOf(source), title: sections[0]?.title ?? source, links: files(tokens), sections, rows };
+  return {
+    source,
+    output: outputOf(source),
+    title: sections[0]?.title ?? source,
+    links: files(tokens),
+    sections,
+    rows,
+  };
 }

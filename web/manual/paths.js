@@ -13,7 +13,12 @@ export const isDecision = (source) => source.startsWith('docs/decisions/');
 /** A file that is no page is copied. Text gets the ending with which a browser shows it, and hidden folders lose their dot. */
 export function outputOf(source) {
   if (source.endsWith('/')) return outputOf(`${source}README.md`);
-  if (isPage(source)) return source.toLowerCase().replace(/^docs\//, '').replace(/\breadme\.md$/, 'index.md').replace(/\.md$/, '.html');
+  if (isPage(source))
+    return source
+      .toLowerCase()
+      .replace(/^docs\//, '')
+      .replace(/\breadme\.md$/, 'index.md')
+      .replace(/\.md$/, '.html');
   const ending = /\.(png|svg|json|txt)$/.test(source) ? '' : '.txt';
   return `files/${source.replace(/^\./, '')}${ending}`;
 }

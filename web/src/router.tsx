@@ -1,4 +1,11 @@
-import { createRootRouteWithContext, createRoute, createRouter, lazyRouteComponent, Outlet, redirect } from '@tanstack/react-router';
+import {
+  createRootRouteWithContext,
+  createRoute,
+  createRouter,
+  lazyRouteComponent,
+  Outlet,
+  redirect,
+} from '@tanstack/react-router';
 import type { QueryClient } from '@tanstack/react-query';
 import { queryClient } from './app/Providers';
 import { Shell } from './app/Shell';
@@ -36,7 +43,11 @@ const signIn = createRoute({
   component: lazyRouteComponent(() => import('./routes/SignIn'), 'SignIn'),
 });
 
-const ssoCallback = createRoute({ getParentRoute: () => root, path: '/sign-in/sso', component: lazyRouteComponent(() => import('./routes/SsoCallback'), 'SsoCallback') });
+const ssoCallback = createRoute({
+  getParentRoute: () => root,
+  path: '/sign-in/sso',
+  component: lazyRouteComponent(() => import('./routes/SsoCallback'), 'SsoCallback'),
+});
 
 const welcome = createRoute({
   getParentRoute: () => root,
@@ -52,7 +63,8 @@ const shell = createRoute({
     try {
       return { me: await context.queryClient.ensureQueryData(meQuery) };
     } catch (error) {
-      if (isProblem(error, 401)) throw redirect({ to: '/sign-in', search: { next: location.href } });
+      if (isProblem(error, 401))
+        throw redirect({ to: '/sign-in', search: { next: location.href } });
       throw error;
     }
   },
@@ -67,12 +79,19 @@ const home = createRoute({
   beforeLoad: ({ context }) => {
     const projects = context.me.roles.map((r) => r.project);
     const last = preference('project');
-    const project = last && projects.includes(last) ? last : (projects.find((p) => p === 'default') ?? projects[0] ?? 'default');
+    const project =
+      last && projects.includes(last)
+        ? last
+        : (projects.find((p) => p === 'default') ?? projects[0] ?? 'default');
     throw redirect({ to: '/p/$project/clusters', params: { project }, replace: true });
   },
 });
 
-export const projectRoute = createRoute({ getParentRoute: () => shell, path: '/p/$project', component: Outlet });
+export const projectRoute = createRoute({
+  getParentRoute: () => shell,
+  path: '/p/$project',
+  component: Outlet,
+});
 
 const projectHome = createRoute({
   getParentRoute: () => projectRoute,
@@ -86,7 +105,8 @@ const clusters = createRoute({
   getParentRoute: () => projectRoute,
   path: '/clusters',
   validateSearch: search.clusters,
-  loader: ({ context, params }) => void context.queryClient.prefetchQuery(clustersQuery(params.project)),
+  loader: ({ context, params }) =>
+    void context.queryClient.prefetchQuery(clustersQuery(params.project)),
   component: Clusters,
 });
 
@@ -101,11 +121,16 @@ export const clusterRoute = createRoute({
   getParentRoute: () => projectRoute,
   path: '/clusters/$cluster',
   validateSearch: search.cluster,
-  loader: ({ context, params }) => void context.queryClient.prefetchQuery(clusterQuery(params.project, params.cluster)),
+  loader: ({ context, params }) =>
+    void context.queryClient.prefetchQuery(clusterQuery(params.project, params.cluster)),
   component: ClusterFrame,
 });
 
-const overview = createRoute({ getParentRoute: () => clusterRoute, path: '/', component: lazyRouteComponent(() => import('./features/clusters/ui/Overview'), 'Overview') });
+const overview = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/',
+  component: lazyRouteComponent(() => import('./features/clusters/ui/Overview'), 'Overview'),
+});
 
 const nodes = createRoute({
   getParentRoute: () => clusterRoute,
@@ -114,27 +139,74 @@ const nodes = createRoute({
   component: lazyRouteComponent(() => import('./routes/Nodes'), 'Nodes'),
 });
 
-const access = createRoute({ getParentRoute: () => clusterRoute, path: '/access', component: lazyRouteComponent(() => import('./routes/Access'), 'Access') });
+const access = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/access',
+  component: lazyRouteComponent(() => import('./routes/Access'), 'Access'),
+});
 
-const settings = createRoute({ getParentRoute: () => clusterRoute, path: '/settings', component: lazyRouteComponent(() => import('./routes/Settings'), 'Settings') });
+const settings = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/settings',
+  component: lazyRouteComponent(() => import('./routes/Settings'), 'Settings'),
+});
 
-const metrics = createRoute({ getParentRoute: () => clusterRoute, path: '/metrics', validateSearch: search.metrics, component: lazyRouteComponent(() => import('./routes/Metrics'), 'Metrics') });
+const metrics = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/metrics',
+  validateSearch: search.metrics,
+  component: lazyRouteComponent(() => import('./routes/Metrics'), 'Metrics'),
+});
 
-const activity = createRoute({ getParentRoute: () => clusterRoute, path: '/activity', validateSearch: activitySearch, component: lazyRouteComponent(() => import('./routes/Activity'), 'Activity') });
+const activity = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/activity',
+  validateSearch: activitySearch,
+  component: lazyRouteComponent(() => import('./routes/Activity'), 'Activity'),
+});
 
-const topics = createRoute({ getParentRoute: () => clusterRoute, path: '/topics', component: lazyRouteComponent(() => import('./routes/Objects'), 'Topics') });
+const topics = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/topics',
+  component: lazyRouteComponent(() => import('./routes/Objects'), 'Topics'),
+});
 
-const queues = createRoute({ getParentRoute: () => clusterRoute, path: '/queues', component: lazyRouteComponent(() => import('./routes/Objects'), 'Queues') });
+const queues = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/queues',
+  component: lazyRouteComponent(() => import('./routes/Objects'), 'Queues'),
+});
 
-const indices = createRoute({ getParentRoute: () => clusterRoute, path: '/indices', component: lazyRouteComponent(() => import('./routes/Objects'), 'Indices') });
+const indices = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/indices',
+  component: lazyRouteComponent(() => import('./routes/Objects'), 'Indices'),
+});
 
-const logs = createRoute({ getParentRoute: () => clusterRoute, path: '/logs', validateSearch: logsSearch, component: lazyRouteComponent(() => import('./routes/Logs'), 'Logs') });
+const logs = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/logs',
+  validateSearch: logsSearch,
+  component: lazyRouteComponent(() => import('./routes/Logs'), 'Logs'),
+});
 
-const data = createRoute({ getParentRoute: () => clusterRoute, path: '/data', component: lazyRouteComponent(() => import('./routes/Data'), 'Data') });
+const data = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/data',
+  component: lazyRouteComponent(() => import('./routes/Data'), 'Data'),
+});
 
-const databases = createRoute({ getParentRoute: () => clusterRoute, path: '/databases', component: lazyRouteComponent(() => import('./routes/Databases'), 'Databases') });
+const databases = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/databases',
+  component: lazyRouteComponent(() => import('./routes/Databases'), 'Databases'),
+});
 
-const users = createRoute({ getParentRoute: () => clusterRoute, path: '/users', component: lazyRouteComponent(() => import('./routes/Users'), 'Users') });
+const users = createRoute({
+  getParentRoute: () => clusterRoute,
+  path: '/users',
+  component: lazyRouteComponent(() => import('./routes/Users'), 'Users'),
+});
 
 const backups = createRoute({
   getParentRoute: () => clusterRoute,
@@ -177,9 +249,18 @@ const operations = createRoute({
   component: lazyRouteComponent(() => import('./routes/Operations'), 'Operations'),
 });
 
-const storages = createRoute({ getParentRoute: () => projectRoute, path: '/storages', validateSearch: search.opening, component: lazyRouteComponent(() => import('./routes/Storages'), 'Storages') });
+const storages = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/storages',
+  validateSearch: search.opening,
+  component: lazyRouteComponent(() => import('./routes/Storages'), 'Storages'),
+});
 
-const hosts = createRoute({ getParentRoute: () => projectRoute, path: '/hosts', component: lazyRouteComponent(() => import('./routes/Hosts'), 'Hosts') });
+const hosts = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/hosts',
+  component: lazyRouteComponent(() => import('./routes/Hosts'), 'Hosts'),
+});
 
 const audit = createRoute({
   getParentRoute: () => projectRoute,
@@ -188,35 +269,121 @@ const audit = createRoute({
   component: lazyRouteComponent(() => import('./routes/Audit'), 'Audit'),
 });
 
-const alerts = createRoute({ getParentRoute: () => projectRoute, path: '/alerts', validateSearch: search.alerts, component: lazyRouteComponent(() => import('./routes/Alerts'), 'Alerts') });
+const alerts = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/alerts',
+  validateSearch: search.alerts,
+  component: lazyRouteComponent(() => import('./routes/Alerts'), 'Alerts'),
+});
 
-const bin = createRoute({ getParentRoute: () => projectRoute, path: '/bin', component: lazyRouteComponent(() => import('./routes/Bin'), 'Bin') });
+const bin = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/bin',
+  component: lazyRouteComponent(() => import('./routes/Bin'), 'Bin'),
+});
 
-const groups = createRoute({ getParentRoute: () => projectRoute, path: '/groups', validateSearch: groupsSearch, component: lazyRouteComponent(() => import('./routes/Groups'), 'Groups') });
+const groups = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/groups',
+  validateSearch: groupsSearch,
+  component: lazyRouteComponent(() => import('./routes/Groups'), 'Groups'),
+});
 
-const recovery = createRoute({ getParentRoute: () => projectRoute, path: '/recovery', validateSearch: search.recovery, component: lazyRouteComponent(() => import('./routes/Recovery'), 'Recovery') });
+const recovery = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/recovery',
+  validateSearch: search.recovery,
+  component: lazyRouteComponent(() => import('./routes/Recovery'), 'Recovery'),
+});
 
-const tokens = createRoute({ getParentRoute: () => projectRoute, path: '/tokens', component: lazyRouteComponent(() => import('./routes/Tokens'), 'Tokens') });
+const tokens = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/tokens',
+  component: lazyRouteComponent(() => import('./routes/Tokens'), 'Tokens'),
+});
 
-const members = createRoute({ getParentRoute: () => projectRoute, path: '/members', component: lazyRouteComponent(() => import('./routes/Members'), 'Members') });
+const members = createRoute({
+  getParentRoute: () => projectRoute,
+  path: '/members',
+  component: lazyRouteComponent(() => import('./routes/Members'), 'Members'),
+});
 
-const sso = createRoute({ getParentRoute: () => shell, path: '/sso', component: lazyRouteComponent(() => import('./routes/Sso'), 'Sso') });
+const sso = createRoute({
+  getParentRoute: () => shell,
+  path: '/sso',
+  component: lazyRouteComponent(() => import('./routes/Sso'), 'Sso'),
+});
 
-const profile = createRoute({ getParentRoute: () => shell, path: '/me', component: lazyRouteComponent(() => import('./routes/Profile'), 'Profile') });
+const profile = createRoute({
+  getParentRoute: () => shell,
+  path: '/me',
+  component: lazyRouteComponent(() => import('./routes/Profile'), 'Profile'),
+});
 
-const people = createRoute({ getParentRoute: () => shell, path: '/users', component: lazyRouteComponent(() => import('./routes/People'), 'People') });
+const people = createRoute({
+  getParentRoute: () => shell,
+  path: '/users',
+  component: lazyRouteComponent(() => import('./routes/People'), 'People'),
+});
 
-const cliLogin = createRoute({ getParentRoute: () => shell, path: '/cli-login', component: lazyRouteComponent(() => import('./routes/CliLogin'), 'CliLogin') });
+const cliLogin = createRoute({
+  getParentRoute: () => shell,
+  path: '/cli-login',
+  component: lazyRouteComponent(() => import('./routes/CliLogin'), 'CliLogin'),
+});
 
 /** The pages of a cluster, and below them the other pages of a project. A new route must be added to one of these lists or to `tree`. */
-const tabs = [overview, nodes, backups, restores, metrics, activity, logs, topics, queues, indices, databases, data, terminal, users, access, settings, clusterAudit] as const;
-const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
+const tabs = [
+  overview,
+  nodes,
+  backups,
+  restores,
+  metrics,
+  activity,
+  logs,
+  topics,
+  queues,
+  indices,
+  databases,
+  data,
+  terminal,
+  users,
+  access,
+  settings,
+  clusterAudit,
+] as const;
+const pages = [
+  projectBackups,
+  storages,
+  hosts,
+  operations,
+  alerts,
+  bin,
+  audit,
+  groups,
+  recovery,
+  tokens,
+  members,
+] as const;
 
 const tree = root.addChildren([
   signIn,
   ssoCallback,
   welcome,
-  shell.addChildren([home, profile, people, sso, cliLogin, projectRoute.addChildren([projectHome, clusters, create, clusterRoute.addChildren(tabs), ...pages])]),
+  shell.addChildren([
+    home,
+    profile,
+    people,
+    sso,
+    cliLogin,
+    projectRoute.addChildren([
+      projectHome,
+      clusters,
+      create,
+      clusterRoute.addChildren(tabs),
+      ...pages,
+    ]),
+  ]),
 ]);
 
 export const router = createRouter({

@@ -42,7 +42,10 @@ export const sortText = (sort: Sort): string => `${sort.down ? '-' : ''}${sort.b
 /** `next` is the page to open after signing in. It must be a path on this site, so that a link cannot redirect to another one. */
 export function signIn(raw: Raw): { next?: string } {
   const next = text(raw['next'], 2000);
-  return clean({ next: next?.startsWith('/') && !next.startsWith('//') && !next.includes('\\') ? next : undefined });
+  return clean({
+    next:
+      next?.startsWith('/') && !next.startsWith('//') && !next.includes('\\') ? next : undefined,
+  });
 }
 
 export interface ClustersSearch {
@@ -127,12 +130,38 @@ export interface RestoreSearch {
 }
 
 export function restoring(raw: Raw): RestoreSearch {
-  return clean({ restore: text(raw['restore'], 60), at: text(raw['at'], 40), to: oneOf(raw['to'], ['new', 'this', 'other', 'tables'] as const) });
+  return clean({
+    restore: text(raw['restore'], 60),
+    at: text(raw['at'], 40),
+    to: oneOf(raw['to'], ['new', 'this', 'other', 'tables'] as const),
+  });
 }
 
 const linkedDialogs = [
-  'add', 'backup', 'copy', 'delete', 'finalize-upgrade', 'migrate', 'move', 'promote', 'reboot', 'refresh', 'reindex', 'release',
-  'remove', 'resize', 'restart', 'resync', 'rotate', 'shards', 'start', 'start-empty', 'stop', 'undo-upgrade', 'upgrade', 'use-storage',
+  'add',
+  'backup',
+  'copy',
+  'delete',
+  'finalize-upgrade',
+  'migrate',
+  'move',
+  'promote',
+  'reboot',
+  'refresh',
+  'reindex',
+  'release',
+  'remove',
+  'resize',
+  'restart',
+  'resync',
+  'rotate',
+  'shards',
+  'start',
+  'start-empty',
+  'stop',
+  'undo-upgrade',
+  'upgrade',
+  'use-storage',
 ] as const;
 
 export type LinkedDialog = (typeof linkedDialogs)[number];
@@ -145,7 +174,11 @@ export interface DialogSearch {
 }
 
 export function cluster(raw: Raw): RestoreSearch & DialogSearch {
-  return clean({ ...restoring(raw), dialog: oneOf(raw['dialog'], linkedDialogs), subject: text(raw['subject'], 60) });
+  return clean({
+    ...restoring(raw),
+    dialog: oneOf(raw['dialog'], linkedDialogs),
+    subject: text(raw['subject'], 60),
+  });
 }
 
 export interface NodesSearch {
@@ -155,7 +188,11 @@ export interface NodesSearch {
 }
 
 export function nodes(raw: Raw): NodesSearch {
-  return clean({ view: oneOf(raw['view'], ['topology'] as const), node: text(raw['node'], 60), sort: text(raw['sort'], 40) });
+  return clean({
+    view: oneOf(raw['view'], ['topology'] as const),
+    node: text(raw['node'], 60),
+    sort: text(raw['sort'], 40),
+  });
 }
 
 const ranges = ['15m', '24h', '7d', '30d'] as const;
@@ -166,7 +203,10 @@ interface Moments {
   until?: string;
 }
 
-const moments = (raw: Raw): Moments => ({ since: text(raw['since'], 40), until: text(raw['until'], 40) });
+const moments = (raw: Raw): Moments => ({
+  since: text(raw['since'], 40),
+  until: text(raw['until'], 40),
+});
 
 const recent = ['15m', '1h', '24h', '7d'] as const;
 
@@ -174,7 +214,10 @@ export interface RecentPeriod extends Moments {
   range?: (typeof recent)[number];
 }
 
-export const period = (raw: Raw): RecentPeriod => ({ ...moments(raw), range: oneOf(raw['range'], recent) });
+export const period = (raw: Raw): RecentPeriod => ({
+  ...moments(raw),
+  range: oneOf(raw['range'], recent),
+});
 
 export interface MetricsSearch extends Moments {
   /** Absent for the default, the last hour. */
@@ -184,16 +227,23 @@ export interface MetricsSearch extends Moments {
 }
 
 export function metrics(raw: Raw): MetricsSearch {
-  return clean({ ...moments(raw), range: oneOf(raw['range'], ranges), without: names(raw['without']) });
+  return clean({
+    ...moments(raw),
+    range: oneOf(raw['range'], ranges),
+    without: names(raw['without']),
+  });
 }
 
 /** `open` lets a link open the main dialog of a page, such as "Add storage". */
-export const opening = (raw: Raw): { open?: true } => clean({ open: raw['open'] === true ? (true as const) : undefined });
+export const opening = (raw: Raw): { open?: true } =>
+  clean({ open: raw['open'] === true ? (true as const) : undefined });
 
 /** `open` adds a notification channel, and `heartbeat` a heartbeat. */
-export const alerts = (raw: Raw): { open?: true; heartbeat?: true } => clean({ ...opening(raw), heartbeat: raw['heartbeat'] === true ? (true as const) : undefined });
+export const alerts = (raw: Raw): { open?: true; heartbeat?: true } =>
+  clean({ ...opening(raw), heartbeat: raw['heartbeat'] === true ? (true as const) : undefined });
 
 /** `open` is the export of the project kit, and `kit` that of the recovery kit. */
-export const recovery = (raw: Raw): { open?: true; kit?: true } => clean({ ...opening(raw), kit: raw['kit'] === true ? (true as const) : undefined });
+export const recovery = (raw: Raw): { open?: true; kit?: true } =>
+  clean({ ...opening(raw), kit: raw['kit'] === true ? (true as const) : undefined });
 
 export { clean, oneOf, text };

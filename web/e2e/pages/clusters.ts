@@ -38,7 +38,10 @@ export class Clusters {
       const result = bars.filter({ has: this.page.getByRole('button', { name: 'Close' }) }).first();
       if (await result.count()) {
         expect(await result.getAttribute('data-tone'), await result.innerText()).not.toBe('bad');
-        await result.getByRole('button', { name: 'Close' }).click({ timeout: 2000 }).catch(() => undefined);
+        await result
+          .getByRole('button', { name: 'Close' })
+          .click({ timeout: 2000 })
+          .catch(() => undefined);
       }
       return (await bars.count()) === 0 && !(await this.isWorkedOn());
     });

@@ -58,15 +58,47 @@ export const PAGES: Shown[] = [
   ['profile', '/me'],
   ['people', '/users'],
   ['cli-login', '/cli-login'],
-  ['delete', '/p/default/clusters/kept', (page) => page.getByRole('button', { name: /Delete cluster…/ }).click()],
+  [
+    'delete',
+    '/p/default/clusters/kept',
+    (page) => page.getByRole('button', { name: /Delete cluster…/ }).click(),
+  ],
   ['palette', '/p/default/clusters', (page) => page.keyboard.press('Control+k')],
-  ['pitr', '/p/default/clusters/kept/backups', (page) => page.getByRole('button', { name: /PITR…$/ }).click()],
-  ['rules', '/p/default/clusters/kept/backups', (page) => page.getByRole('button', { name: 'Change rules…' }).click()],
-  ['assertions', '/p/default/clusters/kept/backups', (page) => page.getByRole('button', { name: /checks…$/ }).click()],
-  ['add-storage', '/p/default/storages', (page) => page.getByRole('button', { name: 'Add storage' }).first().click()],
-  ['invite', '/p/default/members', (page) => page.getByRole('button', { name: 'Invite member' }).click()],
-  ['create-token', '/p/default/tokens', (page) => page.getByRole('button', { name: 'Create token' }).first().click()],
-  ['back-up', '/p/default/clusters/kept', (page) => page.getByRole('button', { name: 'Back up now' }).first().click()],
+  [
+    'pitr',
+    '/p/default/clusters/kept/backups',
+    (page) => page.getByRole('button', { name: /PITR…$/ }).click(),
+  ],
+  [
+    'rules',
+    '/p/default/clusters/kept/backups',
+    (page) => page.getByRole('button', { name: 'Change rules…' }).click(),
+  ],
+  [
+    'assertions',
+    '/p/default/clusters/kept/backups',
+    (page) => page.getByRole('button', { name: /checks…$/ }).click(),
+  ],
+  [
+    'add-storage',
+    '/p/default/storages',
+    (page) => page.getByRole('button', { name: 'Add storage' }).first().click(),
+  ],
+  [
+    'invite',
+    '/p/default/members',
+    (page) => page.getByRole('button', { name: 'Invite member' }).click(),
+  ],
+  [
+    'create-token',
+    '/p/default/tokens',
+    (page) => page.getByRole('button', { name: 'Create token' }).first().click(),
+  ],
+  [
+    'back-up',
+    '/p/default/clusters/kept',
+    (page) => page.getByRole('button', { name: 'Back up now' }).first().click(),
+  ],
   ['promote', '/p/default/clusters/kept/nodes', promote],
   ['link', '/welcome#token=none'],
   ['missing', '/p/default/clusters/nowhere'],
@@ -89,42 +121,57 @@ const COLOURS = ['color-contrast', 'link-in-text-block'];
 async function violations(page: Page, runOnly: string[]): Promise<string[]> {
   if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(axe);
   const found = await page.evaluate(async (rules) => {
-    const run = (globalThis as unknown as { axe: { run(options: object): Promise<{ violations: unknown[] }> } }).axe.run;
+    const run = (
+      globalThis as unknown as { axe: { run(options: object): Promise<{ violations: unknown[] }> } }
+    ).axe.run;
     // Otherwise axe also computes a selector for every element that passes.
     return (await run({ runOnly: rules, resultTypes: ['violations'] })).violations;
   }, runOnly);
-  return (found as Violation[]).flatMap((v) => v.nodes.map((n) => `${v.id}: ${n.target.join(' ')}: ${n.failureSummary.split('\n')[1]?.trim()}`));
+  return (found as Violation[]).flatMap((v) =>
+    v.nodes.map(
+      (n) => `${v.id}: ${n.target.join(' ')}: ${n.failureSummary.split('\n')[1]?.trim()}`,
+    ),
+  );
 }
 
 /** What these pages are about is that something is not there. */
 const ABSENT: Record<string, RegExp> = { missing: /status of 404/, link: /status of 4\d\d/ };
 
 /** Loaded once and shown in each way: loading takes longer than looking. */
-const LOOKS = [1440, 390].flatMap((width) => (['light', 'dark'] as const).map((colorScheme) => ({ width, colorScheme })));
+const LOOKS = [1440, 390].flatMap((width) =>
+  (['light', 'dark'] as const).map((colorScheme) => ({ width, colorScheme })),
+);
 
 let context: BrowserContext | undefined;
 
-export const everyPage = (pages: Shown[]) => describe.each(pages)('%s', (name, path, act) => {
-  let page: Page;
-  beforeAll(async () => {
-    context ??= await world.newContext();
-    page = await world.newTab(context);
-    if (ABSENT[name]) expectComplaints(page, ABSENT[name]);
-    await page.goto(path);
-    await page.getByRole('heading', { level: 1 }).first().waitFor();
-    await quiet(page);
-    await act?.(page);
-  });
-  afterAll(() => page.close());
+export const everyPage = (pages: Shown[]) =>
+  describe.each(pages)('%s', (name, path, act) => {
+    let page: Page;
+    beforeAll(async () => {
+      context ??= await world.newContext();
+      page = await world.newTab(context);
+      if (ABSENT[name]) expectComplaints(page, ABSENT[name]);
+      await page.goto(path);
+      await page.getByRole('heading', { level: 1 }).first().waitFor();
+      await quiet(page);
+      await act?.(page);
+    });
+    afterAll(() => page.close());
 
-  it.each(LOOKS)('can be used by everybody: $width px, $colorScheme', async ({ width, colorScheme }) => {
-    await page.setViewportSize({ width, height: width < 768 ? 844 : 900 });
-    await page.emulateMedia({ colorScheme });
-    await quiet(page);
-    // They are for people, and cost as much as the checks.
-    if (!process.env.CI) await page.screenshot({ path: join(SHOTS, `${name}-${width}-${colorScheme}.png`) });
-    expect(await violations(page, colorScheme === 'dark' ? COLOURS : RULES)).toEqual([]);
-    const wider = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
-    expect(wider).toBeLessThanOrEqual(0);
+    it.each(LOOKS)(
+      'can be used by everybody: $width px, $colorScheme',
+      async ({ width, colorScheme }) => {
+        await page.setViewportSize({ width, height: width < 768 ? 844 : 900 });
+        await page.emulateMedia({ colorScheme });
+        await quiet(page);
+        // They are for people, and cost as much as the checks.
+        if (!process.env.CI)
+          await page.screenshot({ path: join(SHOTS, `${name}-${width}-${colorScheme}.png`) });
+        expect(await violations(page, colorScheme === 'dark' ? COLOURS : RULES)).toEqual([]);
+        const wider = await page.evaluate(
+          () => document.documentElement.scrollWidth - document.documentElement.clientWidth,
+        );
+        expect(wider).toBeLessThanOrEqual(0);
+      },
+    );
   });
-});

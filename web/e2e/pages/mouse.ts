@@ -10,21 +10,34 @@ export class Mouse {
 
   /** A page of the project, by the navigation at the left. */
   async go(noun: string) {
-    await this.page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: new RegExp(`^${noun}`) }).click();
+    await this.page
+      .getByRole('navigation', { name: 'Main' })
+      .getByRole('link', { name: new RegExp(`^${noun}`) })
+      .click();
     await this.page.getByRole('heading', { level: 1, name: noun }).waitFor();
   }
 
   /** A cluster, by its row. */
   async open(name: string) {
     await this.go('Clusters');
-    await this.page.getByRole('row', { name: new RegExp(name) }).getByRole('link', { name, exact: true }).click();
+    await this.page
+      .getByRole('row', { name: new RegExp(name) })
+      .getByRole('link', { name, exact: true })
+      .click();
     await this.page.getByRole('heading', { level: 1, name: new RegExp(name) }).waitFor();
   }
 
   /** A tab of the cluster, and one of the pages under it. */
   async tab(label: string, page?: string) {
-    await this.page.getByRole('navigation', { name: /^Pages of/ }).getByRole('link', { name: new RegExp(`^${label}`) }).click();
-    if (page) await this.page.getByRole('navigation', { name: `Pages under ${label}` }).getByRole('link', { name: page }).click();
+    await this.page
+      .getByRole('navigation', { name: /^Pages of/ })
+      .getByRole('link', { name: new RegExp(`^${label}`) })
+      .click();
+    if (page)
+      await this.page
+        .getByRole('navigation', { name: `Pages under ${label}` })
+        .getByRole('link', { name: page })
+        .click();
   }
 
   /** A service in the wizard, in a version that needs no download if there is one. */
@@ -41,7 +54,10 @@ export class Mouse {
   }
 
   async press(name: string | RegExp, within: Page | Locator = this.page) {
-    await within.getByRole('button', { name, exact: typeof name === 'string' }).first().click();
+    await within
+      .getByRole('button', { name, exact: typeof name === 'string' })
+      .first()
+      .click();
   }
 
   async menu(of: string | RegExp, item: string | RegExp, within: Page | Locator = this.page) {

@@ -12,32 +12,53 @@ const WIDE = { width: 1440, height: 900 };
 export const PHONE = { width: 390, height: 844 };
 const LAYER = '[aria-modal="true"]';
 
-export const fill = (label: string | RegExp, text: string): Step => (page) => page.getByLabel(label, { exact: true }).last().fill(text);
-export const press = (keys: string): Step => (page) => page.keyboard.press(keys);
-export const see = (text: string | RegExp): Step => (page) => page.getByText(text).first().waitFor();
-export const select = (label: string, value: string): Step => (page) => page.locator(LAYER).getByLabel(label, { exact: true }).selectOption(value);
+export const fill =
+  (label: string | RegExp, text: string): Step =>
+  (page) =>
+    page.getByLabel(label, { exact: true }).last().fill(text);
+export const press =
+  (keys: string): Step =>
+  (page) =>
+    page.keyboard.press(keys);
+export const see =
+  (text: string | RegExp): Step =>
+  (page) =>
+    page.getByText(text).first().waitFor();
+export const select =
+  (label: string, value: string): Step =>
+  (page) =>
+    page.locator(LAYER).getByLabel(label, { exact: true }).selectOption(value);
 export const advanced = (page: Page) => page.getByText('Advanced', { exact: true }).click();
 /** The keys of the project stay open from one stop to the next, so a click could close them. */
-export const projectKeys = (page: Page) => page.getByText(/^Keys of the project/).evaluate((summary) => summary.closest('details')?.setAttribute('open', ''));
+export const projectKeys = (page: Page) =>
+  page
+    .getByText(/^Keys of the project/)
+    .evaluate((summary) => summary.closest('details')?.setAttribute('open', ''));
 export const menu = (of: string): RegExp => new RegExp(`^More actions for ${of}$`);
 
 /** Chooses the first option of a list that is not a native one. */
-export const chooseFirst = (label: string): Step => async (page) => {
-  await page.locator(LAYER).getByLabel(label, { exact: true }).first().click();
-  await page.getByRole('listbox', { name: label }).getByRole('option').first().click();
-};
+export const chooseFirst =
+  (label: string): Step =>
+  async (page) => {
+    await page.locator(LAYER).getByLabel(label, { exact: true }).first().click();
+    await page.getByRole('listbox', { name: label }).getByRole('option').first().click();
+  };
 
 async function click(page: Page, name: string | RegExp) {
   const layers = page.locator(`${LAYER}, [role="menu"]`);
   const scope = (await layers.count()) > 0 ? layers.last() : page;
-  const by = (role: 'button' | 'menuitem' | 'radio' | 'checkbox') => scope.getByRole(role, { name, exact: true });
+  const by = (role: 'button' | 'menuitem' | 'radio' | 'checkbox') =>
+    scope.getByRole(role, { name, exact: true });
   await by('button').or(by('menuitem')).or(by('radio')).or(by('checkbox')).first().click();
 }
 
 /** Loading the dashboard takes longer than a stop, so the router changes the page wherever it can. */
 export const go = (path: string) => async (page: Page) => {
   const address = path.startsWith('/') ? path : `/p/default/${path}`;
-  await page.evaluate((to) => location.pathname + location.search === to || history.pushState(history.state, '', to), address);
+  await page.evaluate(
+    (to) => location.pathname + location.search === to || history.pushState(history.state, '', to),
+    address,
+  );
   await quiet(page);
 };
 
@@ -81,18 +102,29 @@ function faultsOf(selector: string): string[] {
   if (!root) return ['no dialog is open'];
   const faults = root.scrollWidth > root.clientWidth ? ['it scrolls sideways'] : [];
   if ((root.querySelector('h1')?.offsetHeight ?? 0) > 100) faults.push('the title is squeezed');
-  const typed = [...root.querySelectorAll('label')].find((label) => label.innerText.endsWith('to confirm'));
-  const confirmation = root.matches('.mantine-Modal-content') ? [typed, typed?.control, [...root.querySelectorAll('[type="submit"]')].at(-1)] : [];
+  const typed = [...root.querySelectorAll('label')].find((label) =>
+    label.innerText.endsWith('to confirm'),
+  );
+  const confirmation = root.matches('.mantine-Modal-content')
+    ? [typed, typed?.control, [...root.querySelectorAll('[type="submit"]')].at(-1)]
+    : [];
   for (const element of confirmation) {
     const box = element?.getBoundingClientRect();
-    if (box && !element?.contains(document.elementFromPoint(box.x + box.width / 2, box.bottom - 2))) faults.push('the confirmation is hidden');
+    if (box && !element?.contains(document.elementFromPoint(box.x + box.width / 2, box.bottom - 2)))
+      faults.push('the confirmation is hidden');
   }
   // Code is there to be copied, and may hold IDs and flags.
   const texts = document.createTreeWalker(root, NodeFilter.SHOW_TEXT);
   while (texts.nextNode()) {
     const { parentElement: parent, textContent: text } = texts.currentNode;
-    const isProse = parent?.checkVisibility() && !parent.closest('code, pre, textarea, [role="log"], .ms-visually-hidden');
-    if (isProse && /\b[a-z]{2,4}_[0-9a-z]{26}\b| --[a-z]|`|“mainstay |^Something went wrong/.test(text ?? '')) faults.push(`it shows "${text}"`);
+    const isProse =
+      parent?.checkVisibility() &&
+      !parent.closest('code, pre, textarea, [role="log"], .ms-visually-hidden');
+    if (
+      isProse &&
+      /\b[a-z]{2,4}_[0-9a-z]{26}\b| --[a-z]|`|“mainstay |^Something went wrong/.test(text ?? '')
+    )
+      faults.push(`it shows "${text}"`);
   }
   return faults;
 }

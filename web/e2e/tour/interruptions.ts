@@ -12,9 +12,21 @@ const disconnect = (url: RegExp) => async (page: Page) => {
 
 /** A route cannot end a stream that is already open, so the stream is refused from the start. */
 export const withoutEvents = disconnect(/\/api\/v1\/events/);
-export const OFFLINE: Stop = ['offline', 'clusters', disconnect(/\/api\/v1\//), (page) => page.getByText('Mainstay has not responded since').waitFor({ timeout: 60_000 })];
+export const OFFLINE: Stop = [
+  'offline',
+  'clusters',
+  disconnect(/\/api\/v1\//),
+  (page) => page.getByText('Mainstay has not responded since').waitFor({ timeout: 60_000 }),
+];
 
-export const endingSession = stage({}, { me: ({ session }) => ({ session: { ...(session as object), expires_at: new Date(Date.now() + 100_000).toISOString() } }) });
+export const endingSession = stage(
+  {},
+  {
+    me: ({ session }) => ({
+      session: { ...(session as object), expires_at: new Date(Date.now() + 100_000).toISOString() },
+    }),
+  },
+);
 export const SESSION_END: Stop = ['session-end', 'clusters', see('Your session ends in')];
 
 /** Tokens without fields make their page throw while it sorts them. */

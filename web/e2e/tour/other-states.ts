@@ -1,11 +1,24 @@
-import type { Alert, Cluster, ClusterTls, Host, MigrationPlan, Operation, SecondFactorPolicy } from '../../src/api/schema';
+import type {
+  Alert,
+  Cluster,
+  ClusterTls,
+  Host,
+  MigrationPlan,
+  Operation,
+  SecondFactorPolicy,
+} from '../../src/api/schema';
 import { fill, menu, see, type Step, type Stop } from './guide';
 import { earlier, now, respond, stage, withItem, type Changes } from './responses';
 
 // These made-up states contradict those in staged.ts. A tab caches responses, so they need their own.
 
 const copyStep = { name: 'copy', title: 'Copy the data', started_at: earlier };
-const migration = (cluster: string) => ({ name: 'migration', title: 'Migrate database', doing: `Migrating a database into ${cluster}`, done: `Migrated a database into ${cluster}` });
+const migration = (cluster: string) => ({
+  name: 'migration',
+  title: 'Migrate database',
+  doing: `Migrating a database into ${cluster}`,
+  done: `Migrated a database into ${cluster}`,
+});
 const copying: Operation = {
   id: 'op_copying',
   kind: 'migrate',
@@ -20,31 +33,104 @@ const copying: Operation = {
   requested_by: 'user:ada@example.org',
   created_at: earlier,
 };
-const copied: Operation = { ...copying, percent: 100, steps: [{ ...copyStep, status: 'done', finished_at: now }] };
-const waiting: Operation = { ...copied, id: 'op_waiting', wording: migration('staging'), cluster: 'staging', cutover: { is_offered: true } };
-const output = { tables: 12, rows: 3400, paused_seconds: 1, to_allow_writes: 'ALTER DATABASE shop RESET default_transaction_read_only;' };
+const copied: Operation = {
+  ...copying,
+  percent: 100,
+  steps: [{ ...copyStep, status: 'done', finished_at: now }],
+};
+const waiting: Operation = {
+  ...copied,
+  id: 'op_waiting',
+  wording: migration('staging'),
+  cluster: 'staging',
+  cutover: { is_offered: true },
+};
+const output = {
+  tables: 12,
+  rows: 3400,
+  paused_seconds: 1,
+  to_allow_writes: 'ALTER DATABASE shop RESET default_transaction_read_only;',
+};
 const done: Operation = { ...copied, id: 'op_done', status: 'succeeded', finished_at: now, output };
 
 const checks: MigrationPlan['checks'] = [
   { name: 'connection', result: 'ok', detail: 'the server describes a check here' },
-  { name: 'tables', result: 'warning', detail: 'the server warns here', fix: 'the server gives advice here' },
+  {
+    name: 'tables',
+    result: 'warning',
+    detail: 'the server warns here',
+    fix: 'the server gives advice here',
+  },
 ];
-const collation: Alert = { id: 'collation', kind: 'collation_changed', state: 'open', object: 'kept', object_kind: 'cluster', object_name: 'kept', raised_at: now, sentence: 'the rules for sorting text have changed' };
-const shard = { number: 1, primary: 'sessions-1', nodes: ['sessions-1'], slots: '0-16383', slot_count: 16_384, keys: 1200, memory_bytes: 2 ** 24 };
+const collation: Alert = {
+  id: 'collation',
+  kind: 'collation_changed',
+  state: 'open',
+  object: 'kept',
+  object_kind: 'cluster',
+  object_name: 'kept',
+  raised_at: now,
+  sentence: 'the rules for sorting text have changed',
+};
+const shard = {
+  number: 1,
+  primary: 'sessions-1',
+  nodes: ['sessions-1'],
+  slots: '0-16383',
+  slot_count: 16_384,
+  keys: 1200,
+  memory_bytes: 2 ** 24,
+};
 
 const REPLACED: Record<string, object> = {
-  'clusters/kept/tls': { require_tls: true, enforced: true, plain_text_clients: [], warnings: [] } satisfies ClusterTls,
+  'clusters/kept/tls': {
+    require_tls: true,
+    enforced: true,
+    plain_text_clients: [],
+    warnings: [],
+  } satisfies ClusterTls,
   'second-factor-policy': { required: true, users_without: [] } satisfies SecondFactorPolicy,
   'session/sso/look': { name: 'Keycloak', required: false },
-  'migrations/check': { cluster: 'kept', possible: true, method: 'live', tables: 12, bytes: 2 ** 30, hash: 'example', checks } satisfies MigrationPlan,
+  'migrations/check': {
+    cluster: 'kept',
+    possible: true,
+    method: 'live',
+    tables: 12,
+    bytes: 2 ** 30,
+    hash: 'example',
+    checks,
+  } satisfies MigrationPlan,
   migrations: done,
-  ...Object.fromEntries([copying, waiting, done].map((operation) => [`operations/${operation.id}`, operation])),
+  ...Object.fromEntries(
+    [copying, waiting, done].map((operation) => [`operations/${operation.id}`, operation]),
+  ),
 };
 
 const CHANGED: Changes = {
-  sso: () => ({ required: true, provider: { name: 'Keycloak', issuer: 'https://login.example.com', client_id: 'mainstay', scopes: [], groups_claim: 'groups' } }),
-  hosts: withItem({ id: 'lost', name: 'lost', first: false, status: 'unreachable', machine: { id: 'lost', provider: 'cloud', plan: 'cx22' } } satisfies Partial<Host>),
-  engines: ({ items }) => ({ items: items.map((engine) => (engine.name === 'postgres' ? { ...engine, versions: ['99', ...(engine.versions as string[])] } : engine)) }),
+  sso: () => ({
+    required: true,
+    provider: {
+      name: 'Keycloak',
+      issuer: 'https://login.example.com',
+      client_id: 'mainstay',
+      scopes: [],
+      groups_claim: 'groups',
+    },
+  }),
+  hosts: withItem({
+    id: 'lost',
+    name: 'lost',
+    first: false,
+    status: 'unreachable',
+    machine: { id: 'lost', provider: 'cloud', plan: 'cx22' },
+  } satisfies Partial<Host>),
+  engines: ({ items }) => ({
+    items: items.map((engine) =>
+      engine.name === 'postgres'
+        ? { ...engine, versions: ['99', ...(engine.versions as string[])] }
+        : engine,
+    ),
+  }),
   restores: ({ items }) => ({ items: items.map((restore) => ({ ...restore, status: 'undone' })) }),
   operations: (_, query) => ({ items: query.get('cluster') === 'staging' ? [waiting] : [] }),
   'clusters/kept': (): Partial<Cluster> => ({ alerts: [collation] }),
@@ -54,12 +140,27 @@ const CHANGED: Changes = {
 export const otherStates = stage(REPLACED, CHANGED);
 
 const upgrade: Step[] = [menu('kept'), 'Upgrade…', see('the server warns here')];
-const checkSource: Step[] = [menu('kept'), 'Migrate a database…', see('The checks change nothing'), fill(/^Host/, 'postgres://app@old.example.com/shop'), 'Check', see('Check again')];
+const checkSource: Step[] = [
+  menu('kept'),
+  'Migrate a database…',
+  see('The checks change nothing'),
+  fill(/^Host/, 'postgres://app@old.example.com/shop'),
+  'Check',
+  see('Check again'),
+];
 
 export const OTHER_DIALOGS: Stop[] = [
   ['sso-accept-passwords', '/sso', 'Accept passwords'],
   ['second-factor-optional', '/users', 'Make optional…'],
-  ['host-remove-lost', 'hosts', menu('lost'), 'Remove…', /^The machine is gone/, /^Destroy the machine/, see('to confirm')],
+  [
+    'host-remove-lost',
+    'hosts',
+    menu('lost'),
+    'Remove…',
+    /^The machine is gone/,
+    /^Destroy the machine/,
+    see('to confirm'),
+  ],
   ['shards-change', 'clusters/sessions', 'Change shards…'],
   ['restore-redo', 'clusters/sessions/restores', 'Redo restore…'],
   ['operation-of-cluster', 'clusters/staging', 'Details', see('Operation ID')],
@@ -70,7 +171,14 @@ export const OTHER_DIALOGS: Stop[] = [
   ['migration-validation', 'clusters/kept', ...checkSource],
   // A migration stays in the cluster's bar, and a running one takes the place of the form.
   ['migration-done', 'clusters/kept', ...checkSource, 'Start migration', see('Writes were paused')],
-  ['migration-progress', 'clusters/kept', respond(/\/v1\/migrations\?/, copying), ...checkSource, 'Start migration', see('Operation ID')],
+  [
+    'migration-progress',
+    'clusters/kept',
+    respond(/\/v1\/migrations\?/, copying),
+    ...checkSource,
+    'Start migration',
+    see('Operation ID'),
+  ],
   ['allow-plain-text', 'clusters/kept/access', 'Allow plain text…'],
 ];
 

@@ -11,14 +11,25 @@ export type Changes = Record<string, (body: Body, query: URLSearchParams) => obj
 export const now = new Date().toISOString();
 export const earlier = new Date(Date.now() - 3_600_000).toISOString();
 export const later = new Date(Date.now() + 3_600_000).toISOString();
-export const plan: Plan = { kind: 'staged', summary: ['the server describes the change here'], warnings: ['the server warns here'], steps: [{ name: 'change', title: 'Make the change', point_of_no_return: false }] };
+export const plan: Plan = {
+  kind: 'staged',
+  summary: ['the server describes the change here'],
+  warnings: ['the server warns here'],
+  steps: [{ name: 'change', title: 'Make the change', point_of_no_return: false }],
+};
 
 /** Adds a changed copy of the first item to a list. */
-export const withItem = (changes: Item) => (body: Body) => ({ items: [...body.items, { ...body.items[0], ...changes }] });
+export const withItem = (changes: Item) => (body: Body) => ({
+  items: [...body.items, { ...body.items[0], ...changes }],
+});
 
 /** Answers the next matching request in the server's place. */
-export const respond = (url: RegExp, json: object, status = 200): Step => (page) => page.route(url, (route) => route.fulfill({ json, status }), { times: 1 });
-export const refuse = (url: RegExp, problem: Pick<Problem, 'status' | 'code' | 'choices'>): Step => respond(url, problem, problem.status);
+export const respond =
+  (url: RegExp, json: object, status = 200): Step =>
+  (page) =>
+    page.route(url, (route) => route.fulfill({ json, status }), { times: 1 });
+export const refuse = (url: RegExp, problem: Pick<Problem, 'status' | 'code' | 'choices'>): Step =>
+  respond(url, problem, problem.status);
 
 /** Runs in the browser. An event would put the real cluster back into the cache, so the stream brings only comments. */
 function muteEvents() {
@@ -26,7 +37,9 @@ function muteEvents() {
   window.fetch = async (input, init) => {
     const response = await original(input, init);
     if (!response.url.includes('/api/v1/events')) return response;
-    const comments = new TransformStream({ transform: (_, stream) => stream.enqueue(new TextEncoder().encode(':\n\n')) });
+    const comments = new TransformStream({
+      transform: (_, stream) => stream.enqueue(new TextEncoder().encode(':\n\n')),
+    });
     return new Response(response.body?.pipeThrough(comments), { status: response.status });
   };
 }

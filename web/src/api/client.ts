@@ -16,13 +16,17 @@ const middleware: Middleware = {
   },
   async onResponse({ request, response }) {
     // Without Mainstay's own error format, these statuses come from a proxy that cannot reach the server.
-    if ([502, 503, 504].includes(response.status) && !response.headers.get('content-type')?.includes('problem+json')) {
+    if (
+      [502, 503, 504].includes(response.status) &&
+      !response.headers.get('content-type')?.includes('problem+json')
+    ) {
       lost();
       throw new Unreachable();
     }
     heard();
     if (response.ok) return undefined;
-    if (response.status === 401 && !SIGN_IN_PATHS.test(request.url)) setConnection({ signedOut: true });
+    if (response.status === 401 && !SIGN_IN_PATHS.test(request.url))
+      setConnection({ signedOut: true });
     const problem = await problemOf(response);
     noteLossRefusal(request, problem);
     throw problem;
@@ -36,7 +40,11 @@ const middleware: Middleware = {
 };
 
 // `fetch` is looked up at each call, so that a test can stand in for it.
-export const api = createClient<paths>({ baseUrl: '/', fetch: (request) => globalThis.fetch(request), credentials: 'same-origin' });
+export const api = createClient<paths>({
+  baseUrl: '/',
+  fetch: (request) => globalThis.fetch(request),
+  credentials: 'same-origin',
+});
 api.use(middleware);
 
 interface Answer<T> {
@@ -50,7 +58,8 @@ export async function ask<T>(answer: Promise<Answer<T>>): Promise<T> {
 }
 
 /** Like `ask`, for a request that is not a dry run: the type of the result excludes `Plan`. */
-export const askResult = <T>(answer: Promise<Answer<T>>) => ask(answer) as Promise<Exclude<T, Plan>>;
+export const askResult = <T>(answer: Promise<Answer<T>>) =>
+  ask(answer) as Promise<Exclude<T, Plan>>;
 
 /** Returns the body and its ETag. A later change sends the tag as `If-Match`, so that it fails if the object has changed since. */
 export async function askTagged<T>(answer: Promise<Answer<T>>): Promise<{ data: T; tag?: string }> {
@@ -59,10 +68,17 @@ export async function askTagged<T>(answer: Promise<Answer<T>>): Promise<{ data: 
 }
 
 /** Returns the body and the server's warning header. The browser reads headers as Latin-1, so the warning is decoded again as UTF-8. */
-export async function askWarned<T>(answer: Promise<Answer<T>>): Promise<{ data: T; warning?: string }> {
+export async function askWarned<T>(
+  answer: Promise<Answer<T>>,
+): Promise<{ data: T; warning?: string }> {
   const { data, response } = await answer;
   const warning = response.headers.get('x-mainstay-warning');
-  return { data: data as T, warning: warning ? new TextDecoder().decode(Uint8Array.from(warning, (c) => c.charCodeAt(0))) : undefined };
+  return {
+    data: data as T,
+    warning: warning
+      ? new TextDecoder().decode(Uint8Array.from(warning, (c) => c.charCodeAt(0)))
+      : undefined,
+  };
 }
 
 /** Returns a new idempotency key. A dialog keeps one while it is open, so that a double click or a retry takes effect only once. */

@@ -28,7 +28,8 @@ export function subscribeLossRefusal(listener: () => void) {
 
 /** Remembers the request if its problem advises to accept a loss. */
 export function noteLossRefusal(request: Request, problem: ApiProblem) {
-  if (problem.actions?.some((action) => action.kind === 'option_allow_data_loss')) set({ route: routeOf(request), allowed: false });
+  if (problem.actions?.some((action) => action.kind === 'option_allow_data_loss'))
+    set({ route: routeOf(request), allowed: false });
 }
 
 export function allowLoss(allowed: boolean) {
@@ -46,5 +47,11 @@ export async function withLossConsent(request: Request): Promise<Request> {
   url.searchParams.set('allow_data_loss', 'true');
   const { method, headers, credentials, signal } = request;
   // Browsers cannot copy a body to a request with another URL.
-  return new Request(url, { method, headers, credentials, signal, body: (await request.text()) || undefined });
+  return new Request(url, {
+    method,
+    headers,
+    credentials,
+    signal,
+    body: (await request.text()) || undefined,
+  });
 }

@@ -10,7 +10,10 @@ const GATHER_MS = 100;
 const SILENCE_MS = 35_000;
 
 /** What the tab that reads the stream passes on to itself and the other tabs. After `reset`, all data must be fetched again. */
-type TabMessage = { kind: 'changes'; changes: Change[] } | { kind: 'reset' } | { kind: 'link'; link: 'live' | 'polling' | 'lost' | 'signed_out' };
+type TabMessage =
+  | { kind: 'changes'; changes: Change[] }
+  | { kind: 'reset' }
+  | { kind: 'link'; link: 'live' | 'polling' | 'lost' | 'signed_out' };
 
 export interface Measurement {
   cluster?: string;
@@ -65,7 +68,9 @@ export function follow(client: QueryClient, project: string): () => void {
   channel.postMessage({ kind: 'who' });
   const lead = () => listen(project, tell, stop.signal);
   // A browser without locks has a stream for each tab.
-  const led = navigator.locks ? navigator.locks.request(`mainstay-events-${project}`, { signal: stop.signal }, lead) : lead();
+  const led = navigator.locks
+    ? navigator.locks.request(`mainstay-events-${project}`, { signal: stop.signal }, lead)
+    : lead();
   led.catch(() => undefined);
   return () => {
     stop.abort();
@@ -74,21 +79,26 @@ export function follow(client: QueryClient, project: string): () => void {
   };
 }
 
-function updateLink(client: QueryClient, project: string, link: 'live' | 'polling' | 'lost' | 'signed_out') {
+function updateLink(
+  client: QueryClient,
+  project: string,
+  link: 'live' | 'polling' | 'lost' | 'signed_out',
+) {
   if (link === 'signed_out') setConnection({ signedOut: true });
   else if (link === 'lost') lost();
   else {
     const was = connection();
     setMode(link);
     // Changes may have been missed while the link was in another state, so everything is fetched again.
-    if (was.link !== link && was.link !== 'connecting') void client.invalidateQueries({ queryKey: [project] });
+    if (was.link !== link && was.link !== 'connecting')
+      void client.invalidateQueries({ queryKey: [project] });
   }
 }
 
 /** Reads the stream until `signal` aborts, and connects again after each failure. If the server has no stream, it retries every minute. */
 async function listen(project: string, tell: (told: TabMessage) => void, signal: AbortSignal) {
   let lastEventId: string | undefined;
-  for (let failures = 0; !signal.aborted; ) {
+  for (let failures = 0; !signal.aborted;) {
     const end = await readStream(project, lastEventId, tell, signal, (id) => {
       lastEventId = id;
       failures = 0;
@@ -100,7 +110,10 @@ async function listen(project: string, tell: (told: TabMessage) => void, signal:
       continue;
     }
     tell({ kind: 'link', link: end === 'signed_out' ? 'signed_out' : 'lost' });
-    const wait = (BACK_OFF_SECONDS[Math.min(failures, BACK_OFF_SECONDS.length - 1)] ?? 15) * 1000 * (0.8 + Math.random() * 0.4);
+    const wait =
+      (BACK_OFF_SECONDS[Math.min(failures, BACK_OFF_SECONDS.length - 1)] ?? 15) *
+      1000 *
+      (0.8 + Math.random() * 0.4);
     failures += 1;
     setConnection({ retryAt: Date.now() + wait });
     await pause(wait, signal);
@@ -113,7 +126,13 @@ type End = 'closed' | 'absent' | 'signed_out' | 'failed';
  * Reads one connection of the stream, starting after `lastEventId`, and returns why it ended. It calls `onReceived` with the newest
  * event ID when the stream opens and for each event.
  */
-async function readStream(project: string, lastEventId: string | undefined, tell: (told: TabMessage) => void, signal: AbortSignal, onReceived: (id?: string) => void): Promise<End> {
+async function readStream(
+  project: string,
+  lastEventId: string | undefined,
+  tell: (told: TabMessage) => void,
+  signal: AbortSignal,
+  onReceived: (id?: string) => void,
+): Promise<End> {
   const silence = new AbortController();
   const both = AbortSignal.any([signal, silence.signal]);
   let timer = setTimeout(() => silence.abort(), SILENCE_MS);
@@ -125,7 +144,10 @@ async function readStream(project: string, lastEventId: string | undefined, tell
   try {
     const headers: Record<string, string> = { accept: 'text/event-stream' };
     if (lastEventId) headers['last-event-id'] = lastEventId;
-    const response = await fetch(`/api/v1/events?project=${encodeURIComponent(project)}`, { headers, signal: both });
+    const response = await fetch(`/api/v1/events?project=${encodeURIComponent(project)}`, {
+      headers,
+      signal: both,
+    });
     if (response.status === 401) return 'signed_out';
     if (response.status === 404) return 'absent';
     if (!response.ok || !response.body) return 'failed';
@@ -181,7 +203,8 @@ class Gatherer {
 
   add(changes: Change[]) {
     for (const change of changes) {
-      if (change.noun === 'measurements') for (const tell of watchers) tell(change.object as Measurement);
+      if (change.noun === 'measurements')
+        for (const tell of watchers) tell(change.object as Measurement);
       else this.waiting.push(change);
     }
     this.timer ??= setTimeout(this.flush, GATHER_MS);

@@ -18,7 +18,8 @@ interface Page {
   next?: string | null;
 }
 
-const isPage = (data: unknown): data is Page => typeof data === 'object' && data !== null && Array.isArray((data as Page).items);
+const isPage = (data: unknown): data is Page =>
+  typeof data === 'object' && data !== null && Array.isArray((data as Page).items);
 const isPages = (data: unknown): data is { pages: Page[] } =>
   typeof data === 'object' && data !== null && Array.isArray((data as { pages?: unknown }).pages);
 
@@ -34,7 +35,10 @@ function put(items: Thing[], object: Thing, belongs: boolean): Thing[] {
 function onPages(data: unknown, edit: (items: Thing[], first: boolean) => Thing[]): unknown {
   if (isPage(data)) return { ...data, items: edit(data.items, true) };
   if (!isPages(data)) return data;
-  return { ...data, pages: data.pages.map((page, n) => ({ ...page, items: edit(page.items, n === 0) })) };
+  return {
+    ...data,
+    pages: data.pages.map((page, n) => ({ ...page, items: edit(page.items, n === 0) })),
+  };
 }
 
 function has(data: unknown, id: string): boolean {
@@ -50,12 +54,15 @@ export function apply(client: QueryClient, project: string, changes: readonly Ch
   const last = new Map<string, Change>();
   for (const change of changes) last.set(`${change.noun} ${change.id}`, change);
   for (const change of last.values()) {
-    for (const query of client.getQueryCache().findAll({ queryKey: [project, `${change.noun}s`] })) {
+    for (const query of client
+      .getQueryCache()
+      .findAll({ queryKey: [project, `${change.noun}s`] })) {
       const [, , shape] = query.queryKey;
       const write = () => {
         if (query.state.data === undefined) return;
         if (shape === 'one') updateObject(client, query.queryKey, query.state.data, change);
-        else if (shape === 'list') updateList(client, query.queryKey, query.state.data, change, query.meta);
+        else if (shape === 'list')
+          updateList(client, query.queryKey, query.state.data, change, query.meta);
       };
       // A running request may return older data and overwrite the change, so the change is written again after it.
       if (query.state.fetchStatus !== 'idle') query.promise?.then(write, () => undefined);
@@ -74,10 +81,20 @@ function updateObject(client: QueryClient, key: readonly unknown[], data: unknow
  * Applies a change to a cached list. `belongs` says whether an object matches the list's filters, which are the fourth part of its
  * key. A filtered list without `belongs` is fetched again. `most` limits the length of a page.
  */
-function updateList(client: QueryClient, key: readonly unknown[], data: unknown, change: Change, { belongs, most }: QueryMeta = {}) {
+function updateList(
+  client: QueryClient,
+  key: readonly unknown[],
+  data: unknown,
+  change: Change,
+  { belongs, most }: QueryMeta = {},
+) {
   const { id, action } = change;
   if (action === 'remove') {
-    if (has(data, id)) client.setQueryData(key, onPages(data, (items) => items.filter((i) => i.id !== id)));
+    if (has(data, id))
+      client.setQueryData(
+        key,
+        onPages(data, (items) => items.filter((i) => i.id !== id)),
+      );
     return;
   }
   const object = change.object as Thing;

@@ -17,7 +17,11 @@ it('reads until it has passed the time, and no further', async () => {
   expect((await newestPages(page, 352, 1000)).items).toHaveLength(100);
   // The next page may begin with another object of the same time.
   expect((await newestPages(page, 351, 1000)).items).toHaveLength(200);
-  expect(await newestPages(page, 0, 1000)).toEqual({ items: all, next: null, loadedAfter: -Infinity });
+  expect(await newestPages(page, 0, 1000)).toEqual({
+    items: all,
+    next: null,
+    loadedAfter: -Infinity,
+  });
 });
 
 it('stops at the bound, and keeps how far it read when an event brings an older object', async () => {
@@ -25,5 +29,9 @@ it('stops at the bound, and keeps how far it read when an event brings an older 
   const key = keys.list('p', 'backups');
   client.setQueryData(key, await newestPages(page, 0, 200));
   apply(client, 'p', [{ seq: 1, noun: 'backup', id: 'b1', action: 'put', object: thing(1) }]);
-  expect(client.getQueryData(key)).toEqual({ items: [thing(1), ...all.slice(0, 200)], next: '200', loadedAfter: 251 });
+  expect(client.getQueryData(key)).toEqual({
+    items: [thing(1), ...all.slice(0, 200)],
+    next: '200',
+    loadedAfter: 251,
+  });
 });

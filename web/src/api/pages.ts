@@ -1,4 +1,7 @@
-type ReadPage<T> = (paging: { limit: string; cursor?: string }) => Promise<{ items: T[]; next?: string | null }>;
+type ReadPage<T> = (paging: {
+  limit: string;
+  cursor?: string;
+}) => Promise<{ items: T[]; next?: string | null }>;
 
 /** Follows `next` to the end of a list. */
 export async function allPages<T>(page: ReadPage<T>): Promise<T[]> {
@@ -13,7 +16,9 @@ export async function allPages<T>(page: ReadPage<T>): Promise<T[]> {
 }
 
 /** Returns a whole list in the shape of one page, which is the shape that live changes are merged into. */
-export async function wholeList<T>(page: ReadPage<T>): Promise<{ items: T[]; next: string | null }> {
+export async function wholeList<T>(
+  page: ReadPage<T>,
+): Promise<{ items: T[]; next: string | null }> {
   return { items: await allPages(page), next: null };
 }
 
@@ -25,7 +30,11 @@ interface Newest<T> {
 }
 
 /** Reads a list, newest first, until it passes the time `since` or has `most` objects. */
-export async function newestPages<T extends { created_at: string }>(page: ReadPage<T>, since: number, most: number): Promise<Newest<T>> {
+export async function newestPages<T extends { created_at: string }>(
+  page: ReadPage<T>,
+  since: number,
+  most: number,
+): Promise<Newest<T>> {
   const list: Newest<T> = { items: [], next: null, loadedAfter: Infinity };
   do {
     const { items, next } = await page({ limit: '100', cursor: list.next ?? undefined });

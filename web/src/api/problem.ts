@@ -59,7 +59,11 @@ export async function problemOf(response: Response): Promise<ApiProblem> {
   } catch {
     // The body is not JSON, for example because it is a proxy's error page. The status alone describes the problem.
   }
-  return new ApiProblem(response.status, body, Number.isFinite(wait) && wait > 0 ? wait : undefined);
+  return new ApiProblem(
+    response.status,
+    body,
+    Number.isFinite(wait) && wait > 0 ? wait : undefined,
+  );
 }
 
 export function isProblem(error: unknown, status?: number): error is ApiProblem {

@@ -6,7 +6,9 @@ it('is heard by the other tabs until they stop listening; neither nonsense nor t
   const [deaf, stop] = [hearSession(one), hearSession(other)];
   tellSession('in');
   tellSession('out', 'another tab');
-  await vi.waitFor(() => expect([one.mock.calls, other.mock.calls]).toEqual([[['out']], [['out']]]));
+  await vi.waitFor(() =>
+    expect([one.mock.calls, other.mock.calls]).toEqual([[['out']], [['out']]]),
+  );
   deaf();
   tellSession('sideways' as 'in', 'another tab');
   tellSession('in', 'another tab');

@@ -16,9 +16,12 @@ export function tellSession(what: Told, from = here) {
 
 export function hearSession(hear: (what: Told) => void): () => void {
   const channel = new BroadcastChannel(NAME);
-  channel.addEventListener('message', (event: MessageEvent<{ what?: unknown; from?: unknown } | undefined>) => {
-    const { what, from } = event.data ?? {};
-    if (from !== here && (what === 'in' || what === 'out')) hear(what);
-  });
+  channel.addEventListener(
+    'message',
+    (event: MessageEvent<{ what?: unknown; from?: unknown } | undefined>) => {
+      const { what, from } = event.data ?? {};
+      if (from !== here && (what === 'in' || what === 'out')) hear(what);
+    },
+  );
   return () => channel.close();
 }

@@ -30,9 +30,14 @@ function message(block: string): Message | undefined {
   return { ...out, data: data.join('\n') };
 }
 
-export async function* read(body: ReadableStream<Uint8Array>, onChunk: () => void): AsyncGenerator<Message> {
+export async function* read(
+  body: ReadableStream<Uint8Array>,
+  onChunk: () => void,
+): AsyncGenerator<Message> {
   const parser = new Parser();
-  const reader = body.pipeThrough(new TextDecoderStream() as ReadableWritablePair<string, Uint8Array>).getReader();
+  const reader = body
+    .pipeThrough(new TextDecoderStream() as ReadableWritablePair<string, Uint8Array>)
+    .getReader();
   try {
     for (;;) {
       const { value, done } = await reader.read();

@@ -21,12 +21,17 @@ const outsideProjects = new Map([
 /** Builds the crumbs from a path of the form `/p/PROJECT/NOUN/OBJECT/TAB`. A page outside of projects has a single crumb. */
 function crumbs(pathname: string, project: string): Crumb[] {
   const [first, , noun, object, tab] = pathname.split('/').filter(Boolean).map(decodeURIComponent);
-  if (first !== 'p') return first ? [{ text: outsideProjects.get(first) ?? first, to: pathname }] : [];
+  if (first !== 'p')
+    return first ? [{ text: outsideProjects.get(first) ?? first, to: pathname }] : [];
   const base = `/p/${encodeURIComponent(project)}`;
   const out: Crumb[] = [{ text: project, to: `${base}/clusters` }];
   if (!noun) return out;
   out.push({ text: nouns.find((n) => n.path === noun)?.label ?? noun, to: `${base}/${noun}` });
-  if (object) out.push({ text: noun === 'clusters' && object === 'new' ? 'Create cluster' : object, to: `${base}/${noun}/${encodeURIComponent(object)}` });
+  if (object)
+    out.push({
+      text: noun === 'clusters' && object === 'new' ? 'Create cluster' : object,
+      to: `${base}/${noun}/${encodeURIComponent(object)}`,
+    });
   if (tab) out.push({ text: pageLabel(tab) ?? tab, to: pathname });
   return out;
 }
@@ -37,7 +42,10 @@ export function Breadcrumbs({ project }: { project: string }) {
   const trail = crumbs(pathname, project);
   // The path of a deleted cluster has its ID. The crumb shows the cluster's name instead.
   const idCrumb = trail.find((crumb) => crumb.text.startsWith('cl_'));
-  const { data: deleted } = useQuery({ ...clusterQuery(project, idCrumb?.text ?? ''), enabled: idCrumb !== undefined });
+  const { data: deleted } = useQuery({
+    ...clusterQuery(project, idCrumb?.text ?? ''),
+    enabled: idCrumb !== undefined,
+  });
   if (idCrumb && deleted) idCrumb.text = deleted.name;
   // A small screen shows only a link back to the parent. From a tab of an object, that is the list of such objects.
   const above = trail.at(trail.length > 3 ? -3 : -2);

@@ -32,12 +32,27 @@ export function KeysHelp({ opened, onClose, onOpen, project }: Props) {
   useKeys({
     '?': onOpen,
     ...Object.fromEntries(
-      jumps.map((n) => [`g ${n.key}`, () => void navigate({ to: `/p/$project/${n.path}` as '/p/$project/clusters', params: { project } })]),
+      jumps.map((n) => [
+        `g ${n.key}`,
+        () =>
+          void navigate({
+            to: `/p/$project/${n.path}` as '/p/$project/clusters',
+            params: { project },
+          }),
+      ]),
     ),
   });
-  const all: [string, string][] = [...jumps.map((n): [string, string] => [`g ${n.key}`, n.label]), ...rows];
+  const all: [string, string][] = [
+    ...jumps.map((n): [string, string] => [`g ${n.key}`, n.label]),
+    ...rows,
+  ];
   return (
-    <Modal opened={opened} onClose={onClose} title="Keyboard shortcuts" closeButtonProps={{ 'aria-label': 'Close' }}>
+    <Modal
+      opened={opened}
+      onClose={onClose}
+      title="Keyboard shortcuts"
+      closeButtonProps={{ 'aria-label': 'Close' }}
+    >
       <Table>
         <Table.Tbody>
           {all.map(([keys, what]) => (

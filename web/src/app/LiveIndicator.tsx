@@ -26,7 +26,11 @@ export function LiveIndicator() {
   return (
     <Popover width={280} position="bottom-end" withinPortal>
       <Popover.Target>
-        <UnstyledButton className={classes.button} data-link={link} aria-label={`Connection: ${words[link]}`}>
+        <UnstyledButton
+          className={classes.button}
+          data-link={link}
+          aria-label={`Connection: ${words[link]}`}
+        >
           <span className={classes.dot} aria-hidden />
           <span className={classes.word}>{words[link]}</span>
         </UnstyledButton>
@@ -36,7 +40,9 @@ export function LiveIndicator() {
           <Text size="sm">
             Last contact with the server at <Time at={heardAt} as="seconds" />.
           </Text>
-          {link === 'polling' ? <Text size="sm">No live updates: the page refreshes every few seconds.</Text> : null}
+          {link === 'polling' ? (
+            <Text size="sm">No live updates: the page refreshes every few seconds.</Text>
+          ) : null}
           <Button variant="default" onClick={now}>
             Reconnect now
           </Button>

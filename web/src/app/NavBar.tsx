@@ -22,7 +22,12 @@ export function NavBar({ project }: { project: string }) {
 function Entry({ noun, project }: { noun: Noun; project: string }) {
   const { icon: Icon, Mark } = noun;
   return (
-    <Link to={`/p/$project/${noun.path}` as '/p/$project/clusters'} params={{ project }} className={classes.link} activeProps={{ 'aria-current': 'page' }}>
+    <Link
+      to={`/p/$project/${noun.path}` as '/p/$project/clusters'}
+      params={{ project }}
+      className={classes.link}
+      activeProps={{ 'aria-current': 'page' }}
+    >
       <Icon size={20} stroke={1.75} aria-hidden />
       <span className={classes.label}>{noun.label}</span>
       {Mark ? <Mark project={project} /> : null}

@@ -35,7 +35,9 @@ export function OfflineBar({ project }: { project: string }) {
           </Button>
         }
       >
-        Mainstay has not responded since {lostAt ? wall(lostAt, { hour12 }, true) : 'the last update'}. Databases keep running. This page may be out of date.{' '}
+        Mainstay has not responded since{' '}
+        {lostAt ? wall(lostAt, { hour12 }, true) : 'the last update'}. Databases keep running. This
+        page may be out of date.{' '}
         <span aria-hidden>{wait > 0 ? `Trying again in ${wait} s.` : 'Trying again.'}</span>
       </Sentence>
     </div>
@@ -57,9 +59,17 @@ function useRefreshOnReconnect(project: string) {
     since.current = undefined;
     void (async () => {
       await client.invalidateQueries();
-      const operations = await client.fetchQuery({ ...recentOperationsQuery(project), staleTime: 0 });
-      const missed = operations.items.filter((o) => Date.parse(o.finished_at ?? o.created_at) > from).length;
-      notifications.show({ message: `Connected again. You missed ${count(missed, 'change')}.`, role: 'status' });
+      const operations = await client.fetchQuery({
+        ...recentOperationsQuery(project),
+        staleTime: 0,
+      });
+      const missed = operations.items.filter(
+        (o) => Date.parse(o.finished_at ?? o.created_at) > from,
+      ).length;
+      notifications.show({
+        message: `Connected again. You missed ${count(missed, 'change')}.`,
+        role: 'status',
+      });
     })().catch(() => undefined);
   }, [link, lostAt, client, project]);
 }

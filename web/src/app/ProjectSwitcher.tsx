@@ -28,18 +28,35 @@ export function ProjectSwitcher({ project }: { project: string }) {
         )}
         {me?.administrator ? (
           <Tooltip label="New project">
-            <ActionIcon variant="subtle" color="gray" size={28} aria-label="New project" onClick={() => setIsCreating(true)}>
+            <ActionIcon
+              variant="subtle"
+              color="gray"
+              size={28}
+              aria-label="New project"
+              onClick={() => setIsCreating(true)}
+            >
               <IconPlus size={16} stroke={1.75} />
             </ActionIcon>
           </Tooltip>
         ) : null}
       </div>
-      {isCreating ? <NewProjectDialog taken={roles.map((r) => r.project)} onClose={() => setIsCreating(false)} /> : null}
+      {isCreating ? (
+        <NewProjectDialog
+          taken={roles.map((r) => r.project)}
+          onClose={() => setIsCreating(false)}
+        />
+      ) : null}
     </div>
   );
 }
 
-function Chooser({ project, roles }: { project: string; roles: readonly { project: string; role: string }[] }) {
+function Chooser({
+  project,
+  roles,
+}: {
+  project: string;
+  roles: readonly { project: string; role: string }[];
+}) {
   const [text, setText] = useState('');
   const combobox = useCombobox({ onDropdownClose: () => setText('') });
   const navigate = useNavigate();

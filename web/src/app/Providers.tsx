@@ -27,7 +27,12 @@ export function Providers({ children }: { children: ReactNode }) {
         {children}
         <Notifications position="bottom-right" limit={3} autoClose={5000} />
         <div id="ms-live-polite" role="status" aria-live="polite" className="ms-visually-hidden" />
-        <div id="ms-live-assertive" role="alert" aria-live="assertive" className="ms-visually-hidden" />
+        <div
+          id="ms-live-assertive"
+          role="alert"
+          aria-live="assertive"
+          className="ms-visually-hidden"
+        />
       </MantineProvider>
     </QueryClientProvider>
   );

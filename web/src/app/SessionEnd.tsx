@@ -22,7 +22,11 @@ export function SessionEnd() {
         tone="warn"
         banner
         action={
-          <Button variant="default" size="compact-sm" onClick={() => setConnection({ signedOut: true })}>
+          <Button
+            variant="default"
+            size="compact-sm"
+            onClick={() => setConnection({ signedOut: true })}
+          >
             Stay signed in
           </Button>
         }

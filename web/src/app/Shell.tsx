@@ -45,10 +45,23 @@ export function Shell() {
       <a href="#content" className={classes.skip}>
         Skip to content
       </a>
-      <AppShell header={{ height: 48 }} navbar={{ width: 216, breakpoint: 992, collapsed: { mobile: !menu } }} padding={0} transitionDuration={0}>
+      <AppShell
+        header={{ height: 48 }}
+        navbar={{ width: 216, breakpoint: 992, collapsed: { mobile: !menu } }}
+        padding={0}
+        transitionDuration={0}
+      >
         <AppShell.Header className={classes.header}>
           <Group h="100%" px={{ base: 12, sm: 16 }} gap="sm" wrap="nowrap">
-            {wide ? null : <Burger opened={menu} onClick={toggle} size="sm" aria-label="Menu" aria-expanded={menu} />}
+            {wide ? null : (
+              <Burger
+                opened={menu}
+                onClick={toggle}
+                size="sm"
+                aria-label="Menu"
+                aria-expanded={menu}
+              />
+            )}
             <div className={classes.crumbs}>
               <Breadcrumbs project={project} />
             </div>
@@ -82,7 +95,12 @@ export function Shell() {
         </AppShell.Main>
       </AppShell>
       <CommandPalette project={project} onKeys={() => setShowsKeys(true)} />
-      <KeysHelp opened={showsKeys} onClose={() => setShowsKeys(false)} onOpen={() => setShowsKeys(true)} project={project} />
+      <KeysHelp
+        opened={showsKeys}
+        onClose={() => setShowsKeys(false)}
+        onOpen={() => setShowsKeys(true)}
+        project={project}
+      />
       <SignInAgain />
     </StandingContext>
   );
@@ -91,7 +109,16 @@ export function Shell() {
 /** Opens the manual for this page. A narrow header leaves it out, as the user menu has the same link. */
 function HelpButton() {
   return (
-    <ActionIcon component="a" href={usePageHelp()} target="_blank" variant="subtle" color="gray" size={36} aria-label="Help for this page" title="Help for this page">
+    <ActionIcon
+      component="a"
+      href={usePageHelp()}
+      target="_blank"
+      variant="subtle"
+      color="gray"
+      size={36}
+      aria-label="Help for this page"
+      title="Help for this page"
+    >
       <IconHelp size={20} stroke={1.75} />
     </ActionIcon>
   );

@@ -27,9 +27,20 @@ export function SignInAgain() {
     return hearSession((what) => (what === 'out' ? setConnection({ signedOut: true }) : resume()));
   }, [resume]);
   return (
-    <Modal opened={signedOut} onClose={() => undefined} withCloseButton={false} closeOnEscape={false} closeOnClickOutside={false} title="Sign in again" zIndex={1000} data-modal-content>
+    <Modal
+      opened={signedOut}
+      onClose={() => undefined}
+      withCloseButton={false}
+      closeOnEscape={false}
+      closeOnClickOutside={false}
+      title="Sign in again"
+      zIndex={1000}
+      data-modal-content
+    >
       <Stack gap="md">
-        <Text c="dimmed">Your session has ended. Sign in to continue. Your input on this page is kept.</Text>
+        <Text c="dimmed">
+          Your session has ended. Sign in to continue. Your input on this page is kept.
+        </Text>
         <SignInForm onDone={resume} />
         <SsoInNewTab />
       </Stack>

@@ -1,5 +1,15 @@
 import { ActionIcon, Menu, Text, useMantineColorScheme } from '@mantine/core';
-import { IconBook, IconHelp, IconKeyboard, IconLayoutRows, IconLogin2, IconLogout, IconUser, IconUserCircle, IconUsers } from '@tabler/icons-react';
+import {
+  IconBook,
+  IconHelp,
+  IconKeyboard,
+  IconLayoutRows,
+  IconLogin2,
+  IconLogout,
+  IconUser,
+  IconUserCircle,
+  IconUsers,
+} from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { meQuery, useSignOut } from '~/features/auth';
@@ -31,15 +41,24 @@ export function UserMenu({ onKeys }: { onKeys: () => void }) {
           {me?.email}
           {me?.kind === 'token' ? 'Signed in with an API token' : ''}
         </Menu.Label>
-        <Menu.Item leftSection={<IconUser {...icon} />} onClick={() => void navigate({ to: '/me' })}>
+        <Menu.Item
+          leftSection={<IconUser {...icon} />}
+          onClick={() => void navigate({ to: '/me' })}
+        >
           Profile
         </Menu.Item>
         {me?.administrator ? (
-          <Menu.Item leftSection={<IconUsers {...icon} />} onClick={() => void navigate({ to: '/users' })}>
+          <Menu.Item
+            leftSection={<IconUsers {...icon} />}
+            onClick={() => void navigate({ to: '/users' })}
+          >
             Users
           </Menu.Item>
         ) : null}
-        <Menu.Item leftSection={<IconLogin2 {...icon} />} onClick={() => void navigate({ to: '/sso' })}>
+        <Menu.Item
+          leftSection={<IconLogin2 {...icon} />}
+          onClick={() => void navigate({ to: '/sso' })}
+        >
           Single sign-on
         </Menu.Item>
         <Menu.Divider />
@@ -51,19 +70,19 @@ export function UserMenu({ onKeys }: { onKeys: () => void }) {
         </Menu.Item>
         <Menu.Divider />
         <Menu.Label>Theme</Menu.Label>
-        <Menu.RadioGroup value={colorScheme} onChange={(value) => setColorScheme(value as typeof colorScheme)}>
-          <Menu.RadioItem value="light">
-            Light
-          </Menu.RadioItem>
-          <Menu.RadioItem value="dark">
-            Dark
-          </Menu.RadioItem>
-          <Menu.RadioItem value="auto">
-            System
-          </Menu.RadioItem>
+        <Menu.RadioGroup
+          value={colorScheme}
+          onChange={(value) => setColorScheme(value as typeof colorScheme)}
+        >
+          <Menu.RadioItem value="light">Light</Menu.RadioItem>
+          <Menu.RadioItem value="dark">Dark</Menu.RadioItem>
+          <Menu.RadioItem value="auto">System</Menu.RadioItem>
         </Menu.RadioGroup>
         <Menu.Divider />
-        <Menu.Item leftSection={<IconLayoutRows {...icon} />} onClick={() => prefer({ compact: !compact })}>
+        <Menu.Item
+          leftSection={<IconLayoutRows {...icon} />}
+          onClick={() => prefer({ compact: !compact })}
+        >
           {compact ? 'Comfortable rows' : 'Compact rows'}
         </Menu.Item>
         <Menu.Item leftSection={<IconKeyboard {...icon} />} onClick={onKeys}>

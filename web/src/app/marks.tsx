@@ -36,11 +36,16 @@ export function StoragesMark({ project }: { project: string }) {
 export function OperationsMark({ project }: { project: string }) {
   const running = useQuery(recentOperationsQuery(project)).data?.items.filter(active) ?? [];
   const stuck = running.filter((o) => o.status === 'stuck').length;
-  return stuck > 0 ? <Mark number={stuck} trouble={`${count(stuck, 'operation')} stuck`} /> : <Mark number={running.length} />;
+  return stuck > 0 ? (
+    <Mark number={stuck} trouble={`${count(stuck, 'operation')} stuck`} />
+  ) : (
+    <Mark number={running.length} />
+  );
 }
 
 export function AlertsMark({ project }: { project: string }) {
-  const open = useQuery(alertsQuery(project)).data?.items.filter((a) => a.state !== 'cleared').length ?? 0;
+  const open =
+    useQuery(alertsQuery(project)).data?.items.filter((a) => a.state !== 'cleared').length ?? 0;
   return open > 0 ? <Mark number={open} trouble={count(open, 'alert')} /> : null;
 }
 

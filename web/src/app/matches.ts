@@ -1,4 +1,8 @@
-const wordsOf = (text: string) => text.toLowerCase().split(/[^\p{L}\p{N}]+/u).filter(Boolean);
+const wordsOf = (text: string) =>
+  text
+    .toLowerCase()
+    .split(/[^\p{L}\p{N}]+/u)
+    .filter(Boolean);
 
 /** Whether the texts contain every word of the query, in any order. A word may span several, so "backup" finds "Back up". */
 export function matches(query: string, texts: readonly string[]): boolean {

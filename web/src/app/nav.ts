@@ -1,5 +1,18 @@
 import type { TablerIcon } from '@tabler/icons-react';
-import { IconActivity, IconBell, IconCpu, IconDatabase, IconDatabaseExport, IconFileText, IconKey, IconLifebuoy, IconServer2, IconStack2, IconTrash, IconUsers } from '@tabler/icons-react';
+import {
+  IconActivity,
+  IconBell,
+  IconCpu,
+  IconDatabase,
+  IconDatabaseExport,
+  IconFileText,
+  IconKey,
+  IconLifebuoy,
+  IconServer2,
+  IconStack2,
+  IconTrash,
+  IconUsers,
+} from '@tabler/icons-react';
 import type { ComponentType } from 'react';
 import { AlertsMark, ClustersMark, OperationsMark, RecoveryMark, StoragesMark } from './marks';
 
@@ -19,7 +32,13 @@ export const groups: readonly { title: string; nouns: readonly Noun[] }[] = [
     nouns: [
       { path: 'clusters', label: 'Clusters', icon: IconDatabase, key: 'c', Mark: ClustersMark },
       { path: 'alerts', label: 'Alerts', icon: IconBell, Mark: AlertsMark },
-      { path: 'operations', label: 'Operations', icon: IconActivity, key: 'o', Mark: OperationsMark },
+      {
+        path: 'operations',
+        label: 'Operations',
+        icon: IconActivity,
+        key: 'o',
+        Mark: OperationsMark,
+      },
       { path: 'hosts', label: 'Hosts', icon: IconCpu },
     ],
   },
@@ -28,7 +47,13 @@ export const groups: readonly { title: string; nouns: readonly Noun[] }[] = [
     nouns: [
       { path: 'backups', label: 'Backups', icon: IconDatabaseExport, key: 'b' },
       { path: 'groups', label: 'Groups', icon: IconStack2 },
-      { path: 'storages', label: 'Backup storage', icon: IconServer2, key: 's', Mark: StoragesMark },
+      {
+        path: 'storages',
+        label: 'Backup storage',
+        icon: IconServer2,
+        key: 's',
+        Mark: StoragesMark,
+      },
       { path: 'bin', label: 'Recycle bin', icon: IconTrash },
       { path: 'recovery', label: 'Recovery kit', icon: IconLifebuoy, Mark: RecoveryMark },
     ],

@@ -29,7 +29,8 @@ export function useWatch(project: string) {
     // Settings and lists that hang on a cluster have no events of their own.
     if (over) void client.invalidateQueries({ queryKey: [project, 'clusters', 'part'] });
     // Without a stream nobody says what an operation changed.
-    if (over && connection().link !== 'live') void client.invalidateQueries({ queryKey: [project] });
+    if (over && connection().link !== 'live')
+      void client.invalidateQueries({ queryKey: [project] });
   }, [data, client, project]);
   useEffect(() => {
     setTrouble(clusters?.items.some((c) => lookOf('cluster', c.status).tone === 'bad') ?? false);
@@ -38,10 +39,17 @@ export function useWatch(project: string) {
 
 function tell(o: Operation) {
   const word = o.status === 'succeeded' ? 'done' : lookOf('operation', o.status).word.toLowerCase();
-  const took = o.finished_at ? ` after ${duration((Date.parse(o.finished_at) - Date.parse(o.created_at)) / 1000)}` : '';
+  const took = o.finished_at
+    ? ` after ${duration((Date.parse(o.finished_at) - Date.parse(o.created_at)) / 1000)}`
+    : '';
   if (o.status === 'succeeded' || o.status === 'cancelled') {
     notifications.show({ message: `${title(o)}: ${word}${took}.`, role: 'status' });
     return;
   }
-  notifications.show({ message: failureText(o) ?? `${title(o)}: ${word}${took}.`, color: 'danger', autoClose: false, role: 'alert' });
+  notifications.show({
+    message: failureText(o) ?? `${title(o)}: ${word}${took}.`,
+    color: 'danger',
+    autoClose: false,
+    role: 'alert',
+  });
 }

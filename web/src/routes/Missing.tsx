@@ -12,7 +12,8 @@ export function Missing() {
     <Stack p="lg" align="flex-start">
       <Title>Page not found</Title>
       <Text>
-        The dashboard has no page at <code>{pathname}</code>. The link may be outdated or incomplete.
+        The dashboard has no page at <code>{pathname}</code>. The link may be outdated or
+        incomplete.
       </Text>
       <Group gap="sm">
         <Button renderRoot={(props) => <Link to="/" {...props} />}>All clusters</Button>
@@ -44,10 +45,18 @@ export function PageError({ error }: { error: unknown }) {
     <Stack p="lg" align="flex-start" component="main">
       <Title>Something went wrong on this page</Title>
       <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
-        {error instanceof Error ? error.message : 'An error occurred on this page.'} {problem?.requestId ? `Request ${problem.requestId}` : ''}
+        {error instanceof Error ? error.message : 'An error occurred on this page.'}{' '}
+        {problem?.requestId ? `Request ${problem.requestId}` : ''}
       </Sentence>
-      {needsReload ? <Text>If Mainstay was upgraded while this page was open, a reload shows the new version.</Text> : null}
-      <Button variant="default" onClick={() => (needsReload ? location.reload() : void router.invalidate())}>
+      {needsReload ? (
+        <Text>
+          If Mainstay was upgraded while this page was open, a reload shows the new version.
+        </Text>
+      ) : null}
+      <Button
+        variant="default"
+        onClick={() => (needsReload ? location.reload() : void router.invalidate())}
+      >
         {needsReload ? 'Reload' : 'Try again'}
       </Button>
     </Stack>

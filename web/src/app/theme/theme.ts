@@ -1,7 +1,8 @@
 import { createTheme, type MantineColorsTuple } from '@mantine/core';
 import focus from './focus.module.css';
 
-const tuple = (text: string) => text.split(' ').map((c) => `#${c}`) as unknown as MantineColorsTuple;
+const tuple = (text: string) =>
+  text.split(' ').map((c) => `#${c}`) as unknown as MantineColorsTuple;
 
 export const theme = createTheme({
   primaryColor: 'accent',
@@ -12,8 +13,10 @@ export const theme = createTheme({
     gray: tuple('f6f7f9 eef0f3 dfe3e8 cbd2d9 b3bcc5 93a0ac 7c8794 56606b 38414a 1a2027'),
     dark: tuple('e7ebef cdd4db a3adb8 6f7b88 2b333c 262d35 1e242b 171c22 0f1317 0b0e11'),
   },
-  fontFamily: 'system-ui, -apple-system, "Segoe UI", Roboto, "Noto Sans", "Liberation Sans", sans-serif',
-  fontFamilyMonospace: 'ui-monospace, SFMono-Regular, Menlo, Consolas, "DejaVu Sans Mono", "Liberation Mono", monospace',
+  fontFamily:
+    'system-ui, -apple-system, "Segoe UI", Roboto, "Noto Sans", "Liberation Sans", sans-serif',
+  fontFamilyMonospace:
+    'ui-monospace, SFMono-Regular, Menlo, Consolas, "DejaVu Sans Mono", "Liberation Mono", monospace',
   fontSizes: { xs: '0.75rem', sm: '0.8125rem', md: '0.875rem', lg: '1rem', xl: '1.25rem' },
   lineHeights: { xs: '1rem', sm: '1.25rem', md: '1.25rem', lg: '1.5rem', xl: '1.75rem' },
   headings: {
@@ -27,16 +30,36 @@ export const theme = createTheme({
   spacing: { xs: '4px', sm: '8px', md: '16px', lg: '24px', xl: '40px' },
   radius: { xs: '4px', sm: '6px', md: '8px', lg: '8px', xl: '999px' },
   defaultRadius: 'sm',
-  shadows: { xs: 'none', sm: 'none', md: 'var(--ms-shadow)', lg: 'var(--ms-shadow)', xl: 'var(--ms-shadow)' },
+  shadows: {
+    xs: 'none',
+    sm: 'none',
+    md: 'var(--ms-shadow)',
+    lg: 'var(--ms-shadow)',
+    xl: 'var(--ms-shadow)',
+  },
   cursorType: 'pointer',
   autoContrast: false,
   respectReducedMotion: true,
   focusClassName: focus.ring,
   components: {
     Button: { defaultProps: { size: 'sm', fw: 500 } },
-    Tooltip: { defaultProps: { openDelay: 300, events: { hover: true, focus: true, touch: true }, multiline: true, maw: 320 } },
+    Tooltip: {
+      defaultProps: {
+        openDelay: 300,
+        events: { hover: true, focus: true, touch: true },
+        multiline: true,
+        maw: 320,
+      },
+    },
     // The head of a layer is no second banner of the page.
-    Modal: { defaultProps: { centered: true, size: 520, transitionProps: { duration: 120 }, attributes: { header: { role: 'none' } } } },
+    Modal: {
+      defaultProps: {
+        centered: true,
+        size: 520,
+        transitionProps: { duration: 120 },
+        attributes: { header: { role: 'none' } },
+      },
+    },
     Drawer: { defaultProps: { attributes: { header: { role: 'none' } } } },
     Menu: { defaultProps: { position: 'bottom-end', shadow: 'md', width: 220 } },
     Popover: { defaultProps: { shadow: 'md' } },

@@ -32,9 +32,12 @@ describe.each([
     expect(contrast(tone.ink[side], tone.soft[side])).toBeGreaterThanOrEqual(4.5);
   });
 
-  it.each(Object.entries(tones).filter(([name]) => name !== 'bad'))('the word of a badge can be read on %s', (_name, tone) => {
-    expect(contrast(colours.text[side], tone.soft[side])).toBeGreaterThanOrEqual(12);
-  });
+  it.each(Object.entries(tones).filter(([name]) => name !== 'bad'))(
+    'the word of a badge can be read on %s',
+    (_name, tone) => {
+      expect(contrast(colours.text[side], tone.soft[side])).toBeGreaterThanOrEqual(12);
+    },
+  );
 
   it.each(surfaces)('a failure told inside a text can be read on %s', (name) => {
     expect(contrast(tones['bad-text'].ink[side], colours[name][side])).toBeGreaterThanOrEqual(4.5);
@@ -50,7 +53,9 @@ describe.each([
 
   it('lines of a chart stand out from the card', () => {
     for (const n of [1, 2, 3, 4] as const) {
-      expect(contrast(colours[`series-${n}`][side], colours.surface[side])).toBeGreaterThanOrEqual(4);
+      expect(contrast(colours[`series-${n}`][side], colours.surface[side])).toBeGreaterThanOrEqual(
+        4,
+      );
     }
   });
 });

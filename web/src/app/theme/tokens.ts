@@ -32,7 +32,10 @@ export const tones = {
   'bad-text': { ink: ['#c02420', '#ff8577'], soft: ['#fdeae8', '#3b1614'] },
   idle: { ink: ['#56606b', '#a3adb8'], soft: ['#eef0f3', '#232a32'] },
   unknown: { ink: ['#4b2a80', '#dccbff'], soft: ['#f2ebfb', '#2a1f3d'] },
-} as const satisfies Record<string, { ink: readonly [string, string]; soft: readonly [string, string] }>;
+} as const satisfies Record<
+  string,
+  { ink: readonly [string, string]; soft: readonly [string, string] }
+>;
 
 export const shadow = ['0 4px 16px rgb(0 0 0 / .12)', '0 4px 16px rgb(0 0 0 / .5)'] as const;
 

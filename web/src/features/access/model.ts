@@ -16,7 +16,8 @@ export function parse(text: string): { bytes: number[]; prefix: number } | undef
 
 function parseIpv4(text: string): number[] | undefined {
   const parts = text.split('.');
-  if (parts.length !== 4 || !parts.every((p) => /^(0|[1-9]\d{0,2})$/.test(p) && Number(p) < 256)) return undefined;
+  if (parts.length !== 4 || !parts.every((p) => /^(0|[1-9]\d{0,2})$/.test(p) && Number(p) < 256))
+    return undefined;
   return parts.map(Number);
 }
 
@@ -54,14 +55,18 @@ function inside(cidr: string, bytes: readonly number[]): boolean {
 const itemsOf = (text: string): string[] => [...new Set(text.split(/[\s,;]+/).filter(Boolean))];
 
 /** The addresses of a typed list that the allow-list does not have yet. */
-export const newAddresses = (text: string, list: readonly AllowEntry[]): string[] => itemsOf(text).filter((cidr) => !list.some((e) => e.cidr === cidr));
+export const newAddresses = (text: string, list: readonly AllowEntry[]): string[] =>
+  itemsOf(text).filter((cidr) => !list.some((e) => e.cidr === cidr));
 
 /** Returns why the typed addresses cannot be added, or `undefined` if they can. */
 export function entryFault(text: string, list: readonly AllowEntry[]): string | undefined {
   const items = itemsOf(text);
   const wrong = items.find((item) => !parse(item));
-  if (wrong || items.length === 0) return `Not an address or range${items.length > 1 ? `: ${wrong}` : ''}. Examples: 203.0.113.5, 203.0.113.0/24, 2001:db8::/32.`;
-  return newAddresses(text, list).length > 0 ? undefined : `${items.join(', ')} ${items.length === 1 ? 'is' : 'are'} already in the list.`;
+  if (wrong || items.length === 0)
+    return `Not an address or range${items.length > 1 ? `: ${wrong}` : ''}. Examples: 203.0.113.5, 203.0.113.0/24, 2001:db8::/32.`;
+  return newAddresses(text, list).length > 0
+    ? undefined
+    : `${items.join(', ')} ${items.length === 1 ? 'is' : 'are'} already in the list.`;
 }
 
 export interface Changes {
@@ -76,7 +81,9 @@ export function changes(before: readonly AllowEntry[], after: readonly AllowEntr
   return {
     added: after.filter((e) => !find(before, e)),
     removed: before.filter((e) => !find(after, e)),
-    noted: after.filter((e) => before.some((saved) => saved.cidr === e.cidr && (saved.note ?? '') !== (e.note ?? ''))),
+    noted: after.filter((e) =>
+      before.some((saved) => saved.cidr === e.cidr && (saved.note ?? '') !== (e.note ?? '')),
+    ),
   };
 }
 

@@ -9,7 +9,11 @@ export const allowListQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'allow-list'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(api.GET('/api/v1/clusters/{id}/allow-list', { params: { path: { id: cluster }, query: { project } } }));
+      const { data, tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}/allow-list', {
+          params: { path: { id: cluster }, query: { project } },
+        }),
+      );
       return { ...data, tag };
     },
     staleTime: 0,
@@ -21,7 +25,12 @@ export const allowPlanQuery = (project: string, cluster: string, list: readonly 
     queryKey: keys.plan(project, 'clusters', cluster, 'allow-plan', { list }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(api.PUT('/api/v1/clusters/{id}/allow-list', { params, body: { allow_list: [...list], clear: list.length === 0 } }))) as Plan;
+      return (await ask(
+        api.PUT('/api/v1/clusters/{id}/allow-list', {
+          params,
+          body: { allow_list: [...list], clear: list.length === 0 },
+        }),
+      )) as Plan;
     },
     retry: false,
     gcTime: 0,
@@ -45,7 +54,12 @@ export function useSetAllowList(project: string, cluster: string) {
 export const tlsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'tls'),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/tls', { params: { path: { id: cluster }, query: { project } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/tls', {
+          params: { path: { id: cluster }, query: { project } },
+        }),
+      ),
     refetchInterval: 5000,
     staleTime: 0,
   });
@@ -56,7 +70,9 @@ export const tlsPlanQuery = (project: string, cluster: string, requireTls: boole
     queryKey: keys.plan(project, 'clusters', cluster, 'tls-plan', { requireTls }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(api.PUT('/api/v1/clusters/{id}/tls', { params, body: { require_tls: requireTls } }))) as Plan;
+      return (await ask(
+        api.PUT('/api/v1/clusters/{id}/tls', { params, body: { require_tls: requireTls } }),
+      )) as Plan;
     },
     retry: false,
     gcTime: 0,
@@ -65,17 +81,35 @@ export const tlsPlanQuery = (project: string, cluster: string, requireTls: boole
 export function useSetTls(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (requireTls: boolean) => ask(api.PUT('/api/v1/clusters/{id}/tls', { params: { path: { id: cluster }, query: { project } }, body: { require_tls: requireTls } })),
+    mutationFn: (requireTls: boolean) =>
+      ask(
+        api.PUT('/api/v1/clusters/{id}/tls', {
+          params: { path: { id: cluster }, query: { project } },
+          body: { require_tls: requireTls },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }
 
 export const LOG_LINES = 200;
 
-export const connectionLogQuery = (project: string, cluster: string, filter: { address?: string; refused?: string }) =>
+export const connectionLogQuery = (
+  project: string,
+  cluster: string,
+  filter: { address?: string; refused?: string },
+) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'connections', filter),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/connections', { params: { path: { id: cluster }, query: { project, lines: String(LOG_LINES), ...filter } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/connections', {
+          params: {
+            path: { id: cluster },
+            query: { project, lines: String(LOG_LINES), ...filter },
+          },
+        }),
+      ),
     refetchInterval: 5000,
     staleTime: 0,
   });

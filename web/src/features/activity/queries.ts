@@ -6,6 +6,11 @@ import { keys } from '~/api/keys';
 export const activityQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'activity'),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/activity', { params: { path: { id: cluster }, query: { project } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/activity', {
+          params: { path: { id: cluster }, query: { project } },
+        }),
+      ),
     refetchInterval: 5000,
   });

@@ -1,4 +1,11 @@
-import { IconAlertTriangle, IconCircleCheck, IconEyeCheck, IconPlayerPause, IconSend2, IconCircleX } from '@tabler/icons-react';
+import {
+  IconAlertTriangle,
+  IconCircleCheck,
+  IconEyeCheck,
+  IconPlayerPause,
+  IconSend2,
+  IconCircleX,
+} from '@tabler/icons-react';
 import type { AddNotifier, Alert, Notifier } from '~/api/schema';
 import { alertKind } from '~/shared/lib/alertKind';
 import { nameWrong } from '~/shared/lib/name';
@@ -10,7 +17,9 @@ export function alertLook(a: Pick<Alert, 'kind' | 'state' | 'acknowledged_at'>):
   if (a.state === 'cleared') return { word: 'Resolved', tone: 'idle', icon: IconCircleCheck };
   if (a.state !== 'open') return unknownLook(a.state);
   if (a.acknowledged_at) return { word: 'Seen', tone: 'warn', icon: IconEyeCheck };
-  return OUTAGES.includes(a.kind) ? { word: 'Critical', tone: 'bad', icon: IconCircleX } : { word: 'Warning', tone: 'warn', icon: IconAlertTriangle };
+  return OUTAGES.includes(a.kind)
+    ? { word: 'Critical', tone: 'bad', icon: IconCircleX }
+    : { word: 'Warning', tone: 'warn', icon: IconAlertTriangle };
 }
 
 /** Outages first, the worst on top. The warnings keep their order. */
@@ -47,11 +56,15 @@ export function eventsText(chosen: readonly string[]): string {
   if (chosen.includes(PROBLEMS)) return 'Problems and restores';
   if (chosen.includes(ALL)) return 'All events, including future types';
   if (chosen.length === 0) return 'No events';
-  return chosen.map((e) => events.find((known) => known.value === e)?.label ?? alertKind(e)).join(', ');
+  return chosen
+    .map((e) => events.find((known) => known.value === e)?.label ?? alertKind(e))
+    .join(', ');
 }
 
 /** Returns the badge that shows whether a channel delivers its messages. */
-export function notifierLook(n: Pick<Notifier, 'enabled' | 'failing_since' | 'last_delivered_at'>): Look {
+export function notifierLook(
+  n: Pick<Notifier, 'enabled' | 'failing_since' | 'last_delivered_at'>,
+): Look {
   if (!n.enabled) return { word: 'Off', tone: 'idle', icon: IconPlayerPause };
   if (n.failing_since) return { word: 'Failing', tone: 'bad', icon: IconCircleX };
   if (!n.last_delivered_at) return { word: 'Not tested', tone: 'unknown', icon: IconSend2 };
@@ -60,15 +73,36 @@ export function notifierLook(n: Pick<Notifier, 'enabled' | 'failing_since' | 'la
 
 /** The kinds of channels, with an example of the address and where to get it. */
 export const channels = {
-  webhook: { label: 'Webhook', example: 'https://hooks.example.org/mainstay', hint: 'Signed JSON messages are posted to this URL' },
-  email: { label: 'E-mail', example: 'smtps://mail.example.org', hint: 'smtps:// for TLS, smtp:// for STARTTLS' },
-  slack: { label: 'Slack', example: 'https://hooks.slack.com/services/…', hint: 'The URL of an incoming webhook of a Slack app' },
-  discord: { label: 'Discord', example: 'https://discord.com/api/webhooks/…', hint: 'The URL of a webhook of the channel' },
-  teams: { label: 'Microsoft Teams', example: 'https://…', hint: 'The URL of a workflow that posts webhook requests to a channel' },
+  webhook: {
+    label: 'Webhook',
+    example: 'https://hooks.example.org/mainstay',
+    hint: 'Signed JSON messages are posted to this URL',
+  },
+  email: {
+    label: 'E-mail',
+    example: 'smtps://mail.example.org',
+    hint: 'smtps:// for TLS, smtp:// for STARTTLS',
+  },
+  slack: {
+    label: 'Slack',
+    example: 'https://hooks.slack.com/services/…',
+    hint: 'The URL of an incoming webhook of a Slack app',
+  },
+  discord: {
+    label: 'Discord',
+    example: 'https://discord.com/api/webhooks/…',
+    hint: 'The URL of a webhook of the channel',
+  },
+  teams: {
+    label: 'Microsoft Teams',
+    example: 'https://…',
+    hint: 'The URL of a workflow that posts webhook requests to a channel',
+  },
   ntfy: { label: 'ntfy', example: 'https://ntfy.sh/my-topic', hint: 'The URL of the topic' },
 };
 
-export const channelTitle = (kind: string): string => (Object.hasOwn(channels, kind) ? channels[kind as keyof typeof channels].label : kind);
+export const channelTitle = (kind: string): string =>
+  Object.hasOwn(channels, kind) ? channels[kind as keyof typeof channels].label : kind;
 
 export interface NotifierDraft {
   kind: keyof typeof channels;
@@ -84,9 +118,23 @@ export interface NotifierDraft {
 }
 
 /** Returns a signing secret for a webhook: 160 random bits in hexadecimal. */
-export const generateSecret = (): string => Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+export const generateSecret = (): string =>
+  Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) =>
+    byte.toString(16).padStart(2, '0'),
+  ).join('');
 
-export const emptyNotifier: NotifierDraft = { kind: 'webhook', name: '', url: '', secret: '', smtp: '', from: '', to: '', username: '', password: '', events: [PROBLEMS] };
+export const emptyNotifier: NotifierDraft = {
+  kind: 'webhook',
+  name: '',
+  url: '',
+  secret: '',
+  smtp: '',
+  from: '',
+  to: '',
+  username: '',
+  password: '',
+  events: [PROBLEMS],
+};
 
 /** Returns an error message for each invalid field of the draft. */
 export function notifierFaults(d: NotifierDraft): Partial<Record<keyof NotifierDraft, string>> {
@@ -94,12 +142,15 @@ export function notifierFaults(d: NotifierDraft): Partial<Record<keyof NotifierD
   const name = nameWrong(d.name);
   if (name) out.name = name;
   if (d.kind !== 'email') {
-    if (!/^https?:\/\/\S+$/.test(d.url.trim())) out.url = 'Use an address that starts with https:// or http://.';
-    if (d.kind === 'webhook' && d.secret && (d.secret.length < 16 || d.secret.length > 256)) out.secret = 'Use 16 to 256 characters, or leave it empty to generate one.';
+    if (!/^https?:\/\/\S+$/.test(d.url.trim()))
+      out.url = 'Use an address that starts with https:// or http://.';
+    if (d.kind === 'webhook' && d.secret && (d.secret.length < 16 || d.secret.length > 256))
+      out.secret = 'Use 16 to 256 characters, or leave it empty to generate one.';
   } else {
     if (!/^smtps?:\/\/\S+$/.test(d.smtp)) out.smtp = 'Use smtps://host or smtp://host.';
     if (!/^\S+@\S+$/.test(d.from)) out.from = 'Enter an e-mail address.';
-    if (addresses(d.to).length === 0 || !addresses(d.to).every((a) => /^\S+@\S+$/.test(a))) out.to = 'Enter e-mail addresses, separated by commas.';
+    if (addresses(d.to).length === 0 || !addresses(d.to).every((a) => /^\S+@\S+$/.test(a)))
+      out.to = 'Enter e-mail addresses, separated by commas.';
   }
   return out;
 }
@@ -111,7 +162,24 @@ export const addresses = (text: string): string[] =>
     .filter(Boolean);
 
 export function notifierBody(d: NotifierDraft): AddNotifier {
-  if (d.kind !== 'email') return { kind: d.kind, name: d.name, url: d.url.trim(), ...(d.secret ? { secret: d.secret } : {}), events: d.events } as AddNotifier;
-  const login = d.username ? { username: d.username.trim(), ...(d.password ? { password: d.password } : {}) } : {};
-  return { kind: d.kind, name: d.name, smtp: d.smtp.trim(), from: d.from.trim(), to: addresses(d.to), ...login, events: d.events } as AddNotifier;
+  if (d.kind !== 'email')
+    return {
+      kind: d.kind,
+      name: d.name,
+      url: d.url.trim(),
+      ...(d.secret ? { secret: d.secret } : {}),
+      events: d.events,
+    } as AddNotifier;
+  const login = d.username
+    ? { username: d.username.trim(), ...(d.password ? { password: d.password } : {}) }
+    : {};
+  return {
+    kind: d.kind,
+    name: d.name,
+    smtp: d.smtp.trim(),
+    from: d.from.trim(),
+    to: addresses(d.to),
+    ...login,
+    events: d.events,
+  } as AddNotifier;
 }

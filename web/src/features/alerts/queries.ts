@@ -1,4 +1,9 @@
-import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import {
+  infiniteQueryOptions,
+  queryOptions,
+  useMutation,
+  useQueryClient,
+} from '@tanstack/react-query';
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
@@ -8,7 +13,10 @@ import type { AddNotifier, Alert, PatchNotifier } from '~/api/schema';
 export const alertsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'alerts'),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/alerts', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/alerts', { params: { query: { project, ...paging } } })),
+      ),
     refetchInterval: pace(10_000),
     meta: { belongs: (a: Alert) => a.state !== 'cleared' },
   });
@@ -16,7 +24,19 @@ export const alertsQuery = (project: string) =>
 export const resolvedAlertsQuery = (project: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, 'alerts', { state: 'cleared' }),
-    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/alerts', { params: { query: { project, state: 'cleared', limit: '100', ...(pageParam ? { cursor: pageParam } : {}) } } })),
+    queryFn: ({ pageParam }) =>
+      ask(
+        api.GET('/api/v1/alerts', {
+          params: {
+            query: {
+              project,
+              state: 'cleared',
+              limit: '100',
+              ...(pageParam ? { cursor: pageParam } : {}),
+            },
+          },
+        }),
+      ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pace(10_000),
@@ -26,7 +46,12 @@ export const resolvedAlertsQuery = (project: string) =>
 export function useAcknowledge(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (id: string) => ask(api.POST('/api/v1/alerts/{id}/acknowledge', { params: { path: { id }, query: { project } } })),
+    mutationFn: (id: string) =>
+      ask(
+        api.POST('/api/v1/alerts/{id}/acknowledge', {
+          params: { path: { id }, query: { project } },
+        }),
+      ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'alerts') }),
   });
 }
@@ -40,7 +65,13 @@ export const thresholdsQuery = (project: string) =>
 export function usePatchThresholds(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (thresholds: Record<string, number | null>) => ask(api.PATCH('/api/v1/alerts/thresholds', { params: { query: { project } }, body: { thresholds } })),
+    mutationFn: (thresholds: Record<string, number | null>) =>
+      ask(
+        api.PATCH('/api/v1/alerts/thresholds', {
+          params: { query: { project } },
+          body: { thresholds },
+        }),
+      ),
     onSuccess: (now) => client.setQueryData(thresholdsQuery(project).queryKey, now),
   });
 }
@@ -48,7 +79,10 @@ export function usePatchThresholds(project: string) {
 export const notifiersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'notifiers'),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/notifiers', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/notifiers', { params: { query: { project, ...paging } } })),
+      ),
     refetchInterval: pace(10_000),
   });
 
@@ -60,34 +94,68 @@ function useRefreshNotifiers(project: string) {
 export function useAddNotifier(project: string) {
   const onSuccess = useRefreshNotifiers(project);
   return useMutation({
-    mutationFn: ({ key, body }: { key: string; body: AddNotifier }) => ask(api.POST('/api/v1/notifiers', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: ({ key, body }: { key: string; body: AddNotifier }) =>
+      ask(
+        api.POST('/api/v1/notifiers', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess,
   });
 }
 
 /** Fetches the channel's current ETag, to send as `If-Match` with a change. */
 async function tagOf(project: string, id: string) {
-  return (await askTagged(api.GET('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project } } }))).tag;
+  return (
+    await askTagged(
+      api.GET('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project } } }),
+    )
+  ).tag;
 }
 
 export function usePatchNotifier(project: string, id: string) {
   const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: async (body: PatchNotifier) =>
-      ask(api.PATCH('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project }, header: { 'If-Match': await tagOf(project, id) } }, body })),
+      ask(
+        api.PATCH('/api/v1/notifiers/{id}', {
+          params: {
+            path: { id },
+            query: { project },
+            header: { 'If-Match': await tagOf(project, id) },
+          },
+          body,
+        }),
+      ),
     onSuccess,
   });
 }
 
 export function useTestNotifier(project: string, id: string) {
   const onSettled = useRefreshNotifiers(project);
-  return useMutation({ mutationFn: () => ask(api.POST('/api/v1/notifiers/{id}/test', { params: { path: { id }, query: { project } } })), onSettled });
+  return useMutation({
+    mutationFn: () =>
+      ask(
+        api.POST('/api/v1/notifiers/{id}/test', { params: { path: { id }, query: { project } } }),
+      ),
+    onSettled,
+  });
 }
 
 export function useRemoveNotifier(project: string, id: string) {
   const onSuccess = useRefreshNotifiers(project);
   return useMutation({
-    mutationFn: async () => ask(api.DELETE('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project }, header: { 'If-Match': await tagOf(project, id) } } })),
+    mutationFn: async () =>
+      ask(
+        api.DELETE('/api/v1/notifiers/{id}', {
+          params: {
+            path: { id },
+            query: { project },
+            header: { 'If-Match': await tagOf(project, id) },
+          },
+        }),
+      ),
     onSuccess,
   });
 }

@@ -42,7 +42,8 @@ export function actionTitle(action: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-export const objectKindTitle = (kind: string): string => (kind === 'notifier' ? 'notification channel' : kind.replaceAll('_', ' '));
+export const objectKindTitle = (kind: string): string =>
+  kind === 'notifier' ? 'notification channel' : kind.replaceAll('_', ' ');
 
 /** Turns the filter's dates, in the browser's time zone, into the API's timestamps. The day `until` is included. */
 export function span(s: Pick<AuditSearch, 'from' | 'until'>): { since?: string; until?: string } {
@@ -59,6 +60,9 @@ export interface Piece {
 
 /** The parts of an entry's detail. The message comes first, as it says why a request failed. */
 export function pieces({ detail_parts: parts = {} }: Pick<AuditEntry, 'detail_parts'>): Piece[] {
-  const all = Object.entries<unknown>(parts).map(([name, value]) => ({ name, text: typeof value === 'string' ? value : JSON.stringify(value, null, 2) }));
+  const all = Object.entries<unknown>(parts).map(([name, value]) => ({
+    name,
+    text: typeof value === 'string' ? value : JSON.stringify(value, null, 2),
+  }));
   return all.toSorted((a, b) => Number(b.name === 'message') - Number(a.name === 'message'));
 }

@@ -17,7 +17,19 @@ export interface AuditFilters {
 export const auditQuery = (project: string, filters: AuditFilters, isWhole: boolean) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { ...filters, isWhole }),
-    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/audit', { params: { query: { project: isWhole ? undefined : project, limit: '100', ...filters, ...(pageParam ? { cursor: pageParam } : {}) } } })),
+    queryFn: ({ pageParam }) =>
+      ask(
+        api.GET('/api/v1/audit', {
+          params: {
+            query: {
+              project: isWhole ? undefined : project,
+              limit: '100',
+              ...filters,
+              ...(pageParam ? { cursor: pageParam } : {}),
+            },
+          },
+        }),
+      ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     ...polled(10_000),
@@ -25,12 +37,20 @@ export const auditQuery = (project: string, filters: AuditFilters, isWhole: bool
   });
 
 /** The browser fetches it by itself, with the filters that are chosen. Without a project, an administrator gets all entries. */
-export function exportAddress(project: string | undefined, filters: AuditFilters, format: 'csv' | 'json'): string {
-  const given = Object.entries({ project, format, ...filters }).filter((pair): pair is [string, string] => Boolean(pair[1]));
+export function exportAddress(
+  project: string | undefined,
+  filters: AuditFilters,
+  format: 'csv' | 'json',
+): string {
+  const given = Object.entries({ project, format, ...filters }).filter(
+    (pair): pair is [string, string] => Boolean(pair[1]),
+  );
   return `/api/v1/audit/export?${new URLSearchParams(given).toString()}`;
 }
 
 /** Each entry holds the sum of the one before: a change made outside shows. */
 export function useVerifyAudit(project: string) {
-  return useMutation({ mutationFn: () => ask(api.POST('/api/v1/audit/verify', { params: { query: { project } } })) });
+  return useMutation({
+    mutationFn: () => ask(api.POST('/api/v1/audit/verify', { params: { query: { project } } })),
+  });
 }

@@ -28,7 +28,8 @@ export function useSignIn() {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: (body: { user: string; password: string; code?: string }) => ask(api.POST('/api/v1/session', { body })),
+    mutationFn: (body: { user: string; password: string; code?: string }) =>
+      ask(api.POST('/api/v1/session', { body })),
     onSuccess: (me) => {
       setConnection({ signedOut: false });
       client.setQueryData(meQuery.queryKey, me);
@@ -39,7 +40,11 @@ export function useSignIn() {
 
 /** Starts the setup of a second factor during sign-in. The response has the secret, so it is not cached after the form closes. */
 export function useSetUpAtSignIn() {
-  return useMutation({ gcTime: 0, mutationFn: (body: { user: string; password: string }) => ask(api.POST('/api/v1/session/second-factor', { body })) });
+  return useMutation({
+    gcTime: 0,
+    mutationFn: (body: { user: string; password: string }) =>
+      ask(api.POST('/api/v1/session/second-factor', { body })),
+  });
 }
 
 export function useSignOut() {
@@ -52,7 +57,14 @@ export function useSignOut() {
       });
       await leave();
     },
-    onError: (error) => void notifications.show({ title: 'You are still signed in', message: asSentence(error.message), color: 'danger', autoClose: false, role: 'alert' }),
+    onError: (error) =>
+      void notifications.show({
+        title: 'You are still signed in',
+        message: asSentence(error.message),
+        color: 'danger',
+        autoClose: false,
+        role: 'alert',
+      }),
     onSuccess: () => {
       client.clear();
       tellSession('out');
@@ -62,7 +74,9 @@ export function useSignOut() {
 
 /** Looks up what a one-time link is for, without using it. */
 export function useLinkLook() {
-  return useMutation({ mutationFn: (token: string) => ask(api.POST('/api/v1/welcome/look', { body: { token } })) });
+  return useMutation({
+    mutationFn: (token: string) => ask(api.POST('/api/v1/welcome/look', { body: { token } })),
+  });
 }
 
 /** Uses a one-time link to create a user, join a project or set a password. */
@@ -70,7 +84,8 @@ export function useAcceptLink() {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: (body: { token: string; name?: string; email?: string; password: string }) => ask(api.POST('/api/v1/welcome', { body })),
+    mutationFn: (body: { token: string; name?: string; email?: string; password: string }) =>
+      ask(api.POST('/api/v1/welcome', { body })),
     onSuccess: (me) => {
       // A link does not sign in a user who needs a second factor.
       if (!me.session) return;

@@ -1,4 +1,9 @@
-import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import {
+  infiniteQueryOptions,
+  queryOptions,
+  useMutation,
+  useQueryClient,
+} from '@tanstack/react-query';
 import { api, ask, askResult, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
@@ -14,7 +19,14 @@ export const backupsOfQuery = (project: string, cluster: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { cluster }),
     queryFn: ({ pageParam }) =>
-      ask(api.GET('/api/v1/clusters/{id}/backups', { params: { path: { id: cluster }, query: { project, limit: '200', ...(pageParam ? { cursor: pageParam } : {}) } } })),
+      ask(
+        api.GET('/api/v1/clusters/{id}/backups', {
+          params: {
+            path: { id: cluster },
+            query: { project, limit: '200', ...(pageParam ? { cursor: pageParam } : {}) },
+          },
+        }),
+      ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pace(),
@@ -32,12 +44,26 @@ export const allBackupsQuery = (project: string, filters: Filters = {}) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { all: true, ...filters }),
     queryFn: ({ pageParam }) =>
-      ask(api.GET('/api/v1/backups', { params: { query: { project, limit: '100', ...filters, ...(pageParam ? { cursor: pageParam } : {}) } } })),
+      ask(
+        api.GET('/api/v1/backups', {
+          params: {
+            query: {
+              project,
+              limit: '100',
+              ...filters,
+              ...(pageParam ? { cursor: pageParam } : {}),
+            },
+          },
+        }),
+      ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pace(),
     meta: {
-      belongs: (b: Backup) => (!filters.status || b.status === filters.status) && (!filters.kind || b.kind === filters.kind) && (!filters.cluster || b.cluster === filters.cluster),
+      belongs: (b: Backup) =>
+        (!filters.status || b.status === filters.status) &&
+        (!filters.kind || b.kind === filters.kind) &&
+        (!filters.cluster || b.cluster === filters.cluster),
     },
   });
 
@@ -47,7 +73,12 @@ const MOST_RECENT = 2000;
 export const recentBackupsQuery = (project: string, days = Infinity) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { days: String(days) }),
-    queryFn: () => newestPages((paging) => ask(api.GET('/api/v1/backups', { params: { query: { project, ...paging } } })), serverNow() - days * 86_400_000, MOST_RECENT),
+    queryFn: () =>
+      newestPages(
+        (paging) => ask(api.GET('/api/v1/backups', { params: { query: { project, ...paging } } })),
+        serverNow() - days * 86_400_000,
+        MOST_RECENT,
+      ),
     refetchInterval: pace(30_000),
     meta: { belongs: () => true },
   });
@@ -55,7 +86,8 @@ export const recentBackupsQuery = (project: string, days = Infinity) =>
 export const backupQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, id),
-    queryFn: () => ask(api.GET('/api/v1/backups/{id}', { params: { path: { id }, query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/backups/{id}', { params: { path: { id }, query: { project } } })),
     refetchInterval: pace(),
   });
 
@@ -70,7 +102,9 @@ export const commandsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'commands'),
     queryFn: async (): Promise<ByHandCommands[]> => {
-      const body = await ask(api.GET('/api/v1/backups/{id}/commands', { params: { path: { id }, query: { project } } }));
+      const body = await ask(
+        api.GET('/api/v1/backups/{id}/commands', { params: { path: { id }, query: { project } } }),
+      );
       const { copies } = body;
       return copies && copies.length > 0 ? copies : [{ commands: body.commands }];
     },
@@ -81,7 +115,8 @@ export const commandsQuery = (project: string, id: string) =>
 export const stepsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'steps'),
-    queryFn: () => ask(api.GET('/api/v1/backups/{id}/steps', { params: { path: { id }, query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/backups/{id}/steps', { params: { path: { id }, query: { project } } })),
     retry: false,
   });
 
@@ -96,12 +131,32 @@ interface Act {
 }
 
 /** Starts the operation, or returns its plan in a dry run. `key` is the idempotency key, and `tag` the backup's ETag. */
-function send({ project, id, verb, storage = '' }: Act, isDryRun: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+function send(
+  { project, id, verb, storage = '' }: Act,
+  isDryRun: boolean,
+  key?: string,
+  tag?: string,
+): Promise<Plan | Operation> {
   const query = isDryRun ? { project, dry_run: 'true' } : { project };
   const path = { id };
-  const header = { ...(tag ? { 'If-Match': tag } : {}), ...(key ? { 'Idempotency-Key': key } : {}) };
-  if (verb === 'delete') return ask(api.DELETE('/api/v1/backups/{id}', { params: { path, query, header }, body: isDryRun ? {} : { confirm: id } }));
-  if (verb === 'copy') return ask(api.POST('/api/v1/backups/{id}/copies', { params: { path, query, header }, body: { storage } }));
+  const header = {
+    ...(tag ? { 'If-Match': tag } : {}),
+    ...(key ? { 'Idempotency-Key': key } : {}),
+  };
+  if (verb === 'delete')
+    return ask(
+      api.DELETE('/api/v1/backups/{id}', {
+        params: { path, query, header },
+        body: isDryRun ? {} : { confirm: id },
+      }),
+    );
+  if (verb === 'copy')
+    return ask(
+      api.POST('/api/v1/backups/{id}/copies', {
+        params: { path, query, header },
+        body: { storage },
+      }),
+    );
   return ask(api.POST(`/api/v1/backups/{id}/${verb}`, { params: { path, query, header } }));
 }
 
@@ -110,7 +165,11 @@ export const backupPlanQuery = (act: Act) =>
   queryOptions({
     queryKey: keys.plan(act.project, NOUN, act.id, 'plan', { ...act }),
     queryFn: async () => {
-      const { tag } = await askTagged(api.GET('/api/v1/backups/{id}', { params: { path: { id: act.id }, query: { project: act.project } } }));
+      const { tag } = await askTagged(
+        api.GET('/api/v1/backups/{id}', {
+          params: { path: { id: act.id }, query: { project: act.project } },
+        }),
+      );
       return { plan: (await send(act, true)) as Plan, tag };
     },
     gcTime: 0,
@@ -135,13 +194,16 @@ export function useMark(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ id, mark }: { id: string; mark: 'pin' | 'unpin' | 'undelete' }) =>
-      ask(api.POST(`/api/v1/backups/{id}/${mark}`, { params: { path: { id }, query: { project } } })),
+      ask(
+        api.POST(`/api/v1/backups/{id}/${mark}`, { params: { path: { id }, query: { project } } }),
+      ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) }),
   });
 }
 
 /** The URL of a backup's download. The browser fetches it directly, because the file may be too large for the page's memory. */
-export const downloadAddress = (project: string, id: string): string => `/api/v1/backups/${encodeURIComponent(id)}/download?project=${encodeURIComponent(project)}`;
+export const downloadAddress = (project: string, id: string): string =>
+  `/api/v1/backups/${encodeURIComponent(id)}/download?project=${encodeURIComponent(project)}`;
 
 /** The backup or the point in time whose tables the user browses. */
 export interface Browsed {
@@ -154,16 +216,32 @@ export interface Browsed {
 export function useOpenBackup(project: string, body: Browsed['when']) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (key: string) => askResult(api.POST('/api/v1/opened-backups', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: (key: string) =>
+      askResult(
+        api.POST('/api/v1/opened-backups', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation),
   });
 }
 
 /** The tables of an opened backup. It retries, because a large instance may take longer to start than one request waits. */
-export const contentsQuery = (project: string, id: string, database: string | undefined, isOpen: boolean) =>
+export const contentsQuery = (
+  project: string,
+  id: string,
+  database: string | undefined,
+  isOpen: boolean,
+) =>
   queryOptions({
     queryKey: keys.part(project, 'opened-backups', id, 'contents', { database }),
-    queryFn: () => ask(api.GET('/api/v1/opened-backups/{id}/contents', { params: { path: { id }, query: { project, ...(database ? { database } : {}) } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/opened-backups/{id}/contents', {
+          params: { path: { id }, query: { project, ...(database ? { database } : {}) } },
+        }),
+      ),
     enabled: isOpen,
     retry: 20,
     retryDelay: 1000,
@@ -173,12 +251,27 @@ export const contentsQuery = (project: string, id: string, database: string | un
 export function useQueryBackup(project: string, id: string, database: string | undefined) {
   return useMutation({
     mutationFn: (query: string) =>
-      ask(api.POST('/api/v1/opened-backups/{id}/query', { params: { path: { id }, query: { project } }, body: { query, ...(database ? { database } : {}) } })),
+      ask(
+        api.POST('/api/v1/opened-backups/{id}/query', {
+          params: { path: { id }, query: { project } },
+          body: { query, ...(database ? { database } : {}) },
+        }),
+      ),
   });
 }
 
-export const exportAddress = (project: string, id: string, name: string, database: string | undefined): string => {
-  const query = new URLSearchParams({ project, name, as: 'csv', ...(database ? { database } : {}) });
+export const exportAddress = (
+  project: string,
+  id: string,
+  name: string,
+  database: string | undefined,
+): string => {
+  const query = new URLSearchParams({
+    project,
+    name,
+    as: 'csv',
+    ...(database ? { database } : {}),
+  });
   return `/api/v1/opened-backups/${encodeURIComponent(id)}/file?${query}`;
 };
 
@@ -186,7 +279,13 @@ export const exportAddress = (project: string, id: string, name: string, databas
 export const extractPlanQuery = (project: string, body: ExtractRequest, isComplete: boolean) =>
   queryOptions({
     queryKey: keys.plan(project, 'restores', 'extract', 'plan', { ...body }),
-    queryFn: async () => (await ask(api.POST('/api/v1/restores/extract', { params: { query: { project, dry_run: 'true' } }, body }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/restores/extract', {
+          params: { query: { project, dry_run: 'true' } },
+          body,
+        }),
+      )) as Plan,
     enabled: isComplete,
     gcTime: 0,
     staleTime: 0,
@@ -197,7 +296,12 @@ export function useExtract(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: ExtractRequest }) =>
-      ask(api.POST('/api/v1/restores/extract', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST('/api/v1/restores/extract', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }
@@ -207,7 +311,12 @@ export function useMissingRows(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: async ({ key, body }: { key: string; body: MissingRowsRequest }) =>
-      (await ask(api.POST('/api/v1/restores/missing-rows', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body }))) as Operation,
+      (await ask(
+        api.POST('/api/v1/restores/missing-rows', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      )) as Operation,
     onSuccess: (operation) => began(client, project, operation),
   });
 }

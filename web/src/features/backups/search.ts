@@ -18,7 +18,9 @@ export interface BackupsSearch {
 
 const day = (value: unknown) => {
   const found = text(value, 10);
-  return found && /^\d{4}-\d{2}-\d{2}$/.test(found) && !Number.isNaN(Date.parse(found)) ? found : undefined;
+  return found && /^\d{4}-\d{2}-\d{2}$/.test(found) && !Number.isNaN(Date.parse(found))
+    ? found
+    : undefined;
 };
 
 export function backupsSearch(raw: Record<string, unknown>): BackupsSearch {

@@ -16,7 +16,11 @@ it('counts down in days, then in hours, then says it loud', () => {
 });
 
 it('does not count the backups of a namesake', () => {
-  const all = ['cl_1', 'cl_2'].map((id) => ({ cluster: 'shop', cluster_id: id, status: 'completed' }));
+  const all = ['cl_1', 'cl_2'].map((id) => ({
+    cluster: 'shop',
+    cluster_id: id,
+    status: 'completed',
+  }));
   expect(backupsOf({ id: 'cl_2', name: 'shop' } as never, all as never)).toEqual([all[1]]);
 });
 

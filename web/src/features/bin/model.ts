@@ -5,19 +5,26 @@ import type { Tone } from '~/shared/lib/statuses';
 const HOUR = 3_600_000;
 
 /** Days, and hours on the last two, to the nearest: what was deleted a minute ago has 15 days, not 14. Louder the nearer it is. */
-export function goneIn(until: string | null | undefined, now: number): { text: string; tone: Tone } {
+export function goneIn(
+  until: string | null | undefined,
+  now: number,
+): { text: string; tone: Tone } {
   const at = parse(until);
   if (at === undefined) return { text: 'Kept until deleted manually', tone: 'idle' };
   const left = at - now;
   if (left <= 0) return { text: 'at any moment', tone: 'bad' };
   if (left < HOUR) return { text: 'in less than an hour', tone: 'bad' };
   const hours = Math.round(left / HOUR);
-  if (left < 48 * HOUR) return { text: `in ${hours} ${hours === 1 ? 'hour' : 'hours'}`, tone: 'warn' };
+  if (left < 48 * HOUR)
+    return { text: `in ${hours} ${hours === 1 ? 'hour' : 'hours'}`, tone: 'warn' };
   return { text: `in ${Math.round(hours / 24)} days`, tone: 'idle' };
 }
 
 /** Those that go first come first. */
 export const inBin = (clusters: readonly Cluster[]): Cluster[] =>
-  clusters.filter((c) => c.in_recycle_bin).toSorted((a, b) => (a.deleted_until ?? '9').localeCompare(b.deleted_until ?? '9'));
+  clusters
+    .filter((c) => c.in_recycle_bin)
+    .toSorted((a, b) => (a.deleted_until ?? '9').localeCompare(b.deleted_until ?? '9'));
 
-export const backupsOf = (c: Cluster, all: readonly Backup[]): Backup[] => all.filter((b) => b.cluster_id === c.id && (b.status === 'completed' || b.status === 'partial'));
+export const backupsOf = (c: Cluster, all: readonly Backup[]): Backup[] =>
+  all.filter((b) => b.cluster_id === c.id && (b.status === 'completed' || b.status === 'partial'));

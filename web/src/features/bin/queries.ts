@@ -9,7 +9,14 @@ import { began } from '~/features/operations';
 export const deletedClustersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'clusters', { deleted: true }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/clusters', { params: { query: { project, deleted: 'true', ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/clusters', {
+            params: { query: { project, deleted: 'true', ...paging } },
+          }),
+        ),
+      ),
     refetchInterval: pace(),
     meta: { belongs: () => true },
   });
@@ -18,7 +25,14 @@ export const deletedClustersQuery = (project: string) =>
 export const goingBackupsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'backups', { going: true }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/backups', { params: { query: { project, status: 'deleting', ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/backups', {
+            params: { query: { project, status: 'deleting', ...paging } },
+          }),
+        ),
+      ),
     refetchInterval: pace(),
     meta: { belongs: (b: Backup) => b.status === 'deleting' },
   });
@@ -30,7 +44,13 @@ export const goingBackupsQuery = (project: string) =>
 export const undeletePlanQuery = (project: string, id: string, as: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'undelete', { as }),
-    queryFn: async () => (await ask(api.POST('/api/v1/clusters/{id}/undelete', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: as ? { as } : {} }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/clusters/{id}/undelete', {
+          params: { path: { id }, query: { project, dry_run: 'true' } },
+          body: as ? { as } : {},
+        }),
+      )) as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -40,7 +60,12 @@ export function useUndelete(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, as }: { key: string; as: string }) =>
-      ask(api.POST('/api/v1/clusters/{id}/undelete', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body: as ? { as } : {} })),
+      ask(
+        api.POST('/api/v1/clusters/{id}/undelete', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body: as ? { as } : {},
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
@@ -53,8 +78,18 @@ export const purgePlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'purge'),
     queryFn: async () => {
-      const { tag } = await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }));
-      return { plan: (await ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: { now: true } }))) as Plan, tag };
+      const { tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }),
+      );
+      return {
+        plan: (await ask(
+          api.DELETE('/api/v1/clusters/{id}', {
+            params: { path: { id }, query: { project, dry_run: 'true' } },
+            body: { now: true },
+          }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -65,7 +100,12 @@ export function usePurge(project: string, cluster: Cluster) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ tag }: { tag?: string }) =>
-      ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id: cluster.id }, query: { project }, header: { 'If-Match': tag } }, body: { now: true, confirm: cluster.name } })),
+      ask(
+        api.DELETE('/api/v1/clusters/{id}', {
+          params: { path: { id: cluster.id }, query: { project }, header: { 'If-Match': tag } },
+          body: { now: true, confirm: cluster.name },
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
@@ -77,7 +117,10 @@ export function usePurge(project: string, cluster: Cluster) {
 export function useKeep(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (id: string) => ask(api.POST('/api/v1/backups/{id}/undelete', { params: { path: { id }, query: { project } } })),
+    mutationFn: (id: string) =>
+      ask(
+        api.POST('/api/v1/backups/{id}/undelete', { params: { path: { id }, query: { project } } }),
+      ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'backups') }),
   });
 }

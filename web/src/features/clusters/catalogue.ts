@@ -14,9 +14,11 @@ const CATEGORIES: EnumTable<EngineCategory, string> = {
   infrastructure: 'Infrastructure',
 };
 
-const isKnown = (category: string): category is Known<EngineCategory> => Object.hasOwn(CATEGORIES, category);
+const isKnown = (category: string): category is Known<EngineCategory> =>
+  Object.hasOwn(CATEGORIES, category);
 
-export const categoryTitle = (category: string): string => (isKnown(category) ? CATEGORIES[category] : category);
+export const categoryTitle = (category: string): string =>
+  isKnown(category) ? CATEGORIES[category] : category;
 
 /** Returns the categories that have an engine. Those that the dashboard does not know come last. */
 export function categoriesOf(engines: readonly EngineEntry[]): string[] {
@@ -26,7 +28,8 @@ export function categoriesOf(engines: readonly EngineEntry[]): string[] {
 }
 
 /** Whether the engine is installed, or Mainstay can install it. */
-export const canChoose = (engine: EngineEntry): boolean => engine.available || (engine.builds ?? []).length > 0;
+export const canChoose = (engine: EngineEntry): boolean =>
+  engine.available || (engine.builds ?? []).length > 0;
 
 /** The versions that are installed or that Mainstay can install, newest first. */
 export function versionsOf(engine: EngineEntry): string[] {
@@ -35,19 +38,32 @@ export function versionsOf(engine: EngineEntry): string[] {
 }
 
 /** Whether the version is installed as a package of the machine, which its distribution updates. */
-const isPackage = (engine: EngineEntry, version: string): boolean => engine.versions.includes(version) && !engine.builds?.some((b) => b.installed && b.version === version);
+const isPackage = (engine: EngineEntry, version: string): boolean =>
+  engine.versions.includes(version) &&
+  !engine.builds?.some((b) => b.installed && b.version === version);
 
 /** Returns the version that the URL asks for, or else the newest one that gets fixes. For `15`, an installed 15.x is preferred to a download. */
 export function pickVersion(engine: EngineEntry, wanted: string | undefined): string {
   const versions = versionsOf(engine);
-  const preferred = versions.find((v) => engine.builds?.some((b) => b.version === v && b.gets_fixes) || isPackage(engine, v));
-  return versions.find((v) => v === wanted) ?? [...engine.versions, ...versions].find((v) => v.startsWith(`${wanted}.`)) ?? preferred ?? versions[0] ?? '';
+  const preferred = versions.find(
+    (v) => engine.builds?.some((b) => b.version === v && b.gets_fixes) || isPackage(engine, v),
+  );
+  return (
+    versions.find((v) => v === wanted) ??
+    [...engine.versions, ...versions].find((v) => v.startsWith(`${wanted}.`)) ??
+    preferred ??
+    versions[0] ??
+    ''
+  );
 }
 
 /** Returns the build to download for a version that is not installed. Of several, it takes the one with the fewest extensions. */
 export function missingBuild(engine: EngineEntry, version: string): EngineBuild | undefined {
   if (engine.versions.includes(version)) return undefined;
-  return engine.builds?.filter((b) => b.version === version).toSorted((a, b) => b.extensions.length - a.extensions.length).at(-1);
+  return engine.builds
+    ?.filter((b) => b.version === version)
+    .toSorted((a, b) => b.extensions.length - a.extensions.length)
+    .at(-1);
 }
 
 /** Labels a version, with the size of its download if it needs one: "18.6 (41 MB download)". */
@@ -58,12 +74,14 @@ export function versionText(engine: EngineEntry, version: string): string {
 }
 
 /** Labels a version in a list of choices, where an installed one stands beside downloads. */
-export const versionChoice = (engine: EngineEntry, version: string): string => versionText(engine, version) + (engine.versions.includes(version) ? ' (installed)' : '');
+export const versionChoice = (engine: EngineEntry, version: string): string =>
+  versionText(engine, version) + (engine.versions.includes(version) ? ' (installed)' : '');
 
 export const POSTGIS = 'postgis';
 
 /** The build of a version that includes PostGIS, if there is one. */
-export const postgisBuild = (engine: EngineEntry, version: string): EngineBuild | undefined => engine.builds?.findLast((b) => b.version === version && b.extensions.includes(POSTGIS));
+export const postgisBuild = (engine: EngineEntry, version: string): EngineBuild | undefined =>
+  engine.builds?.findLast((b) => b.version === version && b.extensions.includes(POSTGIS));
 
 const COMMON = ['postgres', 'mysql', 'mariadb', 'valkey', 'redis'];
 
@@ -73,19 +91,30 @@ const placeOf = (e: EngineEntry) => (isCommon(e) ? COMMON.indexOf(e.name) : COMM
 
 /** The common ones first and the experimental ones last. Within both, what cannot be chosen comes after the rest. */
 export const ordered = (engines: readonly EngineEntry[]): EngineEntry[] =>
-  engines.toSorted((a, b) => Number(Boolean(a.experimental)) - Number(Boolean(b.experimental)) || Number(canChoose(b)) - Number(canChoose(a)) || placeOf(a) - placeOf(b));
+  engines.toSorted(
+    (a, b) =>
+      Number(Boolean(a.experimental)) - Number(Boolean(b.experimental)) ||
+      Number(canChoose(b)) - Number(canChoose(a)) ||
+      placeOf(a) - placeOf(b),
+  );
 
 /** Returns the engines that match the search text and the category, in the order of `ordered`. */
-export function found(engines: readonly EngineEntry[], { q = '', category }: Pick<CreateSearch, 'q' | 'category'>): EngineEntry[] {
+export function found(
+  engines: readonly EngineEntry[],
+  { q = '', category }: Pick<CreateSearch, 'q' | 'category'>,
+): EngineEntry[] {
   const words = q.toLowerCase().split(/\s+/).filter(Boolean);
   const fits = (e: EngineEntry) => {
-    const text = [e.name, e.title, e.purpose, categoryTitle(e.category ?? '')].join(' ').toLowerCase();
+    const text = [e.name, e.title, e.purpose, categoryTitle(e.category ?? '')]
+      .join(' ')
+      .toLowerCase();
     return (!category || e.category === category) && words.every((word) => text.includes(word));
   };
   return ordered(engines.filter(fits));
 }
 
-const has = (engine: EngineEntry | undefined, capability: string): boolean => engine?.capabilities.some((c) => c === capability) ?? false;
+const has = (engine: EngineEntry | undefined, capability: string): boolean =>
+  engine?.capabilities.some((c) => c === capability) ?? false;
 
 /** Whether the engine's clusters run outside of Mainstay, which only backs them up. */
 export const isAttached = (engine: EngineEntry | undefined): boolean => has(engine, 'attached');
@@ -93,25 +122,35 @@ export const isAttached = (engine: EngineEntry | undefined): boolean => has(engi
 export const canShard = (engine: EngineEntry | undefined): boolean => has(engine, 'shards');
 
 /** The API lists no mode `sharded`: a cluster gets that by its number of shards. */
-export const modesOf = (engine: EngineEntry): Mode[] => (canShard(engine) ? [...engine.modes, 'sharded'] : engine.modes);
+export const modesOf = (engine: EngineEntry): Mode[] =>
+  canShard(engine) ? [...engine.modes, 'sharded'] : engine.modes;
 
 /** The `mode_label` that a cluster of this engine would have. */
-export const modeLabel = (engine: EngineEntry, mode: Mode): string => (mode === 'multi-primary' && has(engine, 'quorum') ? 'cluster' : mode);
+export const modeLabel = (engine: EngineEntry, mode: Mode): string =>
+  mode === 'multi-primary' && has(engine, 'quorum') ? 'cluster' : mode;
 
-export const canAddNodes = (engine: EngineEntry): boolean => engine.modes.some((m) => m !== 'single');
+export const canAddNodes = (engine: EngineEntry): boolean =>
+  engine.modes.some((m) => m !== 'single');
 
-const MODES: Record<string, string> = { single: 'single node', 'primary-replica': 'primary with replicas' };
+const MODES: Record<string, string> = {
+  single: 'single node',
+  'primary-replica': 'primary with replicas',
+};
 
 /** "Single node or multi-primary". */
 export function modesText(engine: EngineEntry): string {
-  const text = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(modesOf(engine).map((m) => MODES[m] ?? modeTitle(modeLabel(engine, m))));
+  const text = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(
+    modesOf(engine).map((m) => MODES[m] ?? modeTitle(modeLabel(engine, m))),
+  );
   return text.replace(/^./, (c) => c.toUpperCase());
 }
 
 /** The known problems of the build that a new cluster of this version gets. Those of an extension are shown when a cluster uses it. */
 export function advisoriesOf(engine: EngineEntry, version: string): string[] {
   const builds = (engine.builds ?? []).filter((b) => b.version === version);
-  const build = engine.versions.includes(version) ? builds.findLast((b) => b.installed) : missingBuild(engine, version);
+  const build = engine.versions.includes(version)
+    ? builds.findLast((b) => b.installed)
+    : missingBuild(engine, version);
   const ofExtensions = Object.values(build?.extension_advisories ?? {}).flat();
   return (build?.advisories ?? []).filter((text) => !ofExtensions.includes(text));
 }
@@ -120,7 +159,11 @@ export function advisoriesOf(engine: EngineEntry, version: string): string[] {
  * If the cluster's build has a replacement of the same version with newer libraries, returns the upgrade target `VERSION+BUILD_ID`.
  * `build` is the cluster's build, which may be several IDs joined by `+`.
  */
-export function rebuildOf(engine: EngineEntry | undefined, version: string, build: string | null | undefined): string | undefined {
+export function rebuildOf(
+  engine: EngineEntry | undefined,
+  version: string,
+  build: string | null | undefined,
+): string | undefined {
   const ids = build?.split('+') ?? [];
   const own = engine?.builds?.find((b) => ids.includes(b.id));
   const next = engine?.builds?.find((b) => b.id === own?.replaced_by);

@@ -1,13 +1,38 @@
 import { expect, it } from 'vitest';
 import type { EngineEntry, Host, SizePlan } from '~/api/schema';
-import { attachmentOf, bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planOf, planText, priceText, rentBlocked, scheduleOf, togetherText } from './create';
+import {
+  attachmentOf,
+  bodyOf,
+  chosen,
+  dailyText,
+  keptOf,
+  modeNotes,
+  nameFault,
+  nodesOf,
+  nodesText,
+  planOf,
+  planText,
+  priceText,
+  rentBlocked,
+  scheduleOf,
+  togetherText,
+} from './create';
 
 const engine = (name: string, available = true): EngineEntry =>
-  ({ name, available, versions: available ? ['17', '15'] : [], modes: ['single', 'primary-replica'], capabilities: name === 'postgres' ? ['point_in_time'] : [] }) as unknown as EngineEntry;
+  ({
+    name,
+    available,
+    versions: available ? ['17', '15'] : [],
+    modes: ['single', 'primary-replica'],
+    capabilities: name === 'postgres' ? ['point_in_time'] : [],
+  }) as unknown as EngineEntry;
 
-it.each(['a', 'Shop', '1shop', 'shop-', 'a'.repeat(41), 'sh op', '<script>'])('%s is no name', (name) => {
-  expect(nameFault(name, [], 'default')).toMatch(/^Use 2 to 40/);
-});
+it.each(['a', 'Shop', '1shop', 'shop-', 'a'.repeat(41), 'sh op', '<script>'])(
+  '%s is no name',
+  (name) => {
+    expect(nameFault(name, [], 'default')).toMatch(/^Use 2 to 40/);
+  },
+);
 
 it('names what is taken, and lets the rest be', () => {
   expect(nameFault('shop', ['shop'], 'default')).toBe('shop already exists in default.');
@@ -22,7 +47,10 @@ it('chooses an engine that Mainstay can install like any other, and asks for the
   expect(wish([installable])).toMatchObject({ engine: 'valkey', version: '10.0', install: true });
   const older = { ...installable, available: true, versions: ['9.0'] };
   expect(wish([older])).toMatchObject({ version: '9.0' });
-  const withFixes = { ...older, builds: older.builds?.map((build) => ({ ...build, gets_fixes: build.version === '9.1' })) };
+  const withFixes = {
+    ...older,
+    builds: older.builds?.map((build) => ({ ...build, gets_fixes: build.version === '9.1' })),
+  };
   expect(wish([withFixes])).toMatchObject({ version: '9.1', install: true });
   expect(chosen({ version: '9' }, [older])?.version).toBe('9.0');
   expect(wish([{ ...older, versions: ['10.0'] }])).not.toHaveProperty('install');
@@ -30,58 +58,109 @@ it('chooses an engine that Mainstay can install like any other, and asks for the
 
 it('takes an experimental engine only when it is asked for', () => {
   const trial = { ...engine('clickhouse'), experimental: 'Not tested.' };
-  expect(chosen({}, [trial, engine('etcd'), engine('valkey'), engine('postgres')])?.engine.name).toBe('postgres');
+  expect(
+    chosen({}, [trial, engine('etcd'), engine('valkey'), engine('postgres')])?.engine.name,
+  ).toBe('postgres');
   expect(chosen({}, [trial])).toBeUndefined();
   expect(chosen({ engine: 'clickhouse' }, [trial])?.engine).toBe(trial);
 });
 
 it('asks for PostGIS only with a version that has such a build', () => {
-  const postgres = { ...engine('postgres'), builds: [{ version: '17', extensions: ['pgvector', 'postgis'] }] } as unknown as EngineEntry;
-  expect(planOf(chosen({ postgis: true }, [postgres])!, true)).toMatchObject({ version: '17+postgis', install: true });
+  const postgres = {
+    ...engine('postgres'),
+    builds: [{ version: '17', extensions: ['pgvector', 'postgis'] }],
+  } as unknown as EngineEntry;
+  expect(planOf(chosen({ postgis: true }, [postgres])!, true)).toMatchObject({
+    version: '17+postgis',
+    install: true,
+  });
   expect(planOf(chosen({ postgis: true, version: '15' }, [postgres])!, true).version).toBe('15');
 });
 
 it('never chooses what is not available, and forgives an address that does', () => {
   const engines = [engine('mysql', false), engine('postgres')];
   const choice = chosen({ engine: 'mysql', version: '99', mode: 'sharded' }, engines)!;
-  expect([choice.engine.name, choice.version, choice.mode, choice.replicas]).toEqual(['postgres', '17', 'primary-replica', 1]);
+  expect([choice.engine.name, choice.version, choice.mode, choice.replicas]).toEqual([
+    'postgres',
+    '17',
+    'primary-replica',
+    1,
+  ]);
   expect(chosen({}, [engine('mysql', false)])).toBeUndefined();
 });
 
 it('asks for a host only if it exists, and warns only if the nodes share one', () => {
-  const on = (host: string | undefined, ...names: string[]) => chosen({ host }, [engine('postgres')], undefined, names.map((name) => ({ name }) as Host))!;
-  expect([on('b', 'a', 'b'), on('gone', 'a', 'b'), on('b')].map((c) => planOf(c, true).hosts)).toEqual([['b'], undefined, ['b']]);
+  const on = (host: string | undefined, ...names: string[]) =>
+    chosen(
+      { host },
+      [engine('postgres')],
+      undefined,
+      names.map((name) => ({ name }) as Host),
+    )!;
+  expect(
+    [on('b', 'a', 'b'), on('gone', 'a', 'b'), on('b')].map((c) => planOf(c, true).hosts),
+  ).toEqual([['b'], undefined, ['b']]);
   expect(togetherText(on(undefined, 'a'))).toMatch(/^Both nodes will run on this machine/);
   expect(togetherText(on('b', 'a', 'b'))).toMatch(/^Both nodes will run on host b/);
   expect(togetherText(on(undefined, 'a', 'b'))).toBeUndefined();
-  expect(togetherText({ ...on(undefined, 'a', 'b'), mode: 'multi-primary', replicas: 2 })).toBeUndefined();
+  expect(
+    togetherText({ ...on(undefined, 'a', 'b'), mode: 'multi-primary', replicas: 2 }),
+  ).toBeUndefined();
 });
 
 it('orders machines with a build, and without a plan or a host', () => {
   const order = { provider: 'hz', region: 'fsn1', plan: 'cx23', price_per_month: 4.75 };
-  const postgres = { ...engine('postgres'), builds: [{ version: '18', extensions: [], installed: false }] } as unknown as EngineEntry;
-  const choice = chosen({ plan: 'small', host: 'a', version: '15' }, [postgres], undefined, [], { order })!;
-  expect(planOf(choice, true)).toEqual({ engine: 'postgres', version: '18', install: true, mode: 'primary-replica', auto_failover: true, replicas: 1, machines: order });
+  const postgres = {
+    ...engine('postgres'),
+    builds: [{ version: '18', extensions: [], installed: false }],
+  } as unknown as EngineEntry;
+  const choice = chosen({ plan: 'small', host: 'a', version: '15' }, [postgres], undefined, [], {
+    order,
+  })!;
+  expect(planOf(choice, true)).toEqual({
+    engine: 'postgres',
+    version: '18',
+    install: true,
+    mode: 'primary-replica',
+    auto_failover: true,
+    replicas: 1,
+    machines: order,
+  });
   expect([rentBlocked(choice), togetherText(choice)]).toEqual([undefined, undefined]);
   expect(rentBlocked({ ...choice, rented: {} })).toMatch(/^Choose a region/);
-  expect(rentBlocked(chosen({}, [engine('postgres')], undefined, [], { order })!)).toMatch(/no build/);
+  expect(rentBlocked(chosen({}, [engine('postgres')], undefined, [], { order })!)).toMatch(
+    /no build/,
+  );
 });
 
 it('asks for no replicas of a single node', () => {
   const choice = chosen({ mode: 'single', replicas: 3 }, [engine('postgres')])!;
-  expect(bodyOf(choice, 'shop', false, keptOf({ pitr: false }, choice))).toMatchObject({ name: 'shop', engine: 'postgres', version: '17', mode: 'single', auto_failover: false });
+  expect(bodyOf(choice, 'shop', false, keptOf({ pitr: false }, choice))).toMatchObject({
+    name: 'shop',
+    engine: 'postgres',
+    version: '17',
+    mode: 'single',
+    auto_failover: false,
+  });
   expect(bodyOf(choice, 'shop', false, keptOf({}, choice))).not.toHaveProperty('replicas');
 });
 
 it('says when the daily backup runs, and asks for the same', () => {
   const daily = { hour: 4, zone: 'Europe/Berlin', storages: ['local', 'far'], pitr: false };
-  expect(dailyText(daily)).toBe('Backed up every day at 04:00 (Europe/Berlin), kept 7 days in local, far.');
-  expect(scheduleOf(daily)).toEqual({ name: 'default', times: ['04:00'], time_zone: 'Europe/Berlin' });
+  expect(dailyText(daily)).toBe(
+    'Backed up every day at 04:00 (Europe/Berlin), kept 7 days in local, far.',
+  );
+  expect(scheduleOf(daily)).toEqual({
+    name: 'default',
+    times: ['04:00'],
+    time_zone: 'Europe/Berlin',
+  });
 });
 
 it('gives the cluster local and an off-site storage, unless others were chosen', () => {
   const choice = chosen({}, [engine('postgres')])!;
-  const sent = (storages?: string[], offsite?: string[]) => bodyOf(choice, 'shop', true, keptOf({ storages }, choice, offsite)).storages;
+  const sent = (storages?: string[], offsite?: string[]) =>
+    bodyOf(choice, 'shop', true, keptOf({ storages }, choice, offsite)).storages;
   expect(sent(undefined, ['cloud', 'apac'])).toEqual(['local', 'cloud']);
   expect(sent(undefined, [])).toEqual(['local']);
   expect(sent(['nas'], ['cloud'])).toEqual(['nas']);
@@ -98,7 +177,11 @@ it('leaves point-in-time recovery to the server unless it is turned off', () => 
 });
 
 it('asks for three primaries without point-in-time recovery, and says what the mode promises', () => {
-  const several = { ...engine('postgres'), modes: ['single', 'multi-primary'], multi_primary_notes: ['All nodes accept writes.'] } as EngineEntry;
+  const several = {
+    ...engine('postgres'),
+    modes: ['single', 'multi-primary'],
+    multi_primary_notes: ['All nodes accept writes.'],
+  } as EngineEntry;
   const choice = chosen({ mode: 'multi-primary' }, [several])!;
   expect(nodesText(choice)).toBe('3 primaries');
   const body = bodyOf(choice, 'shop', true, keptOf({}, choice));
@@ -111,12 +194,26 @@ it('asks for shards without a mode, and never turns their failover off', () => {
   const usual = chosen({ mode: 'sharded' }, [valkey])!;
   expect(planOf(usual, false)).toEqual({ engine: 'valkey', version: '17', shards: 3, replicas: 1 });
   expect(nodesOf(usual)).toBe(6);
-  expect(planOf(chosen({ mode: 'sharded', shards: 5, replicas: 0 }, [valkey])!, true)).toMatchObject({ shards: 5, replicas: 0 });
-  expect(chosen({ shards: 5, replicas: 0 }, [valkey])).toMatchObject({ mode: 'primary-replica', shards: 1, replicas: 1 });
+  expect(
+    planOf(chosen({ mode: 'sharded', shards: 5, replicas: 0 }, [valkey])!, true),
+  ).toMatchObject({ shards: 5, replicas: 0 });
+  expect(chosen({ shards: 5, replicas: 0 }, [valkey])).toMatchObject({
+    mode: 'primary-replica',
+    shards: 1,
+    replicas: 1,
+  });
 });
 
 const plan = (name: string, more: Partial<SizePlan> = {}) =>
-  ({ name, title: 'Small', cpus: 1, memory_bytes: 2 * 2 ** 30, storage_bytes: 20 * 2 ** 30, shared: false, ...more }) as SizePlan;
+  ({
+    name,
+    title: 'Small',
+    cpus: 1,
+    memory_bytes: 2 * 2 ** 30,
+    storage_bytes: 20 * 2 ** 30,
+    shared: false,
+    ...more,
+  }) as SizePlan;
 
 it('says the size, and the price of all nodes by the hour and the month', () => {
   const choice = chosen({ replicas: 2 }, [engine('postgres')])!;
@@ -126,27 +223,45 @@ it('says the size, and the price of all nodes by the hour and the month', () => 
   expect(priceText(100, 1)).toBe('0.137/h · 100/month (730 h)');
   expect(priceText(0, 3)).toBe('0/h · 0/month (730 h)');
   expect(planText(plan('small'))).toBe('Small: 1 CPU, 2 GB memory, 20 GB disk');
-  expect(planText(plan('small', { price_per_month: 4.5 }))).toBe('Small: 1 CPU, 2 GB memory, 20 GB disk, 4.5/month');
+  expect(planText(plan('small', { price_per_month: 4.5 }))).toBe(
+    'Small: 1 CPU, 2 GB memory, 20 GB disk, 4.5/month',
+  );
 });
 
 it('asks for a plan only where it is there and has room', () => {
-  const plans = [plan('this-machine', { shared: true }), plan('small'), plan('large', { unavailable: 'needs 8GB' })];
+  const plans = [
+    plan('this-machine', { shared: true }),
+    plan('small'),
+    plan('large', { unavailable: 'needs 8GB' }),
+  ];
   const asked = (name?: string, known?: SizePlan[]) => {
     const choice = chosen({ plan: name }, [engine('postgres')], known)!;
     return bodyOf(choice, 'shop', true, keptOf({}, choice)).plan;
   };
-  expect(['small', 'large', 'gone', 'this-machine', undefined].map((name) => asked(name, plans))).toEqual(['small', undefined, undefined, undefined, undefined]);
+  expect(
+    ['small', 'large', 'gone', 'this-machine', undefined].map((name) => asked(name, plans)),
+  ).toEqual(['small', undefined, undefined, undefined, undefined]);
   expect(asked('small'), 'before the plans are loaded').toBe('small');
 });
 
 it('offers no more nodes where there is one mode', () => {
   const alone = { ...engine('clickhouse'), modes: ['single'] } as EngineEntry;
-  expect(chosen({ mode: 'primary-replica', replicas: 2 }, [alone])).toMatchObject({ mode: 'single', replicas: 0 });
+  expect(chosen({ mode: 'primary-replica', replicas: 2 }, [alone])).toMatchObject({
+    mode: 'single',
+    replicas: 0,
+  });
   expect(modeNotes(alone, 'single')).toEqual([]);
 });
 
 it('chooses an attached engine only when asked, and sends only what was filled in', () => {
-  const engines = [{ ...engine('camunda'), capabilities: ['attached'] } as unknown as EngineEntry, engine('postgres')];
-  expect([{}, { engine: 'camunda' }].map((search) => chosen(search, engines)?.engine.name)).toEqual(['postgres', 'camunda']);
-  expect(attachmentOf('camunda', 'flows', { url: ' http://zeebe:9600 ', search_ca: ' ' }, '', '')).toStrictEqual({ name: 'flows', engine: 'camunda', settings: { url: 'http://zeebe:9600' } });
+  const engines = [
+    { ...engine('camunda'), capabilities: ['attached'] } as unknown as EngineEntry,
+    engine('postgres'),
+  ];
+  expect([{}, { engine: 'camunda' }].map((search) => chosen(search, engines)?.engine.name)).toEqual(
+    ['postgres', 'camunda'],
+  );
+  expect(
+    attachmentOf('camunda', 'flows', { url: ' http://zeebe:9600 ', search_ca: ' ' }, '', ''),
+  ).toStrictEqual({ name: 'flows', engine: 'camunda', settings: { url: 'http://zeebe:9600' } });
 });

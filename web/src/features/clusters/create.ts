@@ -1,15 +1,41 @@
-import type { AttachCluster, CreateCluster, EngineEntry, Host, Mode, SetSchedule, SizePlan } from '~/api/schema';
+import type {
+  AttachCluster,
+  CreateCluster,
+  EngineEntry,
+  Host,
+  Mode,
+  SetSchedule,
+  SizePlan,
+} from '~/api/schema';
 import type { Rented } from '~/features/providers';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { MAX_SHARD_REPLICAS, USUAL_SHARDS } from '~/shared/lib/shards';
 import { defaultStorages } from '~/shared/lib/storageList';
 import type { CreateSearch } from '~/search';
-import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, modeLabel, modesOf, ordered, pickVersion, POSTGIS, postgisBuild } from './catalogue';
+import {
+  canAddNodes,
+  canChoose,
+  isAttached,
+  isCommon,
+  missingBuild,
+  modeLabel,
+  modesOf,
+  ordered,
+  pickVersion,
+  POSTGIS,
+  postgisBuild,
+} from './catalogue';
 
 /** Returns why a new cluster cannot have this name, or `undefined` if it can. */
-export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
-  return nameWrong(name) ?? (taken.includes(name) ? `${name} already exists in ${project}.` : undefined);
+export function nameFault(
+  name: string,
+  taken: readonly string[],
+  project: string,
+): string | undefined {
+  return (
+    nameWrong(name) ?? (taken.includes(name) ? `${name} already exists in ${project}.` : undefined)
+  );
 }
 
 /** The options of the form that creates a cluster, with the defaults filled in. */
@@ -32,31 +58,59 @@ export interface Choice {
 }
 
 /** Builds the choice from the URL's parameters, with defaults for those that are missing or invalid. Returns `undefined` if no engine can be chosen. */
-export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = [], rented?: Rented): Choice | undefined {
+export function chosen(
+  search: CreateSearch,
+  engines: readonly EngineEntry[],
+  plans?: readonly SizePlan[],
+  hosts: readonly Host[] = [],
+  rented?: Rented,
+): Choice | undefined {
   const candidates = ordered(engines).filter((e) => !isAttached(e) && !e.experimental);
-  const entry = engines.find((e) => e.name === search.engine && canChoose(e)) ?? candidates.find((e) => e.available && isCommon(e)) ?? candidates.find(canChoose);
+  const entry =
+    engines.find((e) => e.name === search.engine && canChoose(e)) ??
+    candidates.find((e) => e.available && isCommon(e)) ??
+    candidates.find(canChoose);
   if (!entry) return undefined;
   const engine = rented ? withoutPackages(entry) : entry;
   const version = pickVersion(engine, search.version);
-  const defaultMode = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
+  const defaultMode =
+    engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
   const mode = modesOf(engine).find((m) => m === search.mode) ?? defaultMode;
   // The URL's plan and host are accepted unchecked until the lists of plans and hosts are loaded.
-  const plan = plans ? plans.find((p) => p.name === search.plan && !p.shared && !p.unavailable)?.name : search.plan;
-  const host = hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
+  const plan = plans
+    ? plans.find((p) => p.name === search.plan && !p.shared && !p.unavailable)?.name
+    : search.plan;
+  const host =
+    hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
   const postgis = search.postgis === true && postgisBuild(engine, version) !== undefined;
-  return { engine, version, postgis, mode, ...shapeOf(mode, search), ...(rented ? { rented } : { plan, host }), severalHosts: hosts.length > 1 };
+  return {
+    engine,
+    version,
+    postgis,
+    mode,
+    ...shapeOf(mode, search),
+    ...(rented ? { rented } : { plan, host }),
+    severalHosts: hosts.length > 1,
+  };
 }
 
 /** Leaves out the versions that come from the system's packages, because a new machine gets only Mainstay's own builds. */
-const withoutPackages = (e: EngineEntry): EngineEntry => ({ ...e, versions: e.versions.filter((v) => e.builds?.some((b) => b.installed && b.version === v)) });
+const withoutPackages = (e: EngineEntry): EngineEntry => ({
+  ...e,
+  versions: e.versions.filter((v) => e.builds?.some((b) => b.installed && b.version === v)),
+});
 
 /** Why the new machines cannot be ordered yet, or nothing. */
 export function rentBlocked({ rented, engine, version }: Choice): string | undefined {
-  if (rented && !version) return `Mainstay has no build of ${engine.title} to install on new machines. Add a host, install the packages there, and choose Existing hosts.`;
+  if (rented && !version)
+    return `Mainstay has no build of ${engine.title} to install on new machines. Add a host, install the packages there, and choose Existing hosts.`;
   return rented && !rented.order ? 'Choose a region and a plan for the new machines.' : undefined;
 }
 
-function shapeOf(mode: Mode, { shards = USUAL_SHARDS, replicas }: CreateSearch): Pick<Choice, 'shards' | 'replicas'> {
+function shapeOf(
+  mode: Mode,
+  { shards = USUAL_SHARDS, replicas }: CreateSearch,
+): Pick<Choice, 'shards' | 'replicas'> {
   if (mode === 'sharded') return { shards, replicas: Math.min(replicas ?? 1, MAX_SHARD_REPLICAS) };
   // A multi-primary cluster needs a majority of its nodes, so it takes three nodes to survive the loss of one.
   const defaultReplicas = mode === 'multi-primary' ? 2 : 1;
@@ -69,7 +123,9 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
     engine: choice.engine.name,
     version: choice.postgis ? `${choice.version}+${POSTGIS}` : choice.version,
     ...(choice.postgis || missingBuild(choice.engine, choice.version) ? { install: true } : {}),
-    ...(choice.mode === 'sharded' ? { shards: choice.shards } : { mode: choice.mode, auto_failover: failover }),
+    ...(choice.mode === 'sharded'
+      ? { shards: choice.shards }
+      : { mode: choice.mode, auto_failover: failover }),
     ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),
     ...(choice.plan ? { plan: choice.plan } : {}),
     ...(choice.host ? { hosts: [choice.host] } : {}),
@@ -78,7 +134,12 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
 }
 
 /** Returns the whole request that creates the cluster. */
-export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Kept): CreateCluster => ({
+export const bodyOf = (
+  choice: Choice,
+  name: string,
+  failover: boolean,
+  kept: Kept,
+): CreateCluster => ({
   name,
   ...planOf(choice, failover),
   ...(kept.storages.length > 0 ? { storages: [...kept.storages] } : {}),
@@ -87,10 +148,18 @@ export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Ke
 });
 
 /** Returns the request that attaches an existing cluster. Empty fields are left out: the server reads an empty setting as one to remove. */
-export const attachmentOf = (engine: string, name: string, settings: Readonly<Record<string, string>>, user: string, password: string): AttachCluster => ({
+export const attachmentOf = (
+  engine: string,
+  name: string,
+  settings: Readonly<Record<string, string>>,
+  user: string,
+  password: string,
+): AttachCluster => ({
   name,
   engine,
-  settings: Object.fromEntries(Object.entries(settings).flatMap(([key, value]) => (value.trim() ? [[key, value.trim()]] : []))),
+  settings: Object.fromEntries(
+    Object.entries(settings).flatMap(([key, value]) => (value.trim() ? [[key, value.trim()]] : [])),
+  ),
   ...(user ? { user } : {}),
   ...(password ? { password } : {}),
 });
@@ -104,10 +173,15 @@ export interface Kept {
   pitr: boolean;
 }
 
-export const canPitr = ({ engine, mode }: Choice): boolean => mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
+export const canPitr = ({ engine, mode }: Choice): boolean =>
+  mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
 
 /** Builds the backup settings from the URL's parameters. `offsite` are the project's off-site storages, oldest first, once loaded. */
-export const keptOf = (search: CreateSearch, choice: Choice, offsite?: readonly string[]): Kept => ({
+export const keptOf = (
+  search: CreateSearch,
+  choice: Choice,
+  offsite?: readonly string[],
+): Kept => ({
   hour: search.hour ?? 3,
   zone: Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC',
   storages: search.storages ?? (offsite ? defaultStorages(offsite) : []),
@@ -117,31 +191,44 @@ export const keptOf = (search: CreateSearch, choice: Choice, offsite?: readonly 
 export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
 
 /** The schedule that each cluster begins with, at the hour that was chosen. It uses the cluster's storages. */
-export const scheduleOf = (d: Kept): SetSchedule => ({ name: 'default', times: [hourText(d.hour)], time_zone: d.zone });
+export const scheduleOf = (d: Kept): SetSchedule => ({
+  name: 'default',
+  times: [hourText(d.hour)],
+  time_zone: d.zone,
+});
 
-export const dailyText = (d: Kept): string => `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days${d.storages.length > 0 ? ` in ${d.storages.join(', ')}` : ''}.`;
+export const dailyText = (d: Kept): string =>
+  `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days${d.storages.length > 0 ? ` in ${d.storages.join(', ')}` : ''}.`;
 
 /** Returns the word for the nodes of a multi-primary cluster. Those of an engine with a quorum are not called primaries. */
-export const peersWord = ({ engine, mode }: Choice): string => (modeLabel(engine, mode) === 'cluster' ? 'nodes' : 'primaries');
+export const peersWord = ({ engine, mode }: Choice): string =>
+  modeLabel(engine, mode) === 'cluster' ? 'nodes' : 'primaries';
 
 export function nodesText(choice: Choice): string {
   const { mode, shards, replicas } = choice;
   if (mode === 'multi-primary') return `${1 + replicas} ${peersWord(choice)}`;
-  if (mode === 'sharded') return `${count(shards, 'shard')}, each with 1 primary and ${count(replicas, 'replica')}`;
+  if (mode === 'sharded')
+    return `${count(shards, 'shard')}, each with 1 primary and ${count(replicas, 'replica')}`;
   return mode === 'single' ? '1 node' : `1 primary, ${count(replicas, 'replica')}`;
 }
 
 /** What to know before a mode is chosen, one sentence each. */
 export function modeNotes(engine: EngineEntry, mode: Mode): readonly string[] {
   if (mode === 'multi-primary') return engine.multi_primary_notes ?? [];
-  if (mode === 'sharded') return ['The keys are divided among shards. Applications need a cluster client.'];
-  return mode === 'single' && canAddNodes(engine) ? [`You can add ${engine.modes.includes('primary-replica') ? 'replicas' : 'nodes'} later without downtime.`] : [];
+  if (mode === 'sharded')
+    return ['The keys are divided among shards. Applications need a cluster client.'];
+  return mode === 'single' && canAddNodes(engine)
+    ? [
+        `You can add ${engine.modes.includes('primary-replica') ? 'replicas' : 'nodes'} later without downtime.`,
+      ]
+    : [];
 }
 
 export const nodesOf = ({ shards, replicas }: Choice): number => shards * (1 + replicas);
 
 /** Whether the server puts the nodes on different hosts where it can. */
-export const isSpread = (c: Choice): boolean => c.rented !== undefined || (c.severalHosts && !c.host);
+export const isSpread = (c: Choice): boolean =>
+  c.rented !== undefined || (c.severalHosts && !c.host);
 
 /** Returns a warning if all nodes will run on one host. */
 export function togetherText(c: Choice): string | undefined {
@@ -152,14 +239,18 @@ export function togetherText(c: Choice): string | undefined {
 
 /** Returns a plan's title and size. The shared plan describes the first host, so with several hosts it gets a general text. */
 export const planWords = (p: SizePlan, severalHosts: boolean): { title: string; size: string } =>
-  p.shared && severalHosts ? { title: 'Whole host', size: 'CPUs, memory and disk of the node’s host' } : { title: p.title, size: sizeText(p) };
+  p.shared && severalHosts
+    ? { title: 'Whole host', size: 'CPUs, memory and disk of the node’s host' }
+    : { title: p.title, size: sizeText(p) };
 
 /** "2 CPUs, 4 GB memory, 40 GB disk". */
-export const sizeText = (p: SizePlan): string => `${count(p.cpus, 'CPU')}, ${engineBytes(p.memory_bytes)} memory, ${engineBytes(p.storage_bytes)} disk`;
+export const sizeText = (p: SizePlan): string =>
+  `${count(p.cpus, 'CPU')}, ${engineBytes(p.memory_bytes)} memory, ${engineBytes(p.storage_bytes)} disk`;
 
 const HOURS_A_MONTH = 730;
 
-const rounded = (n: number, digits: number): string => new Intl.NumberFormat('en', { maximumFractionDigits: digits }).format(n);
+const rounded = (n: number, digits: number): string =>
+  new Intl.NumberFormat('en', { maximumFractionDigits: digits }).format(n);
 
 /** Formats a price as "4.5/month". Plans have no currency. */
 export const monthText = (price: number): string => `${rounded(price, price < 100 ? 2 : 0)}/month`;

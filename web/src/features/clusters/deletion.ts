@@ -11,7 +11,10 @@ export interface Deletion {
 export const DELETES_BACKUPS = import.meta.env.TAKES_DELETE_BACKUPS;
 
 /** What is sent: a choice that was not made is not in it. */
-export function deletionOf({ skipFinal, deleteBackups }: Deletion, separate = DELETES_BACKUPS): DeleteCluster & { delete_backups?: boolean } {
+export function deletionOf(
+  { skipFinal, deleteBackups }: Deletion,
+  separate = DELETES_BACKUPS,
+): DeleteCluster & { delete_backups?: boolean } {
   return {
     ...(skipFinal ? { skip_final_backup: true } : {}),
     // A server that knows one choice alone deletes the backups with it where nothing else is said.

@@ -22,13 +22,24 @@ export function failoverText(on: boolean, replicas: number, spread = false): str
 /** The same for a sharded cluster. `alone`: how many of its shards have no running replica. */
 export function shardFailoverText(shards: number, alone: number): string {
   if (alone === shards) return failoverText(true, 0);
-  if (shards < USUAL_SHARDS) return `With fewer than ${USUAL_SHARDS} shards, no replica takes over automatically.`;
-  const text = 'If the primary of a shard fails, one of its replicas takes over automatically. This cannot be turned off.';
-  return alone === 0 ? text : `${text} ${count(alone, 'shard has', 'shards have')} no running replica.`;
+  if (shards < USUAL_SHARDS)
+    return `With fewer than ${USUAL_SHARDS} shards, no replica takes over automatically.`;
+  const text =
+    'If the primary of a shard fails, one of its replicas takes over automatically. This cannot be turned off.';
+  return alone === 0
+    ? text
+    : `${text} ${count(alone, 'shard has', 'shards have')} no running replica.`;
 }
 
 /** Whether the cluster continues by itself if a host is lost now, and why. The server gives no reason while there is one host. */
-export function hostLossLook(c: Pick<Cluster, 'survives_host_loss' | 'host_failover'>): { tone: Tone; word: string } & ServerText {
+export function hostLossLook(
+  c: Pick<Cluster, 'survives_host_loss' | 'host_failover'>,
+): { tone: Tone; word: string } & ServerText {
   if (!c.host_failover) return { tone: 'idle', word: 'No', text: 'Mainstay has only one host.' };
-  return { tone: c.survives_host_loss ? 'good' : 'warn', word: c.survives_host_loss ? 'Yes' : 'No', text: c.host_failover.sentence, actions: c.host_failover.actions };
+  return {
+    tone: c.survives_host_loss ? 'good' : 'warn',
+    word: c.survives_host_loss ? 'Yes' : 'No',
+    text: c.host_failover.sentence,
+    actions: c.host_failover.actions,
+  };
 }

@@ -9,7 +9,8 @@ import type { ClustersSearch } from '~/search';
 export type EngineTitle = (name: string, version?: string) => string;
 
 /** These are extensions of PostgreSQL: their clusters have its version, not their own. */
-export const hasPostgresVersion = (engine: string): boolean => engine === 'timescaledb' || engine === 'hydra';
+export const hasPostgresVersion = (engine: string): boolean =>
+  engine === 'timescaledb' || engine === 'hydra';
 
 /** Returns a function that gives an engine's title with its version. An engine that is not in `engines` is shown by its name. */
 export function titlesOf(engines: readonly Pick<EngineEntry, 'name' | 'title'>[]): EngineTitle {
@@ -17,7 +18,9 @@ export function titlesOf(engines: readonly Pick<EngineEntry, 'name' | 'title'>[]
     const title = engines.find((e) => e.name === name)?.title ?? name;
     if (!version) return title;
     // A title may end with the major version, as "Camunda 8" does.
-    return hasPostgresVersion(name) ? `${title} on PostgreSQL ${version}` : `${title.replace(/ \d+$/, '')} ${version}`;
+    return hasPostgresVersion(name)
+      ? `${title} on PostgreSQL ${version}`
+      : `${title.replace(/ \d+$/, '')} ${version}`;
   };
 }
 
@@ -30,10 +33,12 @@ const modes: Record<string, string> = {
   replicated: 'replicated',
 };
 
-export const modeTitle = (mode: Mode | string): string => (Object.hasOwn(modes, mode) ? (modes[mode] ?? mode) : mode);
+export const modeTitle = (mode: Mode | string): string =>
+  Object.hasOwn(modes, mode) ? (modes[mode] ?? mode) : mode;
 
 /** A cluster without shards is converted by the same request that changes their number. */
-export const shardsAction = (c: Cluster): string => (isSharded(c) ? 'Change shards' : 'Convert to shards');
+export const shardsAction = (c: Cluster): string =>
+  isSharded(c) ? 'Change shards' : 'Convert to shards';
 
 /** Returns the latest time at which any of the cluster's nodes was observed. */
 export function heardAt(c: Cluster): number | undefined {
@@ -43,7 +48,14 @@ export function heardAt(c: Cluster): number | undefined {
 
 /** Returns the sentence, with its tone, that says how far the cluster can be recovered. */
 export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): Said {
-  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached, deleted: c.status === 'deleted', isStagingCopy: Boolean(c.copy_of) };
+  const context = {
+    alerts: c.alerts ?? [],
+    heardAt: heardAt(c),
+    unreachable: c.status === 'unreachable',
+    attached: c.attached,
+    deleted: c.status === 'deleted',
+    isStagingCopy: Boolean(c.copy_of),
+  };
   return recoverability(c.recoverability, now, context, clock);
 }
 
@@ -52,27 +64,48 @@ export function pitrStart(c: Cluster): Said | undefined {
   const p = c.point_in_time;
   if (!p?.on || p.from) return undefined;
   const failing = p.storages.filter((s) => s.trouble).map((s) => `${s.storage}: ${s.trouble}`);
-  if (failing.length === 0) return { tone: 'busy', text: 'Point-in-time recovery is starting: available after the first backup.' };
-  return { tone: 'warn', text: `Point-in-time recovery has not started. ${failing.map((f) => asSentence(f)).join(' ')} Mainstay keeps trying.` };
+  if (failing.length === 0)
+    return {
+      tone: 'busy',
+      text: 'Point-in-time recovery is starting: available after the first backup.',
+    };
+  return {
+    tone: 'warn',
+    text: `Point-in-time recovery has not started. ${failing.map((f) => asSentence(f)).join(' ')} Mainstay keeps trying.`,
+  };
 }
 
 export const toneOf = (c: Cluster): Tone => lookOf('cluster', c.status).tone;
 
 /** Whether the cluster's status is bad, a warning or unknown, or the cluster has an active alert. */
 export function needsAttention(c: Cluster): boolean {
-  return ['bad', 'warn', 'unknown'].includes(toneOf(c)) || (c.alerts ?? []).some((a) => a.state !== 'cleared');
+  return (
+    ['bad', 'warn', 'unknown'].includes(toneOf(c)) ||
+    (c.alerts ?? []).some((a) => a.state !== 'cleared')
+  );
 }
 
 /** Sorts the clusters that need attention first, then by the severity of their status, then by name. */
 export function byTrouble(a: Cluster, b: Cluster): number {
-  return Number(needsAttention(b)) - Number(needsAttention(a)) || trouble(toneOf(a)) - trouble(toneOf(b)) || a.name.localeCompare(b.name);
+  return (
+    Number(needsAttention(b)) - Number(needsAttention(a)) ||
+    trouble(toneOf(a)) - trouble(toneOf(b)) ||
+    a.name.localeCompare(b.name)
+  );
 }
 
-export function filtered(all: readonly Cluster[], search: ClustersSearch, engineTitle: EngineTitle = titlesOf([])): Cluster[] {
+export function filtered(
+  all: readonly Cluster[],
+  search: ClustersSearch,
+  engineTitle: EngineTitle = titlesOf([]),
+): Cluster[] {
   const q = search.q?.toLowerCase();
   return all.filter(
     (c) =>
-      (!q || `${c.name} ${engineTitle(c.engine, c.version)} ${c.status_reason ?? ''} ${c.nodes.map((n) => n.name).join(' ')}`.toLowerCase().includes(q)) &&
+      (!q ||
+        `${c.name} ${engineTitle(c.engine, c.version)} ${c.status_reason ?? ''} ${c.nodes.map((n) => n.name).join(' ')}`
+          .toLowerCase()
+          .includes(q)) &&
       (!search.status || c.status === search.status) &&
       (!search.engine || c.engine === search.engine) &&
       (search.only !== 'attention' || needsAttention(c)) &&
@@ -85,7 +118,12 @@ export function nodesSentence(c: Cluster): string {
   if (c.nodes.length === 0) return 'No nodes yet';
   const counts = new Map<string, number>();
   for (const status of c.nodes.map(nodeStatus)) counts.set(status, (counts.get(status) ?? 0) + 1);
-  return [...counts].map(([status, n], i) => `${n}${i === 0 ? (n === 1 ? ' node' : ' nodes') : ''} ${lookOf('node', status).word.toLowerCase()}`).join(', ');
+  return [...counts]
+    .map(
+      ([status, n], i) =>
+        `${n}${i === 0 ? (n === 1 ? ' node' : ' nodes') : ''} ${lookOf('node', status).word.toLowerCase()}`,
+    )
+    .join(', ');
 }
 
 /** Versions that the cluster can be upgraded to, newest first. */
@@ -100,13 +138,19 @@ export function protection(c: Cluster): string | undefined {
 }
 
 /** Returns why the cluster cannot be backed up now, or `undefined` if it can. Some engines can be backed up while they are stopped. */
-export function backupBlocked(c: Cluster, engine: Pick<EngineEntry, 'capabilities'> | undefined): string | undefined {
+export function backupBlocked(
+  c: Cluster,
+  engine: Pick<EngineEntry, 'capabilities'> | undefined,
+): string | undefined {
   const readsStopped = c.status === 'stopped' && engine?.capabilities.includes('stopped_backups');
-  return c.attached || readsStopped || c.status === 'running' || c.status === 'degraded' ? undefined : `${c.name} is not running.`;
+  return c.attached || readsStopped || c.status === 'running' || c.status === 'degraded'
+    ? undefined
+    : `${c.name} is not running.`;
 }
 
 /** Whether to offer a start without data, because the cluster's data may be lost. The server asks the hosts whether it really is. */
-export const mayStartEmpty = (c: Cluster): boolean => !c.attached && ['failed', 'unreachable', 'stopped'].includes(c.status);
+export const mayStartEmpty = (c: Cluster): boolean =>
+  !c.attached && ['failed', 'unreachable', 'stopped'].includes(c.status);
 
 /** Whether the backup holds data, which the deletion of its cluster either keeps or deletes too. */
 export const isKept = (b: Backup): boolean => b.status === 'completed' || b.status === 'partial';

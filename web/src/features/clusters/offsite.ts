@@ -2,17 +2,23 @@ import type { Cluster } from '~/api/schema';
 import type { Tone } from '~/shared/lib/statuses';
 
 /** The next step towards an off-site restore point. */
-export type OffsiteRemedy = { what: 'add_storage' | 'save_kit' | 'wait' | 'check_storage' } | { what: 'back_up'; storage: string };
+export type OffsiteRemedy =
+  | { what: 'add_storage' | 'save_kit' | 'wait' | 'check_storage' }
+  | { what: 'back_up'; storage: string };
 
 /** A staging copy gets its data from another cluster. */
-export const needsOffsite = (c: Cluster): boolean => !c.copy && c.status !== 'deleted' && c.status !== 'deleting';
+export const needsOffsite = (c: Cluster): boolean =>
+  !c.copy && c.status !== 'deleted' && c.status !== 'deleting';
 
-export const isOffsiteBehind = (c: Cluster): boolean => (c.alerts ?? []).some((a) => a.kind === 'offsite_behind' && a.state !== 'cleared');
+export const isOffsiteBehind = (c: Cluster): boolean =>
+  (c.alerts ?? []).some((a) => a.kind === 'offsite_behind' && a.state !== 'cleared');
 
-export const offsiteTone = (c: Cluster): Tone => (c.offsite?.to && !isOffsiteBehind(c) ? 'good' : 'warn');
+export const offsiteTone = (c: Cluster): Tone =>
+  c.offsite?.to && !isOffsiteBehind(c) ? 'good' : 'warn';
 
 /** Uploads and saved kits move the off-site restore point, and the event stream brings neither. */
-export const mayOffsiteMove = (c: Cluster): boolean => needsOffsite(c) && c.offsite?.obstacle !== 'no_storage';
+export const mayOffsiteMove = (c: Cluster): boolean =>
+  needsOffsite(c) && c.offsite?.obstacle !== 'no_storage';
 
 /** `offsite` are the project's off-site storages that take backups, oldest first. One that the cluster already uses is preferred. */
 export function offsiteRemedy(c: Cluster, offsite: readonly string[]): OffsiteRemedy | undefined {

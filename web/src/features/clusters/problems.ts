@@ -7,7 +7,9 @@ import { lookOf, type Tone } from '~/shared/lib/statuses';
 import type { Dialog } from './ui/dialogContext';
 
 /** A button of a banner. `page` is below the cluster's address, or below the project's if it starts with a slash. */
-export type ProblemButton = { label: string; dialog: Dialog; needs: Role } | { label: string; page: string; search?: Record<string, string> };
+export type ProblemButton =
+  | { label: string; dialog: Dialog; needs: Role }
+  | { label: string; page: string; search?: Record<string, string> };
 
 /** A banner on a cluster's page, for an alert or for the reason of the cluster's status. */
 export interface Problem extends ServerText {
@@ -19,7 +21,11 @@ export interface Problem extends ServerText {
   manualPath?: string | null;
 }
 
-const dialogButton = (label: string, dialog: Dialog, needs: Role = 'admin'): ProblemButton => ({ label, dialog, needs });
+const dialogButton = (label: string, dialog: Dialog, needs: Role = 'admin'): ProblemButton => ({
+  label,
+  dialog,
+  needs,
+});
 
 const BACK_UP = dialogButton('Back up now', { what: 'backup' }, 'operator');
 const RELEASE = dialogButton('Release reserve…', { what: 'release' }, 'operator');
@@ -48,7 +54,10 @@ const BY_KIND: Partial<Record<string, ProblemButton[]>> = {
   storage_unwell: [STORAGES],
   offsite_behind: [STORAGES, BACKUPS],
   backups_on_first_host: [STORAGES],
-  data_damaged: [dialogButton('Restore…', { what: 'restore', backup: 'newest' }, 'operator'), NODES],
+  data_damaged: [
+    dialogButton('Restore…', { what: 'restore', backup: 'newest' }, 'operator'),
+    NODES,
+  ],
   settings_refused: [SETTINGS],
   slot_behind: [{ label: 'View replication slots', page: 'databases' }],
   slot_lost: [{ label: 'View replication slots', page: 'databases' }],
@@ -90,37 +99,66 @@ function buttonsOf(a: Alert, c: Cluster): ProblemButton[] {
 }
 
 /** Whether raised alerts already explain the cluster's status. The status changes first; once the alerts follow, their banners replace its banner. */
-function isStatusInAlerts({ status_alert_kinds: kinds = [] }: Cluster, alerts: readonly Alert[]): boolean {
+function isStatusInAlerts(
+  { status_alert_kinds: kinds = [] }: Cluster,
+  alerts: readonly Alert[],
+): boolean {
   return kinds.length > 0 && kinds.every((kind) => alerts.some((a) => a.kind === kind));
 }
 
 /** Returns the cluster's banners: outages, then the status, then other alerts. While `isWorkedOn`, an operation explains a busy status. */
 export function problemsOf(c: Cluster, isWorkedOn: boolean): Problem[] {
   const { tone } = lookOf('cluster', c.status);
-  const problem = (key: string, shade: Tone, message: ServerText, all: ProblemButton[]): Problem => {
-    const buttons = c.status === 'deleted' ? [] : all.filter((r) => !c.attached || ATTACHED_BUTTONS.has(r));
+  const problem = (
+    key: string,
+    shade: Tone,
+    message: ServerText,
+    all: ProblemButton[],
+  ): Problem => {
+    const buttons =
+      c.status === 'deleted' ? [] : all.filter((r) => !c.attached || ATTACHED_BUTTONS.has(r));
     return { key, tone: shade, ...message, buttons };
   };
-  const ofAlert = (a: Alert, shade: Tone): Problem => ({ ...problem(a.id, shade, { text: a.sentence, actions: a.actions }, buttonsOf(a, c)), title: alertKind(a.kind), manualPath: a.manual_path });
+  const ofAlert = (a: Alert, shade: Tone): Problem => ({
+    ...problem(a.id, shade, { text: a.sentence, actions: a.actions }, buttonsOf(a, c)),
+    title: alertKind(a.kind),
+    manualPath: a.manual_path,
+  });
   const alerts = (c.alerts ?? []).filter((a) => a.state !== 'cleared');
   const outages = OUTAGES.flatMap((kind) => alerts.filter((a) => a.kind === kind));
-  const needsNoReason = ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn);
+  const needsNoReason =
+    ['deleted', 'stopped'].includes(c.status) || (tone === 'busy' && isWorkedOn);
   const why = needsNoReason ? undefined : c.status_reason;
-  const reason = why && !isStatusInAlerts(c, alerts) ? { text: why, actions: c.status_reason_actions } : undefined;
+  const reason =
+    why && !isStatusInAlerts(c, alerts)
+      ? { text: why, actions: c.status_reason_actions }
+      : undefined;
   const reasonTone = c.status === 'running' ? 'warn' : tone;
   return [
     ...outages.map((a) => ofAlert(a, 'bad')),
-    ...(reason ? [problem('status', reasonTone, reason, tone === 'busy' || c.status === 'running' ? [] : [NODES])] : []),
+    ...(reason
+      ? [
+          problem(
+            'status',
+            reasonTone,
+            reason,
+            tone === 'busy' || c.status === 'running' ? [] : [NODES],
+          ),
+        ]
+      : []),
     ...alerts.filter((a) => !outages.includes(a)).map((a) => ofAlert(a, 'warn')),
   ];
 }
 
 /** Drops the reason of a manual remedy for the whole cluster. That reason is the cluster's status, which a banner already shows. */
-export const withoutStatus = (r: Remedy): Remedy => (r.action === 'manual' && !r.target ? { ...r, reason: '' } : r);
+export const withoutStatus = (r: Remedy): Remedy =>
+  r.action === 'manual' && !r.target ? { ...r, reason: '' } : r;
 
 /** Whether to ask the server for remedies. A busy cluster has some only if its operation is stuck, or if an alert says that a node is unhealthy. */
 export function mayNeedRepair(c: Cluster, hasStuckOperation: boolean): boolean {
   if (c.status === 'deleted') return false;
-  const hasAlert = (c.alerts ?? []).some((a) => a.state !== 'cleared' && REPAIRABLE.includes(a.kind));
+  const hasAlert = (c.alerts ?? []).some(
+    (a) => a.state !== 'cleared' && REPAIRABLE.includes(a.kind),
+  );
   return hasStuckOperation || hasAlert || ['degraded', 'failed', 'unreachable'].includes(c.status);
 }

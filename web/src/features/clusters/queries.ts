@@ -3,7 +3,21 @@ import { api, ask, askTagged, askWarned } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
 import { newestPages, wholeList } from '~/api/pages';
-import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, SetShards, UpgradeCluster } from '~/api/schema';
+import type {
+  AttachCluster,
+  Backup,
+  Cluster,
+  CopyCluster,
+  CreateBackup,
+  CreateCluster,
+  DeleteCluster,
+  Operation,
+  PatchCluster,
+  Plan,
+  Schedule,
+  SetShards,
+  UpgradeCluster,
+} from '~/api/schema';
 import { began } from '~/features/operations';
 import { serverNow } from '~/shared/lib/now';
 import { offsiteNames } from '~/shared/lib/storageList';
@@ -15,7 +29,10 @@ const pace = () => (connection().link === 'live' ? (false as const) : 3000);
 export const clustersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/clusters', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/clusters', { params: { query: { project, ...paging } } })),
+      ),
     refetchInterval: pace,
     meta: { belongs: (c: Cluster) => c.status !== 'deleted' },
   });
@@ -23,15 +40,18 @@ export const clustersQuery = (project: string) =>
 export const clusterQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, name),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } })),
     // `host_failover` depends on hosts and etcd, which are not in the event stream. Nor are the keys and memory of shards.
-    refetchInterval: ({ state: { data } }) => (data?.host_failover || data?.shards?.length ? 3000 : pace()),
+    refetchInterval: ({ state: { data } }) =>
+      data?.host_failover || data?.shards?.length ? 3000 : pace(),
   });
 
 export const enginesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'engines'),
-    queryFn: () => ask(api.GET('/api/v1/engines', { params: { query: { project, limit: '100' } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/engines', { params: { query: { project, limit: '100' } } })),
     staleTime: 60_000,
   });
 
@@ -39,7 +59,8 @@ export const enginesQuery = (project: string) =>
 export const catalogueQuery = (project: string) =>
   queryOptions({
     ...enginesQuery(project),
-    refetchInterval: (query) => (query.state.data?.items.every((e) => e.available) ? false : 30_000),
+    refetchInterval: (query) =>
+      query.state.data?.items.every((e) => e.available) ? false : 30_000,
   });
 
 /** The size plans for nodes. The first one is the whole machine. */
@@ -47,7 +68,9 @@ export const plansQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'plans'),
     queryFn: async () => {
-      const { data, warning } = await askWarned(api.GET('/api/v1/plans', { params: { query: { project, limit: '100' } } }));
+      const { data, warning } = await askWarned(
+        api.GET('/api/v1/plans', { params: { query: { project, limit: '100' } } }),
+      );
       return { ...data, warning };
     },
     staleTime: 60_000,
@@ -57,7 +80,12 @@ export function useCreateCluster(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateCluster }) =>
-      ask(api.POST('/api/v1/clusters', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST('/api/v1/clusters', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
@@ -69,7 +97,13 @@ export function useCreateCluster(project: string) {
 export const copyPlanQuery = (project: string, source: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, source, 'copy', { name }),
-    queryFn: async () => (await ask(api.POST('/api/v1/clusters/{id}/copy', { params: { path: { id: source }, query: { project, dry_run: 'true' } }, body: { name } }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/clusters/{id}/copy', {
+          params: { path: { id: source }, query: { project, dry_run: 'true' } },
+          body: { name },
+        }),
+      )) as Plan,
     gcTime: 0,
     retry: false,
   });
@@ -78,7 +112,12 @@ export function useCopyCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CopyCluster }) =>
-      ask(api.POST('/api/v1/clusters/{id}/copy', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST('/api/v1/clusters/{id}/copy', {
+          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     // The script may hold secrets.
     gcTime: 0,
     onSuccess: (operation) => {
@@ -92,7 +131,12 @@ export function useAttachCluster(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AttachCluster }) =>
-      ask(api.POST('/api/v1/attachments', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST('/api/v1/attachments', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     // The body may hold a password.
     gcTime: 0,
     onSuccess: (operation) => {
@@ -107,7 +151,13 @@ export function usePatchCluster(project: string, name: string) {
   return useMutation({
     // Mutations with the same scope run one at a time, in order.
     scope: { id: `patch ${project} ${name}` },
-    mutationFn: (body: PatchCluster) => ask(api.PATCH('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } }, body })),
+    mutationFn: (body: PatchCluster) =>
+      ask(
+        api.PATCH('/api/v1/clusters/{id}', {
+          params: { path: { id: name }, query: { project } },
+          body,
+        }),
+      ),
     onSuccess: (cluster) => client.setQueryData(clusterQuery(project, name).queryKey, cluster),
   });
 }
@@ -125,7 +175,11 @@ export interface Planned {
 export type Verb = 'start' | 'stop' | 'restart' | 'rotate' | 'refresh' | 'reindex';
 
 async function tagOf(project: string, name: string): Promise<string | undefined> {
-  return (await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } }))).tag;
+  return (
+    await askTagged(
+      api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } }),
+    )
+  ).tag;
 }
 
 export const verbPlanQuery = (project: string, name: string, verb: Verb) =>
@@ -134,7 +188,10 @@ export const verbPlanQuery = (project: string, name: string, verb: Verb) =>
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST(`/api/v1/clusters/{id}/${verb}`, { params }))) as Plan, tag };
+      return {
+        plan: (await ask(api.POST(`/api/v1/clusters/{id}/${verb}`, { params }))) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -147,7 +204,12 @@ export const shardsPlanQuery = (project: string, name: string, shards: number) =
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.PUT('/api/v1/clusters/{id}/shards', { params, body: { shards } }))) as Plan, tag };
+      return {
+        plan: (await ask(
+          api.PUT('/api/v1/clusters/{id}/shards', { params, body: { shards } }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -157,7 +219,13 @@ export const shardsPlanQuery = (project: string, name: string, shards: number) =
 export function useSetShards(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ body, tag }: { body: SetShards; tag?: string }) => ask(api.PUT('/api/v1/clusters/{id}/shards', { params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } }, body })),
+    mutationFn: ({ body, tag }: { body: SetShards; tag?: string }) =>
+      ask(
+        api.PUT('/api/v1/clusters/{id}/shards', {
+          params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }
@@ -168,7 +236,11 @@ export function useVerb(project: string, name: string) {
     mutationFn: ({ verb, key, tag }: { verb: Verb | 'move-endpoint'; key: string; tag?: string }) =>
       ask(
         api.POST(`/api/v1/clusters/{id}/${verb}`, {
-          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: name },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
         }),
       ),
     onSuccess: (operation) => began(client, project, operation as Operation),
@@ -180,7 +252,10 @@ export const deletePlanQuery = (project: string, name: string, options: DeleteCl
     queryKey: keys.plan(project, NOUN, name, 'delete', { ...options }),
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
-      const answer = api.DELETE('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project, dry_run: 'true' } }, body: options });
+      const answer = api.DELETE('/api/v1/clusters/{id}', {
+        params: { path: { id: name }, query: { project, dry_run: 'true' } },
+        body: options,
+      });
       return { plan: (await ask(answer)) as Plan, tag };
     },
     gcTime: 0,
@@ -192,18 +267,36 @@ export function useDeleteCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ tag, ...body }: DeleteCluster & { tag?: string }) =>
-      ask(api.DELETE('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } }, body })),
+      ask(
+        api.DELETE('/api/v1/clusters/{id}', {
+          params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }
 
-export const upgradePlanQuery = (project: string, name: string, to: string | undefined, rehearse: boolean) =>
+export const upgradePlanQuery = (
+  project: string,
+  name: string,
+  to: string | undefined,
+  rehearse: boolean,
+) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'upgrade', { to, rehearse }),
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/upgrade', { params, body: { to, rehearse_only: rehearse } }))) as Plan, tag };
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/clusters/{id}/upgrade', {
+            params,
+            body: { to, rehearse_only: rehearse },
+          }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -217,7 +310,11 @@ export function useUpgrade(project: string, name: string) {
     mutationFn: ({ key, tag, ...body }: UpgradeCluster & { key: string; tag?: string }) =>
       ask(
         api.POST('/api/v1/clusters/{id}/upgrade', {
-          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: name },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
           body: { ...body, confirm: name },
         }),
       ),
@@ -231,7 +328,12 @@ export const undoUpgradePlanQuery = (project: string, name: string) =>
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/undo-upgrade', { params, body: {} }))) as Plan, tag };
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/clusters/{id}/undo-upgrade', { params, body: {} }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -244,7 +346,12 @@ export const finalizeUpgradePlanQuery = (project: string, name: string) =>
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/finalize-upgrade', { params, body: {} }))) as Plan, tag };
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/clusters/{id}/finalize-upgrade', { params, body: {} }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -257,7 +364,11 @@ export function useFinalizeUpgrade(project: string, name: string) {
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
       ask(
         api.POST('/api/v1/clusters/{id}/finalize-upgrade', {
-          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: name },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
           body: { confirm: name },
         }),
       ),
@@ -271,7 +382,11 @@ export function useUndoUpgrade(project: string, name: string) {
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
       ask(
         api.POST('/api/v1/clusters/{id}/undo-upgrade', {
-          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: name },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
           body: { confirm: name },
         }),
       ),
@@ -281,14 +396,24 @@ export function useUndoUpgrade(project: string, name: string) {
 
 /** Fetches the cluster's credentials. It is not a query, so that the password never gets into the cache. */
 export function loadCredentials(project: string, name: string) {
-  return ask(api.GET('/api/v1/clusters/{id}/credentials', { params: { path: { id: name }, query: { project } } }));
+  return ask(
+    api.GET('/api/v1/clusters/{id}/credentials', {
+      params: { path: { id: name }, query: { project } },
+    }),
+  );
 }
 
 /** A dry run of a backup that stops all nodes. */
 export const stopPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'backup', { stop_nodes: true }),
-    queryFn: async () => (await ask(api.POST('/api/v1/clusters/{id}/backups', { params: { path: { id: name }, query: { project, dry_run: 'true' } }, body: { stop_nodes: true } }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/clusters/{id}/backups', {
+          params: { path: { id: name }, query: { project, dry_run: 'true' } },
+          body: { stop_nodes: true },
+        }),
+      )) as Plan,
     gcTime: 0,
     retry: false,
   });
@@ -313,7 +438,12 @@ export const startEmptyPlanQuery = (project: string, name: string) =>
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/start-empty', { params, body: {} }))) as Plan, tag };
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/clusters/{id}/start-empty', { params, body: {} }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -326,7 +456,11 @@ export function useStartEmpty(project: string, name: string) {
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
       ask(
         api.POST('/api/v1/clusters/{id}/start-empty', {
-          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: name },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
           body: { confirm: name },
         }),
       ),
@@ -337,7 +471,13 @@ export function useStartEmpty(project: string, name: string) {
 export const addToStoragesPlanQuery = (project: string, name: string, storage: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'storages', { storage }),
-    queryFn: async () => (await ask(api.POST('/api/v1/clusters/{id}/storages', { params: { path: { id: name }, query: { project, dry_run: 'true' } }, body: { storage } }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/clusters/{id}/storages', {
+          params: { path: { id: name }, query: { project, dry_run: 'true' } },
+          body: { storage },
+        }),
+      )) as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -345,7 +485,12 @@ export const addToStoragesPlanQuery = (project: string, name: string, storage: s
 
 /** Adds a storage to the cluster's storages, its schedule and its WAL archive, and starts the first backup there. */
 export const addToStorages = async (project: string, name: string, storage: string, key: string) =>
-  (await ask(api.POST('/api/v1/clusters/{id}/storages', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } }, body: { storage } }))) as Operation;
+  (await ask(
+    api.POST('/api/v1/clusters/{id}/storages', {
+      params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
+      body: { storage },
+    }),
+  )) as Operation;
 
 export function useAddToStorages(project: string, name: string, storage: string) {
   const client = useQueryClient();
@@ -353,7 +498,11 @@ export function useAddToStorages(project: string, name: string, storage: string)
     mutationFn: (key: string) => addToStorages(project, name, storage, key),
     onSuccess: (operation) => {
       began(client, project, operation);
-      return Promise.all([NOUN, 'schedules'].map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) })));
+      return Promise.all(
+        [NOUN, 'schedules'].map((noun) =>
+          client.invalidateQueries({ queryKey: keys.all(project, noun) }),
+        ),
+      );
     },
   });
 }
@@ -361,25 +510,43 @@ export function useAddToStorages(project: string, name: string, storage: string)
 export const storageNamesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'storages'),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } })),
+      ),
     select: (page) => page.items.map((s) => s.name),
   });
 
 /** The names of the storages that keep disk snapshots. A backup that is only in these has no lasting copy. */
-export const snapshotStoragesQuery = (project: string) => queryOptions({ ...storageNamesQuery(project), select: (page) => page.items.filter((s) => s.kind === 'snapshot').map((s) => s.name) });
+export const snapshotStoragesQuery = (project: string) =>
+  queryOptions({
+    ...storageNamesQuery(project),
+    select: (page) => page.items.filter((s) => s.kind === 'snapshot').map((s) => s.name),
+  });
 
 /** The off-site storages that take backups, oldest first. */
-export const offsiteStoragesQuery = (project: string) => queryOptions({ ...storageNamesQuery(project), select: (page) => offsiteNames(page.items) });
+export const offsiteStoragesQuery = (project: string) =>
+  queryOptions({ ...storageNamesQuery(project), select: (page) => offsiteNames(page.items) });
 
 /** The names of the storages that failed their last check. */
 export const unhealthyStoragesQuery = (project: string) =>
-  queryOptions({ ...storageNamesQuery(project), select: (page) => page.items.filter((s) => s.last_check?.ok === false).map((s) => s.name) });
+  queryOptions({
+    ...storageNamesQuery(project),
+    select: (page) => page.items.filter((s) => s.last_check?.ok === false).map((s) => s.name),
+  });
 
 /** The cluster's backup schedules. */
 export const schedulesQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'schedules', { cluster }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/clusters/{id}/schedules', { params: { path: { id: cluster }, query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/clusters/{id}/schedules', {
+            params: { path: { id: cluster }, query: { project, ...paging } },
+          }),
+        ),
+      ),
     meta: { belongs: (s: Schedule) => s.cluster === cluster },
   });
 
@@ -387,7 +554,17 @@ export const schedulesQuery = (project: string, cluster: string) =>
 export const clusterBackupsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'backups', { cluster, newest: true }),
-    queryFn: () => newestPages((paging) => ask(api.GET('/api/v1/clusters/{id}/backups', { params: { path: { id: cluster }, query: { project, ...paging } } })), serverNow() - 7 * 86_400_000, 500),
+    queryFn: () =>
+      newestPages(
+        (paging) =>
+          ask(
+            api.GET('/api/v1/clusters/{id}/backups', {
+              params: { path: { id: cluster }, query: { project, ...paging } },
+            }),
+          ),
+        serverNow() - 7 * 86_400_000,
+        500,
+      ),
     refetchInterval: () => (connection().link === 'live' ? false : 10_000),
     meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
@@ -399,7 +576,13 @@ const PLACEHOLDER_NAME = `plan-${crypto.randomUUID().slice(0, 8)}`;
 export const createPlanQuery = (project: string, wanted: Omit<CreateCluster, 'name'>) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, 'new', 'plan', { ...wanted }),
-    queryFn: async () => (await ask(api.POST('/api/v1/clusters', { params: { query: { project, dry_run: 'true' } }, body: { ...wanted, name: PLACEHOLDER_NAME } }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/clusters', {
+          params: { query: { project, dry_run: 'true' } },
+          body: { ...wanted, name: PLACEHOLDER_NAME },
+        }),
+      )) as Plan,
     retry: false,
     staleTime: 60_000,
   });

@@ -1,2 +1,9 @@
-export { bodyOf as copyBodyOf, copyFaults, hasFaults, placesText, shortened, type DaysOf } from './model';
+export {
+  bodyOf as copyBodyOf,
+  copyFaults,
+  hasFaults,
+  placesText,
+  shortened,
+  type DaysOf,
+} from './model';
 export { CopyDays } from './ui/CopyDays';

@@ -9,7 +9,8 @@ export type DaysOf = Readonly<Record<string, number | string>>;
 const MAX_DAYS = 36_500;
 
 /** Returns the days of a storage, or `''`. Only own properties count, because a user can name a storage `constructor`. */
-export const daysIn = (days: DaysOf | null | undefined, storage: string): number | string => (days && Object.hasOwn(days, storage) ? (days[storage] ?? '') : '');
+export const daysIn = (days: DaysOf | null | undefined, storage: string): number | string =>
+  days && Object.hasOwn(days, storage) ? (days[storage] ?? '') : '';
 
 /** The retention of copies that a form asks for. */
 export interface Wish {
@@ -36,24 +37,36 @@ export interface CopyFaults {
 export function copyFaults({ places, days, snapshots = [], most }: Wish): CopyFaults {
   const of: Record<string, string> = {};
   if (places.length < 2) return { of };
-  const entered = places.map((storage) => ({ storage, typed: daysIn(days, storage) })).filter(({ typed }) => typed !== '');
+  const entered = places
+    .map((storage) => ({ storage, typed: daysIn(days, storage) }))
+    .filter(({ typed }) => typed !== '');
   for (const { storage, typed } of entered) {
-    if (typeof typed !== 'number' || !Number.isInteger(typed) || typed < 1 || typed > MAX_DAYS) of[storage] = `Use 1 to ${MAX_DAYS} days, or leave it empty.`;
-    else if (most !== undefined && typed > most) of[storage] = `The backup is kept for ${count(most, 'day')}. A copy cannot be kept longer.`;
+    if (typeof typed !== 'number' || !Number.isInteger(typed) || typed < 1 || typed > MAX_DAYS)
+      of[storage] = `Use 1 to ${MAX_DAYS} days, or leave it empty.`;
+    else if (most !== undefined && typed > most)
+      of[storage] = `The backup is kept for ${count(most, 'day')}. A copy cannot be kept longer.`;
   }
   const shorter = entered.filter(({ typed }) => typed !== most).map(({ storage }) => storage);
   const hasFullCopy = places.some((s) => !snapshots.includes(s) && !shorter.includes(s));
   if (shorter.length === 0 || hasFullCopy) return { of };
   const which = places.some((s) => snapshots.includes(s)) ? ' that is not for snapshots' : '';
-  return { of, rule: `At least one storage${which} must keep its copies as long as the backup: leave its field empty.` };
+  return {
+    of,
+    rule: `At least one storage${which} must keep its copies as long as the backup: leave its field empty.`,
+  };
 }
 
-export const hasFaults = (f: CopyFaults): boolean => f.rule !== undefined || Object.keys(f.of).length > 0;
+export const hasFaults = (f: CopyFaults): boolean =>
+  f.rule !== undefined || Object.keys(f.of).length > 0;
 
 /** Returns `copy_retention` for a request: the days of the chosen storages, or nothing if only one storage is chosen. */
 export function bodyOf({ places, days }: Pick<Wish, 'places' | 'days'>): Record<string, number> {
   if (places.length < 2) return {};
-  return Object.fromEntries(places.map((s) => [s, daysIn(days, s)] as const).filter((e): e is [string, number] => typeof e[1] === 'number'));
+  return Object.fromEntries(
+    places
+      .map((s) => [s, daysIn(days, s)] as const)
+      .filter((e): e is [string, number] => typeof e[1] === 'number'),
+  );
 }
 
 /** Lists storages with the days of their copies, such as "local for 7 days, offsite". */
@@ -67,7 +80,11 @@ export function placesText(places: readonly string[], days: DaysOf | null | unde
 }
 
 /** Whether any of the storages keeps its copies for fewer days in `is` than in `was`. */
-export function shortened(places: readonly string[], was: DaysOf | null | undefined, is: DaysOf): boolean {
+export function shortened(
+  places: readonly string[],
+  was: DaysOf | null | undefined,
+  is: DaysOf,
+): boolean {
   return places.some((s) => {
     const [before, now] = [daysIn(was, s), daysIn(is, s)];
     return typeof now === 'number' && (typeof before !== 'number' || now < before);

@@ -11,16 +11,43 @@ export interface Source {
 /** Each request is an entry of the audit log: none is sent unless the reader asks, and no data stays in the cache. */
 const once = { staleTime: 'static', gcTime: 0, retry: false } as const;
 
-export const itemsQuery = ({ project, cluster, database }: Source, pattern: string | undefined, cursor: string | undefined) =>
+export const itemsQuery = (
+  { project, cluster, database }: Source,
+  pattern: string | undefined,
+  cursor: string | undefined,
+) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'data', { database, pattern, cursor }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/data', { params: { path: { id: cluster }, query: { project, database, pattern, cursor } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/data', {
+          params: { path: { id: cluster }, query: { project, database, pattern, cursor } },
+        }),
+      ),
     ...once,
   });
 
-export const rowsQuery = ({ project, cluster, database }: Source, name: string, selection: { filter?: string; sort?: string }, cursor: string | undefined) =>
+export const rowsQuery = (
+  { project, cluster, database }: Source,
+  name: string,
+  selection: { filter?: string; sort?: string },
+  cursor: string | undefined,
+) =>
   queryOptions({
-    queryKey: keys.part(project, 'clusters', cluster, 'rows', { database, name, ...selection, cursor }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/data/rows', { params: { path: { id: cluster }, query: { project, database, name, ...selection, cursor } } })),
+    queryKey: keys.part(project, 'clusters', cluster, 'rows', {
+      database,
+      name,
+      ...selection,
+      cursor,
+    }),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/data/rows', {
+          params: {
+            path: { id: cluster },
+            query: { project, database, name, ...selection, cursor },
+          },
+        }),
+      ),
     ...once,
   });

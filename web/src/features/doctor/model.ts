@@ -3,10 +3,15 @@ import type { Finding, FindingObject } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import type { Tone } from '~/shared/lib/statuses';
 
-const PREFIXES: EnumTable<Finding['state'], string> = { open: '', unknown: 'Could not check whether this applies: ', accepted: 'Accepted: ' };
+const PREFIXES: EnumTable<Finding['state'], string> = {
+  open: '',
+  unknown: 'Could not check whether this applies: ',
+  accepted: 'Accepted: ',
+};
 
 /** What stands before the title of a finding. */
-export const statePrefix = (state: Finding['state']): string => entryOf(PREFIXES, state) ?? `${valueName(state)}: `;
+export const statePrefix = (state: Finding['state']): string =>
+  entryOf(PREFIXES, state) ?? `${valueName(state)}: `;
 
 /**
  * The link to the page where a finding is fixed. `{cluster}` and `{project}` in `to` stand for their URL paths. `opens` is the query
@@ -68,11 +73,15 @@ export function placeOf(code: string, project: string, name: string): Place | un
   const place = entryOf(PLACES, code);
   if (!place) return undefined;
   const cluster = `/p/${project}/clusters/${encodeURIComponent(name)}`;
-  return { ...place, to: place.to.replace('{cluster}', cluster).replace('{project}', `/p/${project}`) };
+  return {
+    ...place,
+    to: place.to.replace('{cluster}', cluster).replace('{project}', `/p/${project}`),
+  };
 }
 
 /** Returns the `name` for a request that accepts or reopens a finding. A project and the installation have none. */
-export const nameOf = (f: Finding, o: FindingObject): string | undefined => (f.object_kind === 'cluster' || f.object_kind === 'host' ? o.name : undefined);
+export const nameOf = (f: Finding, o: FindingObject): string | undefined =>
+  f.object_kind === 'cluster' || f.object_kind === 'host' ? o.name : undefined;
 
 export function labelOf(f: Finding, o: FindingObject): string {
   if (f.object_kind === 'installation') return 'Installation';
@@ -81,7 +90,10 @@ export function labelOf(f: Finding, o: FindingObject): string {
 }
 
 /** Counts the findings in one text. Open findings give a warning; a check that could not be made keeps the tone from being good. */
-export function summaryOf(findings: readonly Pick<Finding, 'state'>[]): { tone: Tone; text: string } {
+export function summaryOf(findings: readonly Pick<Finding, 'state'>[]): {
+  tone: Tone;
+  text: string;
+} {
   const inState = (state: Finding['state']) => findings.filter((f) => f.state === state).length;
   const open = inState('open');
   const accepted = inState('accepted');

@@ -22,10 +22,18 @@ function useChanged(project: string) {
 
 export function useAcceptFinding(project: string) {
   const onSuccess = useChanged(project);
-  return useMutation({ mutationFn: (body: AcceptFinding) => ask(api.POST('/api/v1/doctor/accept', { params: { query: { project } }, body })), onSuccess });
+  return useMutation({
+    mutationFn: (body: AcceptFinding) =>
+      ask(api.POST('/api/v1/doctor/accept', { params: { query: { project } }, body })),
+    onSuccess,
+  });
 }
 
 export function useReopenFinding(project: string) {
   const onSuccess = useChanged(project);
-  return useMutation({ mutationFn: (body: ReopenFinding) => ask(api.POST('/api/v1/doctor/reopen', { params: { query: { project } }, body })), onSuccess });
+  return useMutation({
+    mutationFn: (body: ReopenFinding) =>
+      ask(api.POST('/api/v1/doctor/reopen', { params: { query: { project } }, body })),
+    onSuccess,
+  });
 }

@@ -31,20 +31,33 @@ export function partOf(b: GroupBackup, cluster: string): PartState {
 
 /** Places group backups on an axis that ends now. The axis spans at least an hour, plus 5 % of room at the left. */
 export function lanesOf(backups: readonly GroupBackup[], now: number): Lanes {
-  const dated = backups.map((backup) => ({ backup, at: parse(backup.created_at) ?? now })).toSorted((a, b) => a.at - b.at);
+  const dated = backups
+    .map((backup) => ({ backup, at: parse(backup.created_at) ?? now }))
+    .toSorted((a, b) => a.at - b.at);
   const span = Math.max(now - (dated[0]?.at ?? now), 3_600_000) * 1.05;
   const from = now - span;
-  return { from, points: dated.map((d) => ({ ...d, place: Math.min(1, Math.max(0, (d.at - from) / span)), whole: d.backup.restorable })) };
+  return {
+    from,
+    points: dated.map((d) => ({
+      ...d,
+      place: Math.min(1, Math.max(0, (d.at - from) / span)),
+      whole: d.backup.restorable,
+    })),
+  };
 }
 
 export const newestWhole = (backups: readonly GroupBackup[]): GroupBackup | undefined =>
-  backups.filter((b) => b.restorable).toSorted((a, b) => b.created_at.localeCompare(a.created_at))[0];
+  backups
+    .filter((b) => b.restorable)
+    .toSorted((a, b) => b.created_at.localeCompare(a.created_at))[0];
 
 /** Returns what is wrong with a group backup although it can be restored, or `undefined`. */
 export function flawOf(b: GroupBackup): string | undefined {
   const suspicious = b.parts.filter((p) => p.backup?.proof === 'suspicious').map((p) => p.cluster);
   if (suspicious.length > 0) return `the backup of ${suspicious.join(', ')} is suspicious`;
-  return b.parts.some((p) => p.backup?.status === 'partial') ? 'not every storage has a copy' : undefined;
+  return b.parts.some((p) => p.backup?.status === 'partial')
+    ? 'not every storage has a copy'
+    : undefined;
 }
 
 /** Counts the completed parts, such as "2 of 3 parts". */
@@ -53,24 +66,48 @@ export function partsText(b: GroupBackup): string {
   return `${there} of ${b.parts.length} ${b.parts.length === 1 ? 'part' : 'parts'}`;
 }
 
-export function deletedMembersText({ members, size }: Pick<Group, 'members' | 'size'>): string | undefined {
+export function deletedMembersText({
+  members,
+  size,
+}: Pick<Group, 'members' | 'size'>): string | undefined {
   const deleted = size - members.length;
   if (deleted <= 0) return undefined;
   return `${deleted} of ${size} members ${deleted === 1 ? 'was' : 'were'} deleted, so the group cannot be backed up. Edit its members, or delete the group.`;
 }
 
-export const membersFault = (members: readonly string[]): string | undefined => (members.length < 2 ? 'Choose at least two clusters.' : undefined);
+export const membersFault = (members: readonly string[]): string | undefined =>
+  members.length < 2 ? 'Choose at least two clusters.' : undefined;
 
 /** Describes a change of members, such as "search is added; cache is removed". Returns `undefined` if nothing changes. */
-export function membersChange(before: readonly string[], after: readonly string[]): string | undefined {
-  const clause = (names: readonly string[], one: string, many: string) => (names.length > 0 ? [`${names.join(', ')} ${names.length === 1 ? one : many}`] : []);
-  const text = [...clause(after.filter((n) => !before.includes(n)), 'is added', 'are added'), ...clause(before.filter((n) => !after.includes(n)), 'is removed', 'are removed')].join('; ');
+export function membersChange(
+  before: readonly string[],
+  after: readonly string[],
+): string | undefined {
+  const clause = (names: readonly string[], one: string, many: string) =>
+    names.length > 0 ? [`${names.join(', ')} ${names.length === 1 ? one : many}`] : [];
+  const text = [
+    ...clause(
+      after.filter((n) => !before.includes(n)),
+      'is added',
+      'are added',
+    ),
+    ...clause(
+      before.filter((n) => !after.includes(n)),
+      'is removed',
+      'are removed',
+    ),
+  ].join('; ');
   return text || undefined;
 }
 
 /** Validates the suffix for the names of the new clusters that a restore of the group creates. */
-export function suffixFault(suffix: string, members: readonly string[], taken: readonly string[]): string | undefined {
-  if (!/^[a-z0-9-]{1,20}$/.test(suffix) || suffix.endsWith('-')) return 'Use up to 20 characters: a-z, 0-9 and -, not ending with -.';
+export function suffixFault(
+  suffix: string,
+  members: readonly string[],
+  taken: readonly string[],
+): string | undefined {
+  if (!/^[a-z0-9-]{1,20}$/.test(suffix) || suffix.endsWith('-'))
+    return 'Use up to 20 characters: a-z, 0-9 and -, not ending with -.';
   const clash = members.map((m) => `${m}-${suffix}`).find((n) => taken.includes(n));
   return clash ? `The name ${clash} is taken. Choose another suffix.` : undefined;
 }

@@ -12,14 +12,24 @@ const NOUN = 'groups';
 export const groupsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/groups', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/groups', { params: { query: { project, ...paging } } })),
+      ),
     refetchInterval: pace(),
   });
 
 const groupBackupsQuery = (project: string, group: string) =>
   queryOptions({
     queryKey: keys.list(project, 'group_backups', { group }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/groups/{id}/backups', { params: { path: { id: group }, query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/groups/{id}/backups', {
+            params: { path: { id: group }, query: { project, ...paging } },
+          }),
+        ),
+      ),
     refetchInterval: pace(),
   });
 
@@ -38,7 +48,13 @@ export function useGroupBackups(project: string, group: Group) {
 export function useCreateGroup(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ key, body }: { key: string; body: CreateGroup }) => ask(api.POST('/api/v1/groups', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: ({ key, body }: { key: string; body: CreateGroup }) =>
+      ask(
+        api.POST('/api/v1/groups', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) }),
   });
 }
@@ -50,7 +66,12 @@ export function useSetMembers(project: string, id: string) {
     mutationFn: async (members: string[]) => {
       const params = { path: { id }, query: { project } };
       const { tag } = await askTagged(api.GET('/api/v1/groups/{id}', { params }));
-      return ask(api.PATCH('/api/v1/groups/{id}', { params: { ...params, header: { 'If-Match': tag } }, body: { members } }));
+      return ask(
+        api.PATCH('/api/v1/groups/{id}', {
+          params: { ...params, header: { 'If-Match': tag } },
+          body: { members },
+        }),
+      );
     },
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) }),
   });
@@ -62,7 +83,9 @@ export function useDeleteGroup(project: string, id: string) {
     mutationFn: async () => {
       const params = { path: { id }, query: { project } };
       const { tag } = await askTagged(api.GET('/api/v1/groups/{id}', { params }));
-      await ask(api.DELETE('/api/v1/groups/{id}', { params: { ...params, header: { 'If-Match': tag } } }));
+      await ask(
+        api.DELETE('/api/v1/groups/{id}', { params: { ...params, header: { 'If-Match': tag } } }),
+      );
     },
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) }),
   });
@@ -72,7 +95,12 @@ export function useBackUpGroup(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateBackup }) =>
-      ask(api.POST('/api/v1/groups/{id}/backups', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST('/api/v1/groups/{id}/backups', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       void client.invalidateQueries({ queryKey: keys.lists(project, 'group_backups') });
@@ -80,11 +108,20 @@ export function useBackUpGroup(project: string, id: string) {
   });
 }
 
-export const groupRestorePlanQuery = (project: string, id: string, body: RestoreGroup | undefined) =>
+export const groupRestorePlanQuery = (
+  project: string,
+  id: string,
+  body: RestoreGroup | undefined,
+) =>
   queryOptions({
     queryKey: keys.plan(project, 'group_backups', id, 'restore', { ...body }),
     queryFn: async () =>
-      (await ask(api.POST('/api/v1/group-backups/{id}/restore', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: body as RestoreGroup }))) as Plan,
+      (await ask(
+        api.POST('/api/v1/group-backups/{id}/restore', {
+          params: { path: { id }, query: { project, dry_run: 'true' } },
+          body: body as RestoreGroup,
+        }),
+      )) as Plan,
     enabled: body !== undefined,
     gcTime: 0,
     staleTime: 0,
@@ -95,7 +132,12 @@ export function useRestoreGroup(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: RestoreGroup }) =>
-      ask(api.POST('/api/v1/group-backups/{id}/restore', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST('/api/v1/group-backups/{id}/restore', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }

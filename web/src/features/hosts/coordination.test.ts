@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { coordinationTone, memberLook } from './coordination';
 
-const tone = (available: boolean, ...all: (boolean | null)[]) => coordinationTone({ available, members: all.map((answers) => ({ host: 'a', answers })) });
+const tone = (available: boolean, ...all: (boolean | null)[]) =>
+  coordinationTone({ available, members: all.map((answers) => ({ host: 'a', answers })) });
 
 it('shows etcd as good only if it is available and all members answer', () => {
   expect(tone(true, true, true, true)).toBe('good');
@@ -14,5 +15,7 @@ it('shows etcd as good only if it is available and all members answer', () => {
 });
 
 it('tells a member that does not answer from one that was not checked', () => {
-  expect([true, false, null, undefined].map((answers) => memberLook({ host: 'a', answers }).tone)).toEqual(['good', 'bad', 'unknown', 'unknown']);
+  expect(
+    [true, false, null, undefined].map((answers) => memberLook({ host: 'a', answers }).tone),
+  ).toEqual(['good', 'bad', 'unknown', 'unknown']);
 });

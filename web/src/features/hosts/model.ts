@@ -23,18 +23,37 @@ export interface Use {
 /** Returns the share of `total` that is used, or `undefined` without a measurement. Sizes have the same units as in size plans. */
 function used(part: number | null | undefined, total: number): Use | undefined {
   if (part === null || part === undefined || total <= 0) return undefined;
-  return { percent: Math.min(100, (part / total) * 100), text: `${engineBytes(part)} of ${engineBytes(total)} used` };
+  return {
+    percent: Math.min(100, (part / total) * 100),
+    text: `${engineBytes(part)} of ${engineBytes(total)} used`,
+  };
 }
 
-export const memoryUse = (c: HostCapacity): Use | undefined => used(c.memory_used_bytes, c.memory_bytes);
+export const memoryUse = (c: HostCapacity): Use | undefined =>
+  used(c.memory_used_bytes, c.memory_bytes);
 
-export const diskUse = (c: HostCapacity): Use | undefined => used(Math.max(0, c.disk_total_bytes - c.disk_free_bytes), c.disk_total_bytes);
+export const diskUse = (c: HostCapacity): Use | undefined =>
+  used(Math.max(0, c.disk_total_bytes - c.disk_free_bytes), c.disk_total_bytes);
 
 /** Returns the hosts to choose from for a node. Its `current` host and hosts that take no nodes are disabled. The server checks again. */
-export function hostOptions(hosts: readonly Host[], current?: string): { value: string; label: string; disabled: boolean }[] {
+export function hostOptions(
+  hosts: readonly Host[],
+  current?: string,
+): { value: string; label: string; disabled: boolean }[] {
   return hosts.map((h) => {
-    const why = h.name === current ? 'current host' : h.status === 'unreachable' ? 'unreachable' : h.drained ? 'drained' : undefined;
-    return { value: h.name, label: `${placeText(hosts, h.name)}${why ? ` (${why})` : ''}`, disabled: why !== undefined };
+    const why =
+      h.name === current
+        ? 'current host'
+        : h.status === 'unreachable'
+          ? 'unreachable'
+          : h.drained
+            ? 'drained'
+            : undefined;
+    return {
+      value: h.name,
+      label: `${placeText(hosts, h.name)}${why ? ` (${why})` : ''}`,
+      disabled: why !== undefined,
+    };
   });
 }
 
@@ -49,10 +68,13 @@ export const mayBeGone = (h: Host): boolean => h.status === 'unreachable' && h.n
 
 export function removeBlocked(h: Host): string | undefined {
   if (h.first) return 'This host runs Mainstay itself.';
-  return h.node_count > 0 && !mayBeGone(h) ? 'Drain the host first: it still has nodes.' : undefined;
+  return h.node_count > 0 && !mayBeGone(h)
+    ? 'Drain the host first: it still has nodes.'
+    : undefined;
 }
 
-export const labelLines = (labels: Host['labels']): string[] => Object.entries(labels).map(([key, value]) => `${key}=${value}`);
+export const labelLines = (labels: Host['labels']): string[] =>
+  Object.entries(labels).map(([key, value]) => `${key}=${value}`);
 
 export interface Draft {
   name: string;
@@ -61,7 +83,11 @@ export interface Draft {
   labels: string;
 }
 
-export const draftOf = (h: Host): Draft => ({ name: h.name, region: h.region ?? '', labels: labelLines(h.labels).join('\n') });
+export const draftOf = (h: Host): Draft => ({
+  name: h.name,
+  region: h.region ?? '',
+  labels: labelLines(h.labels).join('\n'),
+});
 
 /** Reads one `key=value` from each line. Keys become lower case. An invalid line gives a `fault` and no labels. */
 export function parseLabels(text: string): { labels: Host['labels']; fault?: string } {

@@ -11,13 +11,17 @@ const NOUN = 'hosts';
 export const hostsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/hosts', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/hosts', { params: { query: { project, ...paging } } })),
+      ),
     refetchInterval: 3000,
     staleTime: 3000,
   });
 
 /** Returns the hosts for pages that only name or offer them, and polls less often. The list is empty until it is loaded. */
-export const useHosts = (project: string): readonly Host[] => useQuery({ ...hostsQuery(project), refetchInterval: 15_000 }).data?.items ?? [];
+export const useHosts = (project: string): readonly Host[] =>
+  useQuery({ ...hostsQuery(project), refetchInterval: 15_000 }).data?.items ?? [];
 
 function useReload(project: string) {
   const client = useQueryClient();
@@ -28,7 +32,12 @@ function useReload(project: string) {
 export function useCreateHostToken(project: string) {
   return useMutation({
     mutationFn: ({ key, region }: { key: string; region: string }) =>
-      askResult(api.POST('/api/v1/hosts/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body: region ? { region } : {} })),
+      askResult(
+        api.POST('/api/v1/hosts/tokens', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body: region ? { region } : {},
+        }),
+      ),
     gcTime: 0,
   });
 }
@@ -37,9 +46,14 @@ export function useChangeHost(project: string, id: string) {
   const client = useQueryClient();
   const reload = useReload(project);
   return useMutation({
-    mutationFn: (body: ChangeHost) => ask(api.PATCH('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body })),
+    mutationFn: (body: ChangeHost) =>
+      ask(api.PATCH('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body })),
     // Nodes carry the name of their host.
-    onSuccess: () => Promise.all([reload(), client.invalidateQueries({ queryKey: keys.all(project, 'clusters') })]),
+    onSuccess: () =>
+      Promise.all([
+        reload(),
+        client.invalidateQueries({ queryKey: keys.all(project, 'clusters') }),
+      ]),
     // The body may hold a password.
     gcTime: 0,
   });
@@ -47,14 +61,24 @@ export function useChangeHost(project: string, id: string) {
 
 export function useDrainHost(project: string, id: string) {
   return useMutation({
-    mutationFn: (key: string) => ask(api.POST('/api/v1/hosts/{id}/drain', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } } })),
+    mutationFn: (key: string) =>
+      ask(
+        api.POST('/api/v1/hosts/{id}/drain', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+        }),
+      ),
     onSuccess: useReload(project),
   });
 }
 
 export function useReplaceGateway(project: string, id: string) {
   return useMutation({
-    mutationFn: () => ask(api.POST('/api/v1/hosts/{id}/replace-gateway', { params: { path: { id }, query: { project } } })),
+    mutationFn: () =>
+      ask(
+        api.POST('/api/v1/hosts/{id}/replace-gateway', {
+          params: { path: { id }, query: { project } },
+        }),
+      ),
     onSuccess: useReload(project),
   });
 }
@@ -63,7 +87,13 @@ export const removePlanQuery = (project: string, id: string, how: RemoveHost) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'remove', { ...how }),
     // A dry run returns a plan, but the API schema has only the type of the real answer.
-    queryFn: async () => (await ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: how }))) as unknown as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.DELETE('/api/v1/hosts/{id}', {
+          params: { path: { id }, query: { project, dry_run: 'true' } },
+          body: how,
+        }),
+      )) as unknown as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -73,7 +103,13 @@ export function useRemoveHost(project: string, { id, name }: Host) {
   const client = useQueryClient();
   const reload = useReload(project);
   return useMutation({
-    mutationFn: (how: RemoveHost) => askResult(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body: { ...how, confirm: name } })),
+    mutationFn: (how: RemoveHost) =>
+      askResult(
+        api.DELETE('/api/v1/hosts/{id}', {
+          params: { path: { id }, query: { project } },
+          body: { ...how, confirm: name },
+        }),
+      ),
     onSuccess: ({ operation }) => {
       if (operation) began(client, project, operation);
       return reload();
@@ -93,14 +129,21 @@ export const coordinationQuery = (project: string) =>
 export const highAvailabilityQuery = (project: string) =>
   queryOptions({
     queryKey: keys.one(project, 'system', 'high-availability'),
-    queryFn: () => ask(api.GET('/api/v1/system/high-availability', { params: { query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/system/high-availability', { params: { query: { project } } })),
     refetchInterval: 3000,
   });
 
 export function useSetHighAvailability(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (enabled: boolean) => askWarned(api.PATCH('/api/v1/system/high-availability', { params: { query: { project } }, body: { enabled } })),
+    mutationFn: (enabled: boolean) =>
+      askWarned(
+        api.PATCH('/api/v1/system/high-availability', {
+          params: { query: { project } },
+          body: { enabled },
+        }),
+      ),
     onSuccess: ({ data }) => client.setQueryData(highAvailabilityQuery(project).queryKey, data),
   });
 }
@@ -115,7 +158,12 @@ export const acmeQuery = (project: string) =>
 export function useRebuildCoordination(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (key: string) => ask(api.POST('/api/v1/coordination/rebuild', { params: { query: { project }, header: { 'Idempotency-Key': key } } })),
+    mutationFn: (key: string) =>
+      ask(
+        api.POST('/api/v1/coordination/rebuild', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+        }),
+      ),
     onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
   });
 }
@@ -123,7 +171,13 @@ export function useRebuildCoordination(project: string) {
 export function useSetLease(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (seconds: number) => ask(api.PATCH('/api/v1/coordination', { params: { query: { project } }, body: { lease_seconds: seconds } })),
+    mutationFn: (seconds: number) =>
+      ask(
+        api.PATCH('/api/v1/coordination', {
+          params: { query: { project } },
+          body: { lease_seconds: seconds },
+        }),
+      ),
     onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
   });
 }
@@ -132,7 +186,13 @@ export function useSetLease(project: string) {
 export const replacePlanQuery = (project: string, id: string, heir: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'replace', { heir }),
-    queryFn: async () => (await ask(api.POST('/api/v1/hosts/{id}/replace', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: { with: heir } }))) as unknown as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/hosts/{id}/replace', {
+          params: { path: { id }, query: { project, dry_run: 'true' } },
+          body: { with: heir },
+        }),
+      )) as unknown as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -141,7 +201,12 @@ export const replacePlanQuery = (project: string, id: string, heir: string) =>
 export function useReplaceHost(project: string, { id, name }: Host) {
   return useMutation({
     mutationFn: ({ key, heir }: { key: string; heir: string }) =>
-      ask(api.POST('/api/v1/hosts/{id}/replace', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body: { with: heir, confirm: name } })),
+      ask(
+        api.POST('/api/v1/hosts/{id}/replace', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body: { with: heir, confirm: name },
+        }),
+      ),
     onSuccess: useReload(project),
   });
 }

@@ -16,7 +16,10 @@ export const sshKeyQuery = (project: string) =>
 /** A mutation: it signs in to the machine, and its body may hold a secret. */
 export function usePlanHost(project: string) {
   return useMutation({
-    mutationFn: async (body: AddHost) => (await ask(api.POST('/api/v1/hosts', { params: { query: { project, dry_run: 'true' } }, body }))) as Plan,
+    mutationFn: async (body: AddHost) =>
+      (await ask(
+        api.POST('/api/v1/hosts', { params: { query: { project, dry_run: 'true' } }, body }),
+      )) as Plan,
     gcTime: 0,
   });
 }
@@ -24,7 +27,13 @@ export function usePlanHost(project: string) {
 export function useAddHost(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: async ({ key, body }: { key: string; body: AddHost }) => (await ask(api.POST('/api/v1/hosts', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body }))) as Operation,
+    mutationFn: async ({ key, body }: { key: string; body: AddHost }) =>
+      (await ask(
+        api.POST('/api/v1/hosts', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      )) as Operation,
     onSuccess: (operation) => began(client, project, operation),
     gcTime: 0,
   });
@@ -33,7 +42,13 @@ export function useAddHost(project: string) {
 export const upgradePlanQuery = (project: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'hosts', 'all', 'upgrade'),
-    queryFn: async () => (await ask(api.POST('/api/v1/host-upgrades', { params: { query: { project, dry_run: 'true' } }, body: {} }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/host-upgrades', {
+          params: { query: { project, dry_run: 'true' } },
+          body: {},
+        }),
+      )) as Plan,
     gcTime: 0,
     retry: false,
     refetchOnWindowFocus: false,
@@ -42,7 +57,13 @@ export const upgradePlanQuery = (project: string) =>
 export function useUpgradeHosts(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: async (key: string) => (await ask(api.POST('/api/v1/host-upgrades', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body: {} }))) as Operation,
+    mutationFn: async (key: string) =>
+      (await ask(
+        api.POST('/api/v1/host-upgrades', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body: {},
+        }),
+      )) as Operation,
     onSuccess: (operation) => began(client, project, operation),
   });
 }

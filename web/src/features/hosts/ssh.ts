@@ -28,5 +28,7 @@ export function sshBlocked(d: SshDraft): string | undefined {
 export function hostKeyOf(error: unknown): SshDraft['hostKey'] {
   const { code, choices } = (error ?? {}) as { code?: string; choices?: string[] };
   const changed = code === 'host_key_changed';
-  return choices?.[0] && (changed || code === 'host_key_unknown') ? { fingerprint: choices[0], changed, confirmed: false } : undefined;
+  return choices?.[0] && (changed || code === 'host_key_unknown')
+    ? { fingerprint: choices[0], changed, confirmed: false }
+    : undefined;
 }

@@ -7,5 +7,9 @@ export type Found = Required<Pick<Logs, 'entries' | 'matches' | 'cursor'>>;
 export function appended(before: Found, since: Found, limit: number): Found {
   // If the server left some of the new entries out, the old ones would hide that gap.
   const kept = since.matches > since.entries.length ? [] : before.entries;
-  return { entries: [...kept, ...since.entries].slice(-limit), matches: before.matches + since.matches, cursor: since.cursor };
+  return {
+    entries: [...kept, ...since.entries].slice(-limit),
+    matches: before.matches + since.matches,
+    cursor: since.cursor,
+  };
 }

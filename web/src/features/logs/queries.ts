@@ -18,14 +18,35 @@ export interface LogFilter {
 }
 
 /** The first request searches the whole log. Later ones read only what was written since. */
-export const logQuery = ({ project, cluster, node }: LogSource, filter: LogFilter, limit: number, follow: boolean) =>
+export const logQuery = (
+  { project, cluster, node }: LogSource,
+  filter: LogFilter,
+  limit: number,
+  follow: boolean,
+) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'logs', { node, ...filter, limit }),
     queryFn: async ({ client, queryKey, signal }): Promise<Found> => {
       const before = client.getQueryData<Found>(queryKey);
-      const query = { project, ...filter, lines: String(limit), cursor: before?.cursor || undefined };
-      const { entries = [], matches = 0, cursor = '' } = await ask(api.GET('/api/v1/clusters/{id}/nodes/{node}/logs', { params: { path: { id: cluster, node }, query }, signal }));
-      return before?.cursor ? appended(before, { entries, matches, cursor }, limit) : { entries, matches, cursor };
+      const query = {
+        project,
+        ...filter,
+        lines: String(limit),
+        cursor: before?.cursor || undefined,
+      };
+      const {
+        entries = [],
+        matches = 0,
+        cursor = '',
+      } = await ask(
+        api.GET('/api/v1/clusters/{id}/nodes/{node}/logs', {
+          params: { path: { id: cluster, node }, query },
+          signal,
+        }),
+      );
+      return before?.cursor
+        ? appended(before, { entries, matches, cursor }, limit)
+        : { entries, matches, cursor };
     },
     refetchInterval: follow ? 2000 : false,
     refetchOnWindowFocus: false,
@@ -34,6 +55,8 @@ export const logQuery = ({ project, cluster, node }: LogSource, filter: LogFilte
   });
 
 export function downloadAddress({ project, cluster, node }: LogSource, filter: LogFilter): string {
-  const query = new URLSearchParams(Object.entries({ project, ...filter }).filter(([, value]) => value));
+  const query = new URLSearchParams(
+    Object.entries({ project, ...filter }).filter(([, value]) => value),
+  );
   return `/api/v1/clusters/${encodeURIComponent(cluster)}/nodes/${encodeURIComponent(node)}/logs/download?${query}`;
 }

@@ -8,5 +8,11 @@ export interface LogsSearch extends RecentPeriod {
 }
 
 export function logsSearch(raw: Record<string, unknown>): LogsSearch {
-  return clean({ ...period(raw), node: text(raw['node'], 60), q: text(raw['q']), severity: oneOf(raw['severity'], ['warning', 'error'] as const), slow: raw['slow'] === true || undefined });
+  return clean({
+    ...period(raw),
+    node: text(raw['node'], 60),
+    q: text(raw['q']),
+    severity: oneOf(raw['severity'], ['warning', 'error'] as const),
+    slow: raw['slow'] === true || undefined,
+  });
 }

@@ -4,5 +4,11 @@ export { MaintenanceDialog } from './ui/MaintenanceDialog';
 export { PlannedMaintenance } from './ui/PlannedMaintenance';
 export { SizeFields } from './ui/SizeFields';
 export { WindowFields } from './ui/WindowFields';
-export { savedWindow, suggestedWindow, windowBody, windowLength, type WindowChoice } from './window';
+export {
+  savedWindow,
+  suggestedWindow,
+  windowBody,
+  windowLength,
+  type WindowChoice,
+} from './window';
 export { PlanSelect } from './ui/PlanSelect';

@@ -15,18 +15,38 @@ export interface Wanted {
 export const timeZone = (): string => new Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 /** Without a key it is a dry run. */
-function send(project: string, id: string, { size, window }: Wanted, key?: string, tag?: string): Promise<unknown> {
-  const params = { path: { id }, query: { project, dry_run: key ? undefined : 'true' }, header: { 'If-Match': tag } };
-  if (window !== undefined) return ask(api.PUT('/api/v1/clusters/{id}/maintenance', { params, body: { window, time_zone: timeZone(), size } }));
+function send(
+  project: string,
+  id: string,
+  { size, window }: Wanted,
+  key?: string,
+  tag?: string,
+): Promise<unknown> {
+  const params = {
+    path: { id },
+    query: { project, dry_run: key ? undefined : 'true' },
+    header: { 'If-Match': tag },
+  };
+  if (window !== undefined)
+    return ask(
+      api.PUT('/api/v1/clusters/{id}/maintenance', {
+        params,
+        body: { window, time_zone: timeZone(), size },
+      }),
+    );
   const once = { ...params, header: { ...params.header, 'Idempotency-Key': key } };
-  return size ? ask(api.POST('/api/v1/clusters/{id}/resize', { params: once, body: size })) : ask(api.POST('/api/v1/clusters/{id}/restart', { params: once }));
+  return size
+    ? ask(api.POST('/api/v1/clusters/{id}/resize', { params: once, body: size }))
+    : ask(api.POST('/api/v1/clusters/{id}/restart', { params: once }));
 }
 
 export const maintenancePlanQuery = (project: string, id: string, wanted: Wanted) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'maintenance', { ...wanted }),
     queryFn: async (): Promise<Planned> => {
-      const { tag } = await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }));
+      const { tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }),
+      );
       return { plan: (await send(project, id, wanted)) as Plan, tag };
     },
     gcTime: 0,
@@ -37,15 +57,24 @@ export const maintenancePlanQuery = (project: string, id: string, wanted: Wanted
 export function useMaintenance(project: string, id: string, wanted: Wanted) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ key, tag }: { key: string; tag?: string }) => send(project, id, wanted, key, tag),
-    onSuccess: (operation) => (wanted.window === undefined ? began(client, project, operation as Operation) : client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey })),
+    mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
+      send(project, id, wanted, key, tag),
+    onSuccess: (operation) =>
+      wanted.window === undefined
+        ? began(client, project, operation as Operation)
+        : client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey }),
   });
 }
 
 export function useCancelMaintenance(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.DELETE('/api/v1/clusters/{id}/maintenance', { params: { path: { id }, query: { project } } })),
+    mutationFn: () =>
+      ask(
+        api.DELETE('/api/v1/clusters/{id}/maintenance', {
+          params: { path: { id }, query: { project } },
+        }),
+      ),
     onSettled: () => client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey }),
   });
 }
@@ -53,7 +82,13 @@ export function useCancelMaintenance(project: string, id: string) {
 export function useSetWindow(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (body: SetMaintenanceWindow) => ask(api.PATCH('/api/v1/clusters/{id}/maintenance-window', { params: { path: { id }, query: { project } }, body })),
+    mutationFn: (body: SetMaintenanceWindow) =>
+      ask(
+        api.PATCH('/api/v1/clusters/{id}/maintenance-window', {
+          params: { path: { id }, query: { project } },
+          body,
+        }),
+      ),
     onSuccess: (cluster) => client.setQueryData(clusterQuery(project, id).queryKey, cluster),
   });
 }

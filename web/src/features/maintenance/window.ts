@@ -10,12 +10,32 @@ export interface WindowChoice {
 }
 
 /** For a cluster that has no window yet. */
-export const suggestedWindow = (canUpgrade: boolean, zone: string): WindowChoice => ({ on: true, window: 'sun 03:00-05:00', zone, autoUpgrade: canUpgrade, weeklyRestart: false });
+export const suggestedWindow = (canUpgrade: boolean, zone: string): WindowChoice => ({
+  on: true,
+  window: 'sun 03:00-05:00',
+  zone,
+  autoUpgrade: canUpgrade,
+  weeklyRestart: false,
+});
 
-export const savedWindow = (saved: MaintenanceWindow): WindowChoice => ({ on: true, window: saved.window, zone: saved.time_zone, autoUpgrade: saved.auto_upgrade, weeklyRestart: saved.weekly_restart });
+export const savedWindow = (saved: MaintenanceWindow): WindowChoice => ({
+  on: true,
+  window: saved.window,
+  zone: saved.time_zone,
+  autoUpgrade: saved.auto_upgrade,
+  weeklyRestart: saved.weekly_restart,
+});
 
-export function windowBody({ on, window, zone, autoUpgrade, weeklyRestart }: WindowChoice): SetMaintenanceWindow {
-  return on ? { window, time_zone: zone.trim(), auto_upgrade: autoUpgrade, weekly_restart: weeklyRestart } : { window: 'off' };
+export function windowBody({
+  on,
+  window,
+  zone,
+  autoUpgrade,
+  weeklyRestart,
+}: WindowChoice): SetMaintenanceWindow {
+  return on
+    ? { window, time_zone: zone.trim(), auto_upgrade: autoUpgrade, weekly_restart: weeklyRestart }
+    : { window: 'off' };
 }
 
 /** 22 h, or 90 min. */

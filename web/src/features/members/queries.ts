@@ -10,7 +10,14 @@ const NOUN = 'members';
 export const membersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/projects/{id}/members', { params: { path: { id: project }, query: paging } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/projects/{id}/members', {
+            params: { path: { id: project }, query: paging },
+          }),
+        ),
+      ),
     refetchInterval: pace(15_000),
     retry: false,
   });
@@ -18,7 +25,14 @@ export const membersQuery = (project: string) =>
 export const invitationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { invited: true }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: paging } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/projects/{id}/invitations', {
+            params: { path: { id: project }, query: paging },
+          }),
+        ),
+      ),
     ...polled(15_000),
     retry: false,
   });
@@ -34,7 +48,12 @@ export function useInvite(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, body }: { key: string; body: Invite }) =>
-      askResult(api.POST('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } }, body })),
+      askResult(
+        api.POST('/api/v1/projects/{id}/invitations', {
+          params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess,
   });
 }
@@ -43,7 +62,12 @@ export function useInvite(project: string) {
 export function useWithdraw(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
-    mutationFn: (invitation: string) => ask(api.DELETE('/api/v1/projects/{id}/invitations/{invitation}', { params: { path: { id: project, invitation }, query: {} } })),
+    mutationFn: (invitation: string) =>
+      ask(
+        api.DELETE('/api/v1/projects/{id}/invitations/{invitation}', {
+          params: { path: { id: project, invitation }, query: {} },
+        }),
+      ),
     onSuccess,
   });
 }
@@ -52,7 +76,12 @@ export function useSetRole(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: ({ user, role }: { user: string; role: Role }) =>
-      ask(api.PATCH('/api/v1/projects/{id}/members/{user}', { params: { path: { id: project, user }, query: {} }, body: { role } })),
+      ask(
+        api.PATCH('/api/v1/projects/{id}/members/{user}', {
+          params: { path: { id: project, user }, query: {} },
+          body: { role },
+        }),
+      ),
     onSuccess,
   });
 }
@@ -61,7 +90,12 @@ export function useSetRole(project: string) {
 export const removalPlanQuery = (project: string, user: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, user, 'remove'),
-    queryFn: async () => (await ask(api.DELETE('/api/v1/projects/{id}/members/{user}', { params: { path: { id: project, user }, query: { dry_run: 'true' } } }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.DELETE('/api/v1/projects/{id}/members/{user}', {
+          params: { path: { id: project, user }, query: { dry_run: 'true' } },
+        }),
+      )) as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -70,7 +104,12 @@ export const removalPlanQuery = (project: string, user: string) =>
 export function useRemoveMember(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
-    mutationFn: (user: string) => ask(api.DELETE('/api/v1/projects/{id}/members/{user}', { params: { path: { id: project, user }, query: {} } })),
+    mutationFn: (user: string) =>
+      ask(
+        api.DELETE('/api/v1/projects/{id}/members/{user}', {
+          params: { path: { id: project, user }, query: {} },
+        }),
+      ),
     onSuccess,
   });
 }
@@ -79,7 +118,12 @@ export function useRemoveMember(project: string) {
 export function usePasswordLink() {
   return useMutation({
     gcTime: 0,
-    mutationFn: ({ key, user }: { key: string; user: string }) => askResult(api.POST('/api/v1/users/{id}/password-link', { params: { path: { id: user }, query: {}, header: { 'Idempotency-Key': key } } })),
+    mutationFn: ({ key, user }: { key: string; user: string }) =>
+      askResult(
+        api.POST('/api/v1/users/{id}/password-link', {
+          params: { path: { id: user }, query: {}, header: { 'Idempotency-Key': key } },
+        }),
+      ),
   });
 }
 
@@ -105,10 +149,18 @@ function usePeopleChanged() {
 
 export function useRequireSecondFactor() {
   const onSuccess = usePeopleChanged();
-  return useMutation({ mutationFn: (required: boolean) => ask(api.PUT('/api/v1/second-factor-policy', { params: { query: {} }, body: { required } })), onSuccess });
+  return useMutation({
+    mutationFn: (required: boolean) =>
+      ask(api.PUT('/api/v1/second-factor-policy', { params: { query: {} }, body: { required } })),
+    onSuccess,
+  });
 }
 
 export function useResetSecondFactor() {
   const onSuccess = usePeopleChanged();
-  return useMutation({ mutationFn: (id: string) => ask(api.DELETE('/api/v1/users/{id}/second-factor', { params: { path: { id }, query: {} } })), onSuccess });
+  return useMutation({
+    mutationFn: (id: string) =>
+      ask(api.DELETE('/api/v1/users/{id}/second-factor', { params: { path: { id }, query: {} } })),
+    onSuccess,
+  });
 }

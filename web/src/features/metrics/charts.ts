@@ -16,15 +16,45 @@ export const metrics: readonly Metric[] = [
   { name: 'data_bytes', title: 'Database size', format: engineBytes, least: 1000, optional: true },
   { name: 'disk_percent', title: 'Host disk', format: percent, max: 100 },
   { name: 'connections', title: 'Connections', format: number, least: 10 },
-  { name: 'operations_per_second', title: 'Transactions or commands', format: rate, least: 10, optional: true },
+  {
+    name: 'operations_per_second',
+    title: 'Transactions or commands',
+    format: rate,
+    least: 10,
+    optional: true,
+  },
   { name: 'cache_hit_percent', title: 'Cache hits', format: percent, max: 100, optional: true },
   { name: 'evictions_per_second', title: 'Evictions', format: rate, least: 10, optional: true },
-  { name: 'network_received_bytes_per_second', title: 'Network received', format: pace, least: 1000, optional: true },
-  { name: 'network_sent_bytes_per_second', title: 'Network sent', format: pace, least: 1000, optional: true },
+  {
+    name: 'network_received_bytes_per_second',
+    title: 'Network received',
+    format: pace,
+    least: 1000,
+    optional: true,
+  },
+  {
+    name: 'network_sent_bytes_per_second',
+    title: 'Network sent',
+    format: pace,
+    least: 1000,
+    optional: true,
+  },
   { name: 'disk_read_bytes_per_second', title: 'Disk read', format: pace, least: 1000 },
   { name: 'disk_written_bytes_per_second', title: 'Disk written', format: pace, least: 1000 },
-  { name: 'lag_bytes', title: 'Replication lag, bytes', format: bytes, least: 1000, replicas: true },
-  { name: 'lag_seconds', title: 'Replication lag, seconds', format: duration, least: 10, replicas: true },
+  {
+    name: 'lag_bytes',
+    title: 'Replication lag, bytes',
+    format: bytes,
+    least: 1000,
+    replicas: true,
+  },
+  {
+    name: 'lag_seconds',
+    title: 'Replication lag, seconds',
+    format: duration,
+    least: 10,
+    replicas: true,
+  },
   { name: 'host_cpu_percent', title: 'Host CPU', format: percent, max: 100, optional: true },
   { name: 'host_memory_percent', title: 'Host memory', format: percent, max: 100, optional: true },
 ];
@@ -32,8 +62,17 @@ export const metrics: readonly Metric[] = [
 /** Leaves out the optional metrics that no node has a value for. CPU is a percentage only while the size of a host is unknown. */
 export function metricsOf(curves: Curves): Metric[] {
   const unused = curves.nodes.every((n) => n.series['cpus']) ? 'cpu_percent' : 'cpus';
-  return metrics.filter((m) => m.name !== unused && (!m.optional || curves.nodes.some((n) => n.series[m.name]?.some((value) => value !== null))));
+  return metrics.filter(
+    (m) =>
+      m.name !== unused &&
+      (!m.optional || curves.nodes.some((n) => n.series[m.name]?.some((value) => value !== null))),
+  );
 }
 
 /** Backups can be many, and would hide the lines. */
-export const marksOf = (curves: Curves): Mark[] => (curves.marks ?? []).map(({ at, kind }) => ({ at: Date.parse(at) / 1000, label: kind, minor: kind === 'backup' }));
+export const marksOf = (curves: Curves): Mark[] =>
+  (curves.marks ?? []).map(({ at, kind }) => ({
+    at: Date.parse(at) / 1000,
+    label: kind,
+    minor: kind === 'backup',
+  }));

@@ -27,8 +27,11 @@ export interface Metric {
 /** One metric of some nodes, by the nodes' names. */
 export function seriesOf(curves: Curves, metric: string, nodes: readonly NodeCurves[]): Series {
   const none = curves.times.map(() => null);
-  const byNode = (values: (n: NodeCurves) => readonly (number | null)[] | undefined) => Object.fromEntries(nodes.map((n) => [n.name, values(n) ?? none]));
-  const peaks = nodes.some((n) => n.maxima?.[metric]) ? { peaks: byNode((n) => n.maxima?.[metric]) } : {};
+  const byNode = (values: (n: NodeCurves) => readonly (number | null)[] | undefined) =>
+    Object.fromEntries(nodes.map((n) => [n.name, values(n) ?? none]));
+  const peaks = nodes.some((n) => n.maxima?.[metric])
+    ? { peaks: byNode((n) => n.maxima?.[metric]) }
+    : {};
   return { t: curves.times, series: byNode((n) => n.series[metric]), ...peaks };
 }
 
@@ -36,10 +39,18 @@ export function seriesOf(curves: Curves, metric: string, nodes: readonly NodeCur
 const maxAgeSeconds = (curves: Curves): number => Math.max(30, curves.step_seconds);
 
 /** Returns the newest value that is still current, or `null`. It looks back because a step that has just begun has no value yet. */
-export function latest(curves: Curves, node: NodeCurves | undefined, metric: string): number | null {
+export function latest(
+  curves: Curves,
+  node: NodeCurves | undefined,
+  metric: string,
+): number | null {
   const values = node?.series[metric] ?? [];
   const end = curves.times.at(-1) ?? 0;
-  for (let i = values.length - 1; i >= 0 && end - (curves.times[i] ?? 0) <= maxAgeSeconds(curves); i -= 1) {
+  for (
+    let i = values.length - 1;
+    i >= 0 && end - (curves.times[i] ?? 0) <= maxAgeSeconds(curves);
+    i -= 1
+  ) {
     const value = values[i];
     if (value !== null && value !== undefined) return value;
   }
@@ -51,7 +62,8 @@ export function latest(curves: Curves, node: NodeCurves | undefined, metric: str
  * the node has no value in the whole period.
  */
 export function silentSince(curves: Curves, node: NodeCurves): { since?: number } | undefined {
-  const known = (i: number) => Object.values(node.series).some((values) => values[i] !== null && values[i] !== undefined);
+  const known = (i: number) =>
+    Object.values(node.series).some((values) => values[i] !== null && values[i] !== undefined);
   let last = curves.times.length - 1;
   while (last >= 0 && !known(last)) last -= 1;
   if (last < 0) return {};
@@ -77,10 +89,14 @@ export function summary(curves: Curves, node: NodeCurves, metric: string): Summa
 
 /** Says when the first disk will be full, such as "61 days until full". Returns `undefined` if no disk is filling up. */
 export function toFull(nodes: readonly NodeCurves[]): string | undefined {
-  const days = nodes.map((n) => n.days_to_full).filter((d): d is number => d !== null && d !== undefined);
+  const days = nodes
+    .map((n) => n.days_to_full)
+    .filter((d): d is number => d !== null && d !== undefined);
   if (days.length === 0) return undefined;
   const least = Math.min(...days);
-  return least < 1 ? 'less than a day until full' : `${Math.floor(least)} ${Math.floor(least) === 1 ? 'day' : 'days'} until full`;
+  return least < 1
+    ? 'less than a day until full'
+    : `${Math.floor(least)} ${Math.floor(least) === 1 ? 'day' : 'days'} until full`;
 }
 
 /** Describes a chart for screen readers. */

@@ -8,23 +8,39 @@ export type Range = '15m' | '1h' | '24h' | '7d' | '30d';
 export const isLong = (range: Range): boolean => range !== '15m' && range !== '1h';
 
 /** What the nodes used lately. The newest answer takes the place of the one before: nothing piles up in the page. */
-export const curvesQuery = (project: string, cluster: string, period: { range: Range } | { since: string; until?: string }) =>
+export const curvesQuery = (
+  project: string,
+  cluster: string,
+  period: { range: Range } | { since: string; until?: string },
+) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'curves', period),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/metrics', { params: { path: { id: cluster }, query: { project, ...period } } })),
-    refetchInterval: 'range' in period ? (isLong(period.range) ? 60_000 : 5000) : !period.until && 60_000,
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/metrics', {
+          params: { path: { id: cluster }, query: { project, ...period } },
+        }),
+      ),
+    refetchInterval:
+      'range' in period ? (isLong(period.range) ? 60_000 : 5000) : !period.until && 60_000,
     staleTime: 0,
     gcTime: 60_000,
     placeholderData: (before) => before,
   });
 
-export const useCurves = (project: string, cluster: string, range: Range = '15m') => useQuery(curvesQuery(project, cluster, { range }));
+export const useCurves = (project: string, cluster: string, range: Range = '15m') =>
+  useQuery(curvesQuery(project, cluster, { range }));
 
 /** What a node uses now. Its host adds up the files of the data directory for each request. */
 export const nodeMetricsQuery = (project: string, cluster: string, node: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'metrics', { node }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/nodes/{node}/metrics', { params: { path: { id: cluster, node }, query: { project } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/nodes/{node}/metrics', {
+          params: { path: { id: cluster, node }, query: { project } },
+        }),
+      ),
     refetchInterval: 5000,
     staleTime: 0,
   });

@@ -1,5 +1,13 @@
 import { entryOf, valueName, type EnumTable } from '~/api/enums';
-import type { DumpPart, MigrationCheck, MigrationNouns, MigrationPlan, MigrationProfile, MigrationRequest, Operation } from '~/api/schema';
+import type {
+  DumpPart,
+  MigrationCheck,
+  MigrationNouns,
+  MigrationPlan,
+  MigrationProfile,
+  MigrationRequest,
+  Operation,
+} from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
 import { trouble, type Tone } from '~/shared/lib/statuses';
 
@@ -18,7 +26,17 @@ export interface Draft {
   trusted: boolean;
 }
 
-export const empty: Draft = { host: '', port: '', database: '', user: '', password: '', tls: 'verify', ca: '', options: '', trusted: false };
+export const empty: Draft = {
+  host: '',
+  port: '',
+  database: '',
+  user: '',
+  password: '',
+  tls: 'verify',
+  ca: '',
+  options: '',
+  trusted: false,
+};
 
 /** What the user chose for a migration or an import, besides its source. */
 export interface Choices {
@@ -30,13 +48,20 @@ export interface Choices {
 export const defaultChoices: Choices = { withRoles: true, into: '' };
 
 /** The fields of a request for the choices that the engine supports. */
-export function optionsFor(choices: Choices, profile?: Pick<MigrationProfile, 'supports_roles' | 'supports_databases'>): Pick<MigrationRequest, 'with_roles' | 'into'> {
+export function optionsFor(
+  choices: Choices,
+  profile?: Pick<MigrationProfile, 'supports_roles' | 'supports_databases'>,
+): Pick<MigrationRequest, 'with_roles' | 'into'> {
   const into = choices.into.trim();
-  return { ...(profile?.supports_roles && choices.withRoles ? { with_roles: true } : {}), ...(profile?.supports_databases && into ? { into } : {}) };
+  return {
+    ...(profile?.supports_roles && choices.withRoles ? { with_roles: true } : {}),
+    ...(profile?.supports_databases && into ? { into } : {}),
+  };
 }
 
 /** Removes the flags that a check gives in brackets for the command line. The form has a field for each. */
-export const withoutFlags = (text: string): string => text.replaceAll(/ \(--(with-roles|into)[^)]*\)/g, '');
+export const withoutFlags = (text: string): string =>
+  text.replaceAll(/ \(--(with-roles|into)[^)]*\)/g, '');
 
 export const encryptions = [
   { value: 'verify', label: 'TLS with a valid certificate' },
@@ -48,7 +73,10 @@ export const encryptions = [
  * Reads a connection URL that was pasted into the host field, and returns the fields that it sets. Returns `undefined` if the text is not a
  * URL.
  */
-export function pasted(text: string, profile?: Pick<MigrationProfile, 'schemes' | 'takes_options'>): Partial<Draft> | undefined {
+export function pasted(
+  text: string,
+  profile?: Pick<MigrationProfile, 'schemes' | 'takes_options'>,
+): Partial<Draft> | undefined {
   const [, name, rest] = /^([^/]+):\/\/(.*)$/.exec(text.trim()) ?? [];
   // With a scheme that it knows, the parser would drop the ports 80 and 443.
   const neutral = `source://${rest}`;
@@ -77,7 +105,9 @@ function percentDecoded(part: string): string {
 }
 
 /** Parses the options into pairs. A plus sign is not read as a space, just as in the command line. */
-const optionsOf = (d: Draft): [string, string][] => [...new URLSearchParams(d.options.trim().replaceAll('+', '%2B'))];
+const optionsOf = (d: Draft): [string, string][] => [
+  ...new URLSearchParams(d.options.trim().replaceAll('+', '%2B')),
+];
 
 /** What the form says about an engine's source, beyond its profile. */
 export interface SourceHints {
@@ -89,23 +119,36 @@ export interface SourceHints {
 export const sourceHints: Partial<Record<string, SourceHints>> = {
   rabbitmq: {
     user: 'Enter a user with the tag administrator.',
-    options: { text: 'Set management_port if the management API is not at port 15671, or at 15672 without TLS.', example: 'management_port=8080' },
+    options: {
+      text: 'Set management_port if the management API is not at port 15671, or at 15672 without TLS.',
+      example: 'management_port=8080',
+    },
   },
-  kafka: { options: { text: 'Set sasl_mechanism to choose how the user logs in.', example: 'sasl_mechanism=PLAIN' } },
+  kafka: {
+    options: {
+      text: 'Set sasl_mechanism to choose how the user logs in.',
+      example: 'sasl_mechanism=PLAIN',
+    },
+  },
 };
 
 /**
  * Validates the form and returns an error for each invalid field. `named` says whether the engine has named databases. An engine without
  * them is migrated as a whole, and needs a user only if its hints ask for one.
  */
-export function faults(d: Draft, named = true, hints: SourceHints = {}): Partial<Record<keyof Draft, string>> {
+export function faults(
+  d: Draft,
+  named = true,
+  hints: SourceHints = {},
+): Partial<Record<keyof Draft, string>> {
   const wrong: Partial<Record<keyof Draft, string>> = {};
   if (!d.host.trim()) wrong.host = 'Enter the host name or IP address.';
   if (named && !d.database.trim()) wrong.database = 'Enter the name of the database.';
   if (named && !d.user.trim()) wrong.user = 'Enter the user who owns the database.';
   if (hints.user && !d.user.trim()) wrong.user = hints.user;
   const port = Number(d.port);
-  if (d.port.trim() && !(Number.isInteger(port) && port >= 1 && port <= 65_535)) wrong.port = 'Enter a number from 1 to 65535.';
+  if (d.port.trim() && !(Number.isInteger(port) && port >= 1 && port <= 65_535))
+    wrong.port = 'Enter a number from 1 to 65535.';
   const names = optionsOf(d).map(([name]) => name);
   if (new Set(names).size < names.length) wrong.options = 'An option is given twice. Remove one.';
   return wrong;
@@ -134,14 +177,20 @@ export async function* partsOf(file: Blob, size = 512 * 1024): AsyncGenerator<Du
     const part = new Uint8Array(await file.slice(offset, offset + size).arrayBuffer());
     let text = '';
     // `String.fromCharCode` is called in batches, because the number of arguments of a call is limited.
-    for (let at = 0; at < part.length; at += 8192) text += String.fromCharCode(...part.subarray(at, at + 8192));
+    for (let at = 0; at < part.length; at += 8192)
+      text += String.fromCharCode(...part.subarray(at, at + 8192));
     yield { offset, data: btoa(text) };
   }
 }
 
-const tones: EnumTable<MigrationCheck['result'], Tone> = { ok: 'good', warning: 'warn', stop: 'bad' };
+const tones: EnumTable<MigrationCheck['result'], Tone> = {
+  ok: 'good',
+  warning: 'warn',
+  stop: 'bad',
+};
 
-export const checkTone = (check: Pick<MigrationCheck, 'result'>): Tone => entryOf(tones, check.result) ?? 'unknown';
+export const checkTone = (check: Pick<MigrationCheck, 'result'>): Tone =>
+  entryOf(tones, check.result) ?? 'unknown';
 
 /** Sorts checks so that those that stop the migration come first. */
 export function sorted(checks: readonly MigrationCheck[]): MigrationCheck[] {
@@ -150,27 +199,40 @@ export function sorted(checks: readonly MigrationCheck[]): MigrationCheck[] {
 
 /** Says what the migration does to the source and its applications. */
 export function impact(plan: Pick<MigrationPlan, 'method' | 'cluster' | 'source_effect'>): string {
-  if (plan.method === 'live') return `Applications can keep writing to the source during the copy. You choose when they switch to ${plan.cluster}.`;
-  if (plan.source_effect === 'unchanged') return 'The source is not changed, and still accepts writes. Stop the applications that write to it first; otherwise the migration fails.';
-  if (plan.source_effect === 'emptied') return `The source is emptied: its messages are moved to ${plan.cluster}. Stop all applications that use it first.`;
-  if (plan.source_effect && plan.source_effect !== 'read_only') return `Effect on the source: ${valueName(plan.source_effect)}.`;
+  if (plan.method === 'live')
+    return `Applications can keep writing to the source during the copy. You choose when they switch to ${plan.cluster}.`;
+  if (plan.source_effect === 'unchanged')
+    return 'The source is not changed, and still accepts writes. Stop the applications that write to it first; otherwise the migration fails.';
+  if (plan.source_effect === 'emptied')
+    return `The source is emptied: its messages are moved to ${plan.cluster}. Stop all applications that use it first.`;
+  if (plan.source_effect && plan.source_effect !== 'read_only')
+    return `Effect on the source: ${valueName(plan.source_effect)}.`;
   return `The source becomes read-only when the migration starts: applications that use it get errors until they connect to ${plan.cluster}.`;
 }
 
-const counted = (noun: string, n: number): string => `${noun.charAt(0).toUpperCase()}${noun.slice(1)}: ${n}.`;
+const counted = (noun: string, n: number): string =>
+  `${noun.charAt(0).toUpperCase()}${noun.slice(1)}: ${n}.`;
 
 /** Says how many tables and bytes the source has, as far as that is known. */
 export const extent = (plan: Pick<MigrationPlan, 'tables' | 'bytes' | 'nouns'>): string =>
-  [plan.tables ? counted(plan.nouns?.tables ?? 'tables', plan.tables) : '', plan.bytes ? `Size: ${bytes(plan.bytes)}.` : ''].join(' ').trim();
+  [
+    plan.tables ? counted(plan.nouns?.tables ?? 'tables', plan.tables) : '',
+    plan.bytes ? `Size: ${bytes(plan.bytes)}.` : '',
+  ]
+    .join(' ')
+    .trim();
 
 /**
  * Whether a live migration has copied all data and replicates changes until the user cuts over. This is also true after a failed cutover.
  */
-export const awaitsCutover = (o: Pick<Operation, 'cutover'>): boolean => o.cutover?.is_offered === true;
+export const awaitsCutover = (o: Pick<Operation, 'cutover'>): boolean =>
+  o.cutover?.is_offered === true;
 
-export const cutoverFailed = (o: Pick<Operation, 'cutover'>): boolean => Boolean(o.cutover?.failed_at);
+export const cutoverFailed = (o: Pick<Operation, 'cutover'>): boolean =>
+  Boolean(o.cutover?.failed_at);
 
-export const isUnderWay = (o: Pick<Operation, 'kind' | 'status'>): boolean => o.kind === 'migrate' && ['queued', 'running', 'unwinding', 'stuck'].includes(o.status);
+export const isUnderWay = (o: Pick<Operation, 'kind' | 'status'>): boolean =>
+  o.kind === 'migrate' && ['queued', 'running', 'unwinding', 'stuck'].includes(o.status);
 
 export interface Result {
   notes: string[];
@@ -201,7 +263,11 @@ interface Output {
   users?: string[];
 }
 
-const sourceStates = { read_only: undefined, unchanged: 'The source still accepts writes, which are not copied.', emptied: 'The messages that have arrived in the cluster are no longer at the source.' };
+const sourceStates = {
+  read_only: undefined,
+  unchanged: 'The source still accepts writes, which are not copied.',
+  emptied: 'The messages that have arrived in the cluster are no longer at the source.',
+};
 
 /** Turns the output of a migration into the texts that the dialog shows. */
 export function resultOf(operation: Pick<Operation, 'output'>): Result {

@@ -19,7 +19,9 @@ export function useCheckMigration(project: string) {
       running.current = new AbortController();
       const { signal } = running.current;
       const check = async (): Promise<MigrationPlan> => {
-        const plan = await ask(api.POST('/api/v1/migrations/check', { params: { query: { project } }, body, signal }));
+        const plan = await ask(
+          api.POST('/api/v1/migrations/check', { params: { query: { project } }, body, signal }),
+        );
         return plan.pending ? check() : plan;
       };
       return check();
@@ -41,7 +43,11 @@ export function useUploadDump(project: string, cluster: string) {
       const { signal } = running.current;
       for await (const body of partsOf(file)) {
         setSent(body.offset);
-        await api.PUT('/api/v1/clusters/{id}/dump', { params: { path: { id: cluster }, query: { project } }, body, signal });
+        await api.PUT('/api/v1/clusters/{id}/dump', {
+          params: { path: { id: cluster }, query: { project } },
+          body,
+          signal,
+        });
       }
       setSent(file.size);
     },
@@ -53,7 +59,12 @@ export function useUploadDump(project: string, cluster: string) {
 export function useCutOver(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (key: string) => askResult(api.POST('/api/v1/clusters/{id}/cutover', { params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } } })),
+    mutationFn: (key: string) =>
+      askResult(
+        api.POST('/api/v1/clusters/{id}/cutover', {
+          params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation),
   });
 }
@@ -62,7 +73,12 @@ export function useStartMigration(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, hash, body }: { key: string; hash: string; body: MigrationRequest }) =>
-      ask(api.POST('/api/v1/migrations', { params: { query: { project }, header: { 'Idempotency-Key': key, 'If-Match': hash } }, body })),
+      ask(
+        api.POST('/api/v1/migrations', {
+          params: { query: { project }, header: { 'Idempotency-Key': key, 'If-Match': hash } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });

@@ -2,7 +2,8 @@ import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
 import { edge, promoteBlocked, promotionHint, removeBlocked } from './model';
 
-const node = (name: string, more: Partial<Node> = {}): Node => ({ name, role: 'replica', host: 'a', status: 'running', lag_bytes: 0, ...more }) as Node;
+const node = (name: string, more: Partial<Node> = {}): Node =>
+  ({ name, role: 'replica', host: 'a', status: 'running', lag_bytes: 0, ...more }) as Node;
 const cluster = (...nodes: Node[]): Cluster => ({ nodes }) as Cluster;
 
 it('warns of the old primary’s host unless the promotion is a planned one', () => {
@@ -20,18 +21,33 @@ it('keeps the primary and the last node', () => {
 });
 
 it('promotes none of several primaries, and removes each', () => {
-  const [one, two] = [node('x-1', { role: 'primary' }), node('x-2', { role: 'primary', lag_bytes: null })];
+  const [one, two] = [
+    node('x-1', { role: 'primary' }),
+    node('x-2', { role: 'primary', lag_bytes: null }),
+  ];
   const several = { ...cluster(one, two), mode: 'multi-primary' } as Cluster;
   expect(promoteBlocked(several, two)).toMatch(/accept writes/);
   expect(removeBlocked(several, one)).toBeUndefined();
   expect(edge(two)).toBe('streaming');
-  expect([one, node('x-3'), node('x-4', { status: 'stopped' })].map((n) => promoteBlocked(cluster(one, two), n))).toEqual(['This node is already the primary.', undefined, 'The node’s status is “stopped”.']);
+  expect(
+    [one, node('x-3'), node('x-4', { status: 'stopped' })].map((n) =>
+      promoteBlocked(cluster(one, two), n),
+    ),
+  ).toEqual(['This node is already the primary.', undefined, 'The node’s status is “stopped”.']);
 });
 
 it('keeps the primary of each shard', () => {
-  const nodes = [node('x-1', { role: 'primary', shard: 1 }), node('x-2', { shard: 1, host: 'b' }), node('x-3', { role: 'primary', shard: 2 })];
+  const nodes = [
+    node('x-1', { role: 'primary', shard: 1 }),
+    node('x-2', { shard: 1, host: 'b' }),
+    node('x-3', { role: 'primary', shard: 2 }),
+  ];
   const sharded = { ...cluster(...nodes), mode: 'sharded' } as Cluster;
-  expect(nodes.map((n) => removeBlocked(sharded, n))).toEqual([expect.stringMatching(/^Promote a replica of shard 1/), undefined, expect.stringMatching(/only node of shard 2/)]);
+  expect(nodes.map((n) => removeBlocked(sharded, n))).toEqual([
+    expect.stringMatching(/^Promote a replica of shard 1/),
+    undefined,
+    expect.stringMatching(/only node of shard 2/),
+  ]);
 });
 
 it('draws no line as good that nobody knows of', () => {

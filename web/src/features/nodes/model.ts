@@ -9,31 +9,40 @@ export function removeBlocked(c: Cluster, n: Node): string | undefined {
   if (n.role !== 'primary' || isMultiPrimary(c)) return undefined;
   if (!n.shard) return 'Promote another node first: this is the primary.';
   const hasReplica = c.nodes.some((other) => other.shard === n.shard && other.role !== 'primary');
-  return hasReplica ? `Promote a replica of shard ${n.shard} first: this is its primary.` : `This is the only node of shard ${n.shard}. Change the number of shards instead.`;
+  return hasReplica
+    ? `Promote a replica of shard ${n.shard} first: this is its primary.`
+    : `This is the only node of shard ${n.shard}. Change the number of shards instead.`;
 }
 
 /** Why a node cannot be promoted, or nothing. */
 export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   if (isMultiPrimary(c)) return 'All nodes already accept writes.';
-  if (n.role === 'primary') return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
+  if (n.role === 'primary')
+    return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
   // A replica that has lost its primary is lagging or ahead: the server says what promoting it would cost.
-  return ['running', 'verifying', 'lagging', 'ahead'].includes(nodeStatus(n)) ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
+  return ['running', 'verifying', 'lagging', 'ahead'].includes(nodeStatus(n))
+    ? undefined
+    : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
 
 /** What to mind before a loss is accepted, by the kind of the planned operation, or else by the code of the refusal. */
 export function promotionHint(kind: string | undefined, code: string | undefined): string {
   // A planned promotion hands over from a primary that answers, and loses only what is not replicated.
   const isPlanned = kind ? kind === 'promote' : code === 'would_lose_data';
-  return isPlanned ? 'What is not replicated is lost, however old it is.' : 'If the host of the primary does not answer, make sure that this machine is off.';
+  return isPlanned
+    ? 'What is not replicated is lost, however old it is.'
+    : 'If the host of the primary does not answer, make sure that this machine is off.';
 }
 
 /** What the resync dialog says about a node, so that one that needs a resync stands out. */
 export function resyncNote(c: Cluster, n: Node): string {
-  if (n.status === 'fenced') return 'Fenced: this former primary serves no clients until it is resynced.';
+  if (n.status === 'fenced')
+    return 'Fenced: this former primary serves no clients until it is resynced.';
   return `${roleText(c, n)}, ${lookOf('node', nodeStatus(n)).word.toLowerCase()}`;
 }
 
-export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');
+export const planName = (n: Node): string =>
+  n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine';
 
 export type Edge = 'streaming' | 'catching_up' | 'no_news';
 
@@ -41,6 +50,7 @@ export type Edge = 'streaming' | 'catching_up' | 'no_news';
 export function edge(n: Node): Edge {
   // One of several primaries has no lag.
   const lag = n.role === 'primary' ? 0 : n.lag_bytes;
-  if (lookOf('node', n.status).tone === 'unknown' || lag === null || lag === undefined) return nodeStatus(n) === 'seeding' || n.status === 'creating' ? 'catching_up' : 'no_news';
+  if (lookOf('node', n.status).tone === 'unknown' || lag === null || lag === undefined)
+    return nodeStatus(n) === 'seeding' || n.status === 'creating' ? 'catching_up' : 'no_news';
   return n.status === 'running' || n.verifying ? 'streaming' : 'catching_up';
 }

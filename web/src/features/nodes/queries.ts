@@ -34,23 +34,72 @@ interface Act {
 }
 
 /** Loads the ETag of the node, or of the cluster if no node is named. */
-async function tagOf({ project, cluster, node }: Pick<Act, 'project' | 'cluster' | 'node'>): Promise<string | undefined> {
+async function tagOf({
+  project,
+  cluster,
+  node,
+}: Pick<Act, 'project' | 'cluster' | 'node'>): Promise<string | undefined> {
   const query = { project };
-  if (!node) return (await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id: cluster }, query } }))).tag;
-  return (await askTagged(api.GET('/api/v1/clusters/{id}/nodes/{node}', { params: { path: { id: cluster, node }, query } }))).tag;
+  if (!node)
+    return (
+      await askTagged(
+        api.GET('/api/v1/clusters/{id}', { params: { path: { id: cluster }, query } }),
+      )
+    ).tag;
+  return (
+    await askTagged(
+      api.GET('/api/v1/clusters/{id}/nodes/{node}', {
+        params: { path: { id: cluster, node }, query },
+      }),
+    )
+  ).tag;
 }
 
 /** Sends the request of an action. With `dry`, the server only returns its plan. `key` is the idempotency key, and `tag` the ETag. */
-function send({ project, cluster, node = '', verb, host, shard, size, machine, force, destroy }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+function send(
+  { project, cluster, node = '', verb, host, shard, size, machine, force, destroy }: Act,
+  dry: boolean,
+  key?: string,
+  tag?: string,
+): Promise<Plan | Operation> {
   const query = dry ? { project, dry_run: 'true' } : { project };
   const header = { 'If-Match': tag, ...(key ? { 'Idempotency-Key': key } : {}) };
   const path = { id: cluster, node };
   const body = dry ? {} : { confirm: node };
-  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: machine ? { shard, machine } : { host, shard, size } }));
-  if (verb === 'move') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/move', { params: { path, query, header }, body: { host } }));
-  if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body: { ...body, destroy: destroy || undefined, allow_data_loss: force || undefined } }));
-  if (verb === 'promote') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', { params: { path, query, header }, body: { ...body, allow_data_loss: Boolean(force) } }));
-  return ask(api.POST(`/api/v1/clusters/{id}/nodes/{node}/${verb}`, { params: { path, query, header }, body }));
+  if (verb === 'add')
+    return ask(
+      api.POST('/api/v1/clusters/{id}/nodes', {
+        params: { path: { id: cluster }, query, header },
+        body: machine ? { shard, machine } : { host, shard, size },
+      }),
+    );
+  if (verb === 'move')
+    return ask(
+      api.POST('/api/v1/clusters/{id}/nodes/{node}/move', {
+        params: { path, query, header },
+        body: { host },
+      }),
+    );
+  if (verb === 'remove')
+    return ask(
+      api.DELETE('/api/v1/clusters/{id}/nodes/{node}', {
+        params: { path, query, header: { 'If-Match': tag } },
+        body: { ...body, destroy: destroy || undefined, allow_data_loss: force || undefined },
+      }),
+    );
+  if (verb === 'promote')
+    return ask(
+      api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', {
+        params: { path, query, header },
+        body: { ...body, allow_data_loss: Boolean(force) },
+      }),
+    );
+  return ask(
+    api.POST(`/api/v1/clusters/{id}/nodes/{node}/${verb}`, {
+      params: { path, query, header },
+      body,
+    }),
+  );
 }
 
 export const nodePlanQuery = (act: Act) =>
@@ -73,13 +122,23 @@ export function useNodeAct(act: Act) {
   });
 }
 
-export const resyncPlanQuery = (project: string, cluster: string, nodes: readonly string[], rewind: boolean) =>
+export const resyncPlanQuery = (
+  project: string,
+  cluster: string,
+  nodes: readonly string[],
+  rewind: boolean,
+) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', cluster, 'resync', { nodes, rewind }),
     queryFn: async (): Promise<Planned> => {
       const tag = await tagOf({ project, cluster });
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return { plan: (await ask(api.POST('/api/v1/clusters/{id}/resync', { params, body: { nodes: [...nodes], rewind } }))) as Plan, tag };
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/clusters/{id}/resync', { params, body: { nodes: [...nodes], rewind } }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -90,10 +149,24 @@ export const resyncPlanQuery = (project: string, cluster: string, nodes: readonl
 export function useResync(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ key, tag, nodes, rewind }: { key: string; tag?: string; nodes: readonly string[]; rewind: boolean }) =>
+    mutationFn: ({
+      key,
+      tag,
+      nodes,
+      rewind,
+    }: {
+      key: string;
+      tag?: string;
+      nodes: readonly string[];
+      rewind: boolean;
+    }) =>
       ask(
         api.POST('/api/v1/clusters/{id}/resync', {
-          params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: cluster },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
           body: { nodes: [...nodes], rewind, confirm: cluster },
         }),
       ),

@@ -6,7 +6,12 @@ import { keys } from '~/api/keys';
 export const objectsQuery = (project: string, cluster: string, filter: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'objects', { filter }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/objects', { params: { path: { id: cluster }, query: { project, filter: filter || undefined } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/objects', {
+          params: { path: { id: cluster }, query: { project, filter: filter || undefined } },
+        }),
+      ),
     refetchInterval: 10_000,
     staleTime: 0,
     gcTime: 0,

@@ -6,9 +6,12 @@ export const doingText = (o: Operation): string | undefined => o.wording?.doing 
 
 /** What follows the result if rented machines have stayed. */
 function stillPaid(o: Operation): string {
-  const kept = (o.output as { kept_machines?: string[] } | null | undefined)?.kept_machines?.length ?? 0;
+  const kept =
+    (o.output as { kept_machines?: string[] } | null | undefined)?.kept_machines?.length ?? 0;
   if (kept === 0) return '';
-  return kept === 1 ? ' 1 rented machine stays and still costs money; see Hosts.' : ` ${kept} rented machines stay and still cost money; see Hosts.`;
+  return kept === 1
+    ? ' 1 rented machine stays and still costs money; see Hosts.'
+    : ` ${kept} rented machines stay and still cost money; see Hosts.`;
 }
 
 /** "Backed up orders-db.": the result of an operation that succeeded. */

@@ -1,4 +1,14 @@
-export { activeOperationsQuery, began, clusterOperationsQuery, clusterRemediesQuery, hasBar, isMine, operationQuery, recentOperationsQuery, useChoose } from './queries';
+export {
+  activeOperationsQuery,
+  began,
+  clusterOperationsQuery,
+  clusterRemediesQuery,
+  hasBar,
+  isMine,
+  operationQuery,
+  recentOperationsQuery,
+  useChoose,
+} from './queries';
 export { barsOf, choices, endedQuietly, merged, title, tray } from './model';
 export { doneText } from './done';
 export { onlyWaitsForOperation } from './remedies';

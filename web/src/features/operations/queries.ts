@@ -1,4 +1,9 @@
-import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import {
+  infiniteQueryOptions,
+  queryOptions,
+  useMutation,
+  useQueryClient,
+} from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
@@ -18,7 +23,8 @@ function pace(items: readonly Operation[] | undefined): number | false {
 export const recentOperationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { recent: true }),
-    queryFn: () => ask(api.GET('/api/v1/operations', { params: { query: { project, limit: '50' } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/operations', { params: { query: { project, limit: '50' } } })),
     refetchInterval: (query) => pace(query.state.data?.items),
     meta: { belongs: () => true, most: 100 },
   });
@@ -27,7 +33,12 @@ export const recentOperationsQuery = (project: string) =>
 export const allOperationsQuery = (project: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { all: true }),
-    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/operations', { params: { query: { project, limit: '100', ...(pageParam ? { cursor: pageParam } : {}) } } })),
+    queryFn: ({ pageParam }) =>
+      ask(
+        api.GET('/api/v1/operations', {
+          params: { query: { project, limit: '100', ...(pageParam ? { cursor: pageParam } : {}) } },
+        }),
+      ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: (query) => pace(query.state.data?.pages.flatMap((p) => p.items)),
@@ -38,7 +49,14 @@ export const allOperationsQuery = (project: string) =>
 export const activeOperationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { active: true }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/operations', { params: { query: { project, active: 'true', ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/operations', {
+            params: { query: { project, active: 'true', ...paging } },
+          }),
+        ),
+      ),
     refetchInterval: (query) => pace(query.state.data?.items),
     meta: { belongs: active },
   });
@@ -47,7 +65,10 @@ export const activeOperationsQuery = (project: string) =>
 export const clusterOperationsQuery = (project: string, cluster: string, id = cluster) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { cluster, id }),
-    queryFn: () => ask(api.GET('/api/v1/operations', { params: { query: { project, cluster: id, limit: '10' } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/operations', { params: { query: { project, cluster: id, limit: '10' } } }),
+      ),
     refetchInterval: (query) => pace(query.state.data?.items),
     meta: { belongs: (o: Operation) => o.cluster === cluster, most: 20 },
   });
@@ -55,7 +76,8 @@ export const clusterOperationsQuery = (project: string, cluster: string, id = cl
 export const operationQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, id),
-    queryFn: () => ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } })),
     refetchInterval: (query) => pace(query.state.data ? [query.state.data] : undefined),
   });
 
@@ -66,7 +88,11 @@ export function useChoose(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ id, choice }: { id: string; choice: Choice }) =>
-      ask(api.POST(`/api/v1/operations/{id}/${choice}`, { params: { path: { id }, query: { project } } })),
+      ask(
+        api.POST(`/api/v1/operations/{id}/${choice}`, {
+          params: { path: { id }, query: { project } },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation),
   });
 }
@@ -78,7 +104,14 @@ const REMEDIES_POLL_MS = 5000;
 export const clusterRemediesQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, REMEDIES, cluster, 'cluster'),
-    queryFn: async () => (await ask(api.GET('/api/v1/clusters/{id}/repair', { params: { path: { id: cluster }, query: { project } } }))).remedies,
+    queryFn: async () =>
+      (
+        await ask(
+          api.GET('/api/v1/clusters/{id}/repair', {
+            params: { path: { id: cluster }, query: { project } },
+          }),
+        )
+      ).remedies,
     refetchInterval: REMEDIES_POLL_MS,
     gcTime: 0,
   });
@@ -87,7 +120,12 @@ export const clusterRemediesQuery = (project: string, cluster: string) =>
 export const operationRemediesQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, REMEDIES, id, 'operation'),
-    queryFn: async () => (await ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }))).remedies ?? [],
+    queryFn: async () =>
+      (
+        await ask(
+          api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }),
+        )
+      ).remedies ?? [],
     refetchInterval: ({ state }) => (state.data?.length ? REMEDIES_POLL_MS : false),
     gcTime: 0,
   });
@@ -95,8 +133,19 @@ export const operationRemediesQuery = (project: string, id: string) =>
 export function usePerformRemedy(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ remedy: { action, target, loss, loses_after }, key }: { remedy: Remedy; key: string }) =>
-      ask(api.POST('/api/v1/clusters/{id}/repair', { params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } }, body: { action, target, loss, loses_after } })),
+    mutationFn: ({
+      remedy: { action, target, loss, loses_after },
+      key,
+    }: {
+      remedy: Remedy;
+      key: string;
+    }) =>
+      ask(
+        api.POST('/api/v1/clusters/{id}/repair', {
+          params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } },
+          body: { action, target, loss, loses_after },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
     onSettled: () => void client.invalidateQueries({ queryKey: keys.all(project, REMEDIES) }),
   });
@@ -130,10 +179,15 @@ type Client = ReturnType<typeof useQueryClient>;
 export function began(client: Client, project: string, operation: Operation) {
   mine.add(operation.id);
   client.setQueryData(keys.one(project, NOUN, operation.id), operation);
-  for (const [key, data] of client.getQueriesData<{ items: Operation[]; next?: string | null }>({ queryKey: keys.lists(project, NOUN) })) {
+  for (const [key, data] of client.getQueriesData<{ items: Operation[]; next?: string | null }>({
+    queryKey: keys.lists(project, NOUN),
+  })) {
     // The key of a list is `[project, noun, 'list', filters]`.
     const filters = key[3] as { cluster?: string } | undefined;
     if (!data?.items || (filters?.cluster && filters.cluster !== operation.cluster)) continue;
-    client.setQueryData(key, { ...data, items: [operation, ...data.items.filter((o) => o.id !== operation.id)] });
+    client.setQueryData(key, {
+      ...data,
+      items: [operation, ...data.items.filter((o) => o.id !== operation.id)],
+    });
   }
 }

@@ -7,7 +7,8 @@ import { meQuery } from '~/features/auth';
 
 export const sessionsQuery = queryOptions({
   queryKey: ['me', 'sessions'],
-  queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/me/sessions', { params: { query: paging } }))),
+  queryFn: () =>
+    wholeList((paging) => ask(api.GET('/api/v1/me/sessions', { params: { query: paging } }))),
   ...polled(30_000),
   retry: false,
 });
@@ -26,7 +27,8 @@ export function useChangePassword() {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: (body: { current: string; new: string }) => ask(api.POST('/api/v1/me/password', { params: { query: {} }, body })),
+    mutationFn: (body: { current: string; new: string }) =>
+      ask(api.POST('/api/v1/me/password', { params: { query: {} }, body })),
     onSuccess: () => client.invalidateQueries({ queryKey: sessionsQuery.queryKey }),
   });
 }
@@ -34,7 +36,8 @@ export function useChangePassword() {
 export function useEndSession() {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (id: string) => ask(api.DELETE('/api/v1/me/sessions/{id}', { params: { path: { id }, query: {} } })),
+    mutationFn: (id: string) =>
+      ask(api.DELETE('/api/v1/me/sessions/{id}', { params: { path: { id }, query: {} } })),
     onSuccess: () => client.invalidateQueries({ queryKey: sessionsQuery.queryKey }),
   });
 }
@@ -62,27 +65,47 @@ function useSecondFactorChanged() {
 /** The answer holds the secret: it is not kept when the dialog closes. */
 export function useSetUpSecondFactor() {
   const onSuccess = useSecondFactorChanged();
-  return useMutation({ gcTime: 0, mutationFn: (body: ChangeSecondFactor) => ask(api.POST('/api/v1/me/second-factor', { params: { query: {} }, body })), onSuccess });
+  return useMutation({
+    gcTime: 0,
+    mutationFn: (body: ChangeSecondFactor) =>
+      ask(api.POST('/api/v1/me/second-factor', { params: { query: {} }, body })),
+    onSuccess,
+  });
 }
 
 export function useConfirmSecondFactor() {
   const onSuccess = useSecondFactorChanged();
-  return useMutation({ mutationFn: (code: string) => ask(api.POST('/api/v1/me/second-factor/confirm', { params: { query: {} }, body: { code } })), onSuccess });
+  return useMutation({
+    mutationFn: (code: string) =>
+      ask(api.POST('/api/v1/me/second-factor/confirm', { params: { query: {} }, body: { code } })),
+    onSuccess,
+  });
 }
 
 export function useDisableSecondFactor() {
   const onSuccess = useSecondFactorChanged();
-  return useMutation({ gcTime: 0, mutationFn: (body: ChangeSecondFactor) => ask(api.DELETE('/api/v1/me/second-factor', { params: { query: {} }, body })), onSuccess });
+  return useMutation({
+    gcTime: 0,
+    mutationFn: (body: ChangeSecondFactor) =>
+      ask(api.DELETE('/api/v1/me/second-factor', { params: { query: {} }, body })),
+    onSuccess,
+  });
 }
 
 /** Looks up the pending `mainstay login` that shows this code. */
 export function useFindCliLogin() {
-  return useMutation({ mutationFn: (code: string) => ask(api.POST('/api/v1/cli-logins/look', { params: { query: {} }, body: { code } })) });
+  return useMutation({
+    mutationFn: (code: string) =>
+      ask(api.POST('/api/v1/cli-logins/look', { params: { query: {} }, body: { code } })),
+  });
 }
 
 export function useDecideCliLogin(code: string) {
   const request = { params: { query: {} }, body: { code } };
   return useMutation({
-    mutationFn: (decision: 'approve' | 'deny') => (decision === 'approve' ? ask(api.POST('/api/v1/cli-logins/approve', request)) : ask(api.POST('/api/v1/cli-logins/deny', request))),
+    mutationFn: (decision: 'approve' | 'deny') =>
+      decision === 'approve'
+        ? ask(api.POST('/api/v1/cli-logins/approve', request))
+        : ask(api.POST('/api/v1/cli-logins/deny', request)),
   });
 }

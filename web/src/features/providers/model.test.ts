@@ -10,7 +10,11 @@ it('adds up prices, and shows no unknown price as zero', () => {
 });
 
 it('orders only a plan that is available, at the price shown', () => {
-  const plans = [{ name: 'a', price }, { name: 'b', price: null }, { name: 'c', price, unavailable: 'sold out' }] as MachinePlan[];
+  const plans = [
+    { name: 'a', price },
+    { name: 'b', price: null },
+    { name: 'c', price, unavailable: 'sold out' },
+  ] as MachinePlan[];
   const order = (plan: string) => rentedOf({ provider: 'hz', region: 'fsn1', plan }, plans).order;
   expect(order('a')).toEqual({ provider: 'hz', region: 'fsn1', plan: 'a', price_per_month: 4.748 });
   expect(order('b')).toEqual({ provider: 'hz', region: 'fsn1', plan: 'b' });
@@ -18,11 +22,26 @@ it('orders only a plan that is available, at the price shown', () => {
 });
 
 it('destroys only recorded machines without a host', () => {
-  const machines = [{ status: 'no_host' }, { status: 'missing' }, { status: 'idle', host: 'a' }, { status: 'foreign' }, { status: 'creating' }] as Machine[];
-  expect(machines.map((m) => destroyBlocked(m) === undefined)).toEqual([true, true, false, false, false]);
+  const machines = [
+    { status: 'no_host' },
+    { status: 'missing' },
+    { status: 'idle', host: 'a' },
+    { status: 'foreign' },
+    { status: 'creating' },
+  ] as Machine[];
+  expect(machines.map((m) => destroyBlocked(m) === undefined)).toEqual([
+    true,
+    true,
+    false,
+    false,
+    false,
+  ]);
 });
 
 it('sends only the credentials of the chosen type', () => {
   const entered = { token: ' t ', access_key: 'a', secret_key: '' };
-  expect([credentialsOf('hetzner', entered), credentialsOf('ec2', entered)]).toEqual([{ token: 't' }, { access_key: 'a' }]);
+  expect([credentialsOf('hetzner', entered), credentialsOf('ec2', entered)]).toEqual([
+    { token: 't' },
+    { access_key: 'a' },
+  ]);
 });

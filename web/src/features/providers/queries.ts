@@ -17,7 +17,10 @@ const RATE_LIMITED = { staleTime: 300_000, retry: false, refetchOnWindowFocus: f
 export const providersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(SHARED, 'providers'),
-    queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      allPages((paging) =>
+        ask(api.GET('/api/v1/providers', { params: { query: { project, ...paging } } })),
+      ),
     staleTime: 5000,
   });
 
@@ -31,7 +34,14 @@ export function useProviders(project: string): readonly Provider[] | undefined {
 export const regionsQuery = (project: string, id = '') =>
   queryOptions({
     queryKey: keys.list(SHARED, 'regions', { id }),
-    queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers/{id}/regions', { params: { path: { id }, query: { project, ...paging } } }))),
+    queryFn: () =>
+      allPages((paging) =>
+        ask(
+          api.GET('/api/v1/providers/{id}/regions', {
+            params: { path: { id }, query: { project, ...paging } },
+          }),
+        ),
+      ),
     enabled: id !== '',
     ...RATE_LIMITED,
   });
@@ -39,7 +49,14 @@ export const regionsQuery = (project: string, id = '') =>
 export const machinePlansQuery = (project: string, id = '', region = '') =>
   queryOptions({
     queryKey: keys.list(SHARED, 'plans', { id, region }),
-    queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers/{id}/plans', { params: { path: { id }, query: { project, region, ...paging } } }))),
+    queryFn: () =>
+      allPages((paging) =>
+        ask(
+          api.GET('/api/v1/providers/{id}/plans', {
+            params: { path: { id }, query: { project, region, ...paging } },
+          }),
+        ),
+      ),
     enabled: id !== '' && region !== '',
     ...RATE_LIMITED,
   });
@@ -47,7 +64,12 @@ export const machinePlansQuery = (project: string, id = '', region = '') =>
 /** Looks up the plan of a draft. If there is only one provider, it is chosen. Returns `undefined` without a draft or without providers. */
 export function useRented(project: string, draft?: MachineDraft): Rented | undefined {
   const providers = useProviders(project);
-  const provider = draft && (providers?.find((p) => p.name === draft.provider) ?? (providers?.length === 1 ? providers[0] : undefined))?.name;
+  const provider =
+    draft &&
+    (
+      providers?.find((p) => p.name === draft.provider) ??
+      (providers?.length === 1 ? providers[0] : undefined)
+    )?.name;
   const plans = useQuery(machinePlansQuery(project, provider, draft?.region)).data;
   return draft && providers?.length !== 0 ? rentedOf({ ...draft, provider }, plans) : undefined;
 }
@@ -56,7 +78,8 @@ export function useRented(project: string, draft?: MachineDraft): Rented | undef
 export function useFreshPrices(error: unknown) {
   const client = useQueryClient();
   useEffect(() => {
-    if (isProblem(error) && ['price_changed', 'sold_out'].includes(error.code)) void client.invalidateQueries({ queryKey: keys.all(SHARED, 'plans') });
+    if (isProblem(error) && ['price_changed', 'sold_out'].includes(error.code))
+      void client.invalidateQueries({ queryKey: keys.all(SHARED, 'plans') });
   }, [client, error]);
 }
 
@@ -67,7 +90,9 @@ export const machinesQuery = (project: string) =>
     queryFn: async () => {
       let warning: string | undefined;
       const items = await allPages(async (paging) => {
-        const page = await askWarned(api.GET('/api/v1/machines', { params: { query: { project, ...paging } } }));
+        const page = await askWarned(
+          api.GET('/api/v1/machines', { params: { query: { project, ...paging } } }),
+        );
         warning ??= page.warning;
         return page.data;
       });
@@ -85,7 +110,13 @@ export function useReloadProviders() {
 
 export function useAddProvider(project: string) {
   return useMutation({
-    mutationFn: ({ key, body }: { key: string; body: AddProvider }) => askResult(api.POST('/api/v1/providers', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: ({ key, body }: { key: string; body: AddProvider }) =>
+      askResult(
+        api.POST('/api/v1/providers', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: useReloadProviders(),
     gcTime: 0,
   });
@@ -93,7 +124,10 @@ export function useAddProvider(project: string) {
 
 export function useChangeProvider(project: string, id: string) {
   return useMutation({
-    mutationFn: (body: ChangeProvider) => askResult(api.PATCH('/api/v1/providers/{id}', { params: { path: { id }, query: { project } }, body })),
+    mutationFn: (body: ChangeProvider) =>
+      askResult(
+        api.PATCH('/api/v1/providers/{id}', { params: { path: { id }, query: { project } }, body }),
+      ),
     onSuccess: useReloadProviders(),
     gcTime: 0,
   });
@@ -101,19 +135,36 @@ export function useChangeProvider(project: string, id: string) {
 
 export function useRemoveProvider(project: string, { id, name }: Provider) {
   return useMutation({
-    mutationFn: (keep: boolean) => ask(api.DELETE('/api/v1/providers/{id}', { params: { path: { id }, query: { project } }, body: { confirm: name, keep_machines: keep } })),
+    mutationFn: (keep: boolean) =>
+      ask(
+        api.DELETE('/api/v1/providers/{id}', {
+          params: { path: { id }, query: { project } },
+          body: { confirm: name, keep_machines: keep },
+        }),
+      ),
     onSuccess: useReloadProviders(),
   });
 }
 
 export function useCheckProvider(project: string, id: string) {
-  return useMutation({ mutationFn: () => askResult(api.POST('/api/v1/providers/{id}/check', { params: { path: { id }, query: { project } } })) });
+  return useMutation({
+    mutationFn: () =>
+      askResult(
+        api.POST('/api/v1/providers/{id}/check', { params: { path: { id }, query: { project } } }),
+      ),
+  });
 }
 
 export const destroyPlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(SHARED, 'machines', id, 'destroy'),
-    queryFn: async () => (await ask(api.DELETE('/api/v1/machines/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.DELETE('/api/v1/machines/{id}', {
+          params: { path: { id }, query: { project, dry_run: 'true' } },
+          body: {},
+        }),
+      )) as Plan,
     ...RATE_LIMITED,
     gcTime: 0,
   });
@@ -121,7 +172,13 @@ export const destroyPlanQuery = (project: string, id: string) =>
 export function useDestroyMachine(project: string, { id, name }: Machine) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: async () => (await ask(api.DELETE('/api/v1/machines/{id}', { params: { path: { id }, query: { project } }, body: { confirm: name } }))) as Operation,
+    mutationFn: async () =>
+      (await ask(
+        api.DELETE('/api/v1/machines/{id}', {
+          params: { path: { id }, query: { project } },
+          body: { confirm: name },
+        }),
+      )) as Operation,
     onSuccess: (operation) => began(client, project, operation),
   });
 }

@@ -23,27 +23,57 @@ export const offMachine = (s: Storage): boolean => !isHere(s);
 export function keySays(found: WhatIsThere, storage: string): { tone: Tone; text: string } {
   const unchecked = found.items.filter((f) => f.unchecked);
   if (unchecked.length > 0) {
-    return { tone: 'unknown', text: `The key could not be tested on ${unchecked.length} of ${count(found.items.length, 'repository', 'repositories')} in ${storage}. ${asSentence(unchecked[0]?.error ?? 'try again')}` };
+    return {
+      tone: 'unknown',
+      text: `The key could not be tested on ${unchecked.length} of ${count(found.items.length, 'repository', 'repositories')} in ${storage}. ${asSentence(unchecked[0]?.error ?? 'try again')}`,
+    };
   }
   const result = whatOpens(found, storage);
   const unread = found.items.flatMap((f) => f.backups).find((b) => b.unchecked);
-  if (unread) return { tone: 'unknown', text: `${result.text} Not all backups could be checked. ${asSentence(unread.error ?? 'try again')}` };
-  const errors = found.items.filter((f) => f.opens).flatMap((f) => [f.error, ...f.backups.map((b) => b.error)]).filter((error) => typeof error === 'string');
+  if (unread)
+    return {
+      tone: 'unknown',
+      text: `${result.text} Not all backups could be checked. ${asSentence(unread.error ?? 'try again')}`,
+    };
+  const errors = found.items
+    .filter((f) => f.opens)
+    .flatMap((f) => [f.error, ...f.backups.map((b) => b.error)])
+    .filter((error) => typeof error === 'string');
   if (errors[0] === undefined) return result;
-  return { tone: 'warn', text: `${result.text} Not all backups can be restored. ${asSentence(errors[0])}` };
+  return {
+    tone: 'warn',
+    text: `${result.text} Not all backups can be restored. ${asSentence(errors[0])}`,
+  };
 }
 
 function whatOpens(found: WhatIsThere, storage: string): { tone: Tone; text: string } {
   const opened = found.items.filter((f) => f.opens);
-  if (opened.length > 0 && opened.every((f) => f.holds === 'control_plane')) return { tone: 'good', text: `The key opens Mainstay’s own backups in ${storage}, and no backups of clusters.` };
+  if (opened.length > 0 && opened.every((f) => f.holds === 'control_plane'))
+    return {
+      tone: 'good',
+      text: `The key opens Mainstay’s own backups in ${storage}, and no backups of clusters.`,
+    };
   const all = found.items.filter((f) => f.opens || f.holds !== 'control_plane').length;
-  if (all === 0 && found.items.length > 0) return { tone: 'unknown', text: `${storage} has only Mainstay’s own backups, and this is not their key.` };
+  if (all === 0 && found.items.length > 0)
+    return {
+      tone: 'unknown',
+      text: `${storage} has only Mainstay’s own backups, and this is not their key.`,
+    };
   const except = all < found.items.length ? ' except Mainstay’s own backups' : '';
   const backups = opened.reduce((sum, f) => sum + f.backups.filter((b) => !b.error).length, 0);
-  if (all === 0) return { tone: 'unknown', text: `${storage} has no backups yet, so the key cannot be tested.` };
-  if (opened.length === 0) return { tone: 'bad', text: `The key does not open any repository in ${storage}.` };
-  if (opened.length < all) return { tone: 'warn', text: `The key opens ${opened.length} of ${count(all, 'repository', 'repositories')} in ${storage}.` };
-  return { tone: 'good', text: `The key opens everything in ${storage}${except}: ${count(backups, 'backup')} in ${count(all, 'repository', 'repositories')}.` };
+  if (all === 0)
+    return { tone: 'unknown', text: `${storage} has no backups yet, so the key cannot be tested.` };
+  if (opened.length === 0)
+    return { tone: 'bad', text: `The key does not open any repository in ${storage}.` };
+  if (opened.length < all)
+    return {
+      tone: 'warn',
+      text: `The key opens ${opened.length} of ${count(all, 'repository', 'repositories')} in ${storage}.`,
+    };
+  return {
+    tone: 'good',
+    text: `The key opens everything in ${storage}${except}: ${count(backups, 'backup')} in ${count(all, 'repository', 'repositories')}.`,
+  };
 }
 
 export function keyFile(project: string, name: string): string {

@@ -8,7 +8,12 @@ import { began, operationQuery } from '~/features/operations';
 export const recoveryKeysQuery = (project: string) =>
   queryOptions({
     queryKey: keys.part(project, 'projects', project, 'recovery-keys'),
-    queryFn: () => ask(api.GET('/api/v1/projects/{id}/recovery-keys', { params: { path: { id: project }, query: {} } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/projects/{id}/recovery-keys', {
+          params: { path: { id: project }, query: {} },
+        }),
+      ),
     ...polled(10_000),
     retry: false,
   });
@@ -18,7 +23,8 @@ function useChanged(project: string) {
   const client = useQueryClient();
   return async (operation?: string) => {
     await client.invalidateQueries({ queryKey: keys.all(project, 'projects') });
-    if (operation) began(client, project, await client.fetchQuery(operationQuery(project, operation)));
+    if (operation)
+      began(client, project, await client.fetchQuery(operationQuery(project, operation)));
   };
 }
 
@@ -27,7 +33,12 @@ export function useExportKey(project: string) {
   const changed = useChanged(project);
   return useMutation({
     gcTime: 0,
-    mutationFn: () => ask(api.POST('/api/v1/projects/{id}/recovery-key', { params: { path: { id: project }, query: {} } })),
+    mutationFn: () =>
+      ask(
+        api.POST('/api/v1/projects/{id}/recovery-key', {
+          params: { path: { id: project }, query: {} },
+        }),
+      ),
     onSuccess: () => changed(),
   });
 }
@@ -36,7 +47,12 @@ export function useExportKit(project: string) {
   const changed = useChanged(project);
   return useMutation({
     gcTime: 0,
-    mutationFn: () => ask(api.POST('/api/v1/projects/{id}/recovery-kit', { params: { path: { id: project }, query: {} } })),
+    mutationFn: () =>
+      ask(
+        api.POST('/api/v1/projects/{id}/recovery-kit', {
+          params: { path: { id: project }, query: {} },
+        }),
+      ),
     onSuccess: () => changed(),
   });
 }
@@ -45,7 +61,12 @@ export function useRotateKey(project: string) {
   const changed = useChanged(project);
   return useMutation({
     gcTime: 0,
-    mutationFn: (key: string) => ask(api.POST('/api/v1/projects/{id}/recovery-keys/rotate', { params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } } })),
+    mutationFn: (key: string) =>
+      ask(
+        api.POST('/api/v1/projects/{id}/recovery-keys/rotate', {
+          params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } },
+        }),
+      ),
     onSuccess: (made) => changed(made.operation),
   });
 }
@@ -55,7 +76,12 @@ export function useAddKey(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, name }: { key: string; name: string }) =>
-      ask(api.POST('/api/v1/projects/{id}/recovery-keys', { params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } }, body: { name } })),
+      ask(
+        api.POST('/api/v1/projects/{id}/recovery-keys', {
+          params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } },
+          body: { name },
+        }),
+      ),
     onSuccess: (made) => changed(made.operation),
   });
 }
@@ -63,7 +89,12 @@ export function useAddKey(project: string) {
 export function useRemoveKey(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (name: string) => ask(api.DELETE('/api/v1/projects/{id}/recovery-keys/{name}', { params: { path: { id: project, name }, query: {} } })),
+    mutationFn: (name: string) =>
+      ask(
+        api.DELETE('/api/v1/projects/{id}/recovery-keys/{name}', {
+          params: { path: { id: project, name }, query: {} },
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.all(project, 'projects') });
@@ -75,7 +106,13 @@ export function useRemoveKey(project: string) {
 export function useTryKey(project: string) {
   return useMutation({
     gcTime: 0,
-    mutationFn: ({ key, storage }: { key: string; storage: string }) => ask(api.POST('/api/v1/recoveries/look', { params: { query: { project } }, body: { key, storage } })),
+    mutationFn: ({ key, storage }: { key: string; storage: string }) =>
+      ask(
+        api.POST('/api/v1/recoveries/look', {
+          params: { query: { project } },
+          body: { key, storage },
+        }),
+      ),
   });
 }
 
@@ -102,7 +139,11 @@ export function useExportControlPlaneKit() {
     gcTime: 0,
     mutationFn: async ({ rotate, key }: { rotate: boolean; key: string }) => {
       if (rotate) {
-        const operation = await ask(api.POST('/api/v1/system/recovery-key/rotate', { params: { query: {}, header: { 'Idempotency-Key': key } } }));
+        const operation = await ask(
+          api.POST('/api/v1/system/recovery-key/rotate', {
+            params: { query: {}, header: { 'Idempotency-Key': key } },
+          }),
+        );
         began(client, 'default', operation as Operation);
       }
       return ask(api.POST('/api/v1/system/recovery-kit', { params: { query: {} } }));
@@ -116,7 +157,10 @@ export function useConfirmControlPlaneKit() {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: (key: string) => ask(api.POST('/api/v1/system/recovery-kit/confirm', { params: { query: {} }, body: { key } })),
+    mutationFn: (key: string) =>
+      ask(
+        api.POST('/api/v1/system/recovery-kit/confirm', { params: { query: {} }, body: { key } }),
+      ),
     onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
   });
 }
@@ -141,11 +185,17 @@ export function useStartRehearsal() {
 export function useScheduleRehearsals() {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (body: SetRehearsalSchedule) => ask(api.PUT('/api/v1/system/rehearsal-schedule', { params: { query: {} }, body })),
+    mutationFn: (body: SetRehearsalSchedule) =>
+      ask(api.PUT('/api/v1/system/rehearsal-schedule', { params: { query: {} }, body })),
     onSuccess: () => client.invalidateQueries({ queryKey: rehearsalsQuery.queryKey }),
   });
 }
 
 /** Loads a report for download. It is a mutation so that it runs only on a click. */
 export const useRehearsalReport = (id: string) =>
-  useMutation({ mutationFn: () => ask(api.GET('/api/v1/system/rehearsals/{id}/report', { params: { path: { id }, query: {} } })) });
+  useMutation({
+    mutationFn: () =>
+      ask(
+        api.GET('/api/v1/system/rehearsals/{id}/report', { params: { path: { id }, query: {} } }),
+      ),
+  });

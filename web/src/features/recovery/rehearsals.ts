@@ -3,7 +3,11 @@ import type { Check, Rehearsal, RehearsalResult, Rehearsals } from '~/api/schema
 import { count } from '~/shared/lib/bytes';
 import type { Tone } from '~/shared/lib/statuses';
 
-export const RESULT_TONES: EnumTable<RehearsalResult, Tone> = { passed: 'good', failed: 'bad', skipped: 'idle' };
+export const RESULT_TONES: EnumTable<RehearsalResult, Tone> = {
+  passed: 'good',
+  failed: 'bad',
+  skipped: 'idle',
+};
 
 export function intervalText(days: number | null | undefined): string {
   if (!days) return 'Off';
@@ -11,7 +15,8 @@ export function intervalText(days: number | null | undefined): string {
 }
 
 /** The usual intervals in days, and the stored one. 0 is off. */
-export const intervals = (stored: Rehearsals['every_days']): number[] => [...new Set([0, 1, 7, 30, stored ?? 0])].toSorted((a, b) => a - b);
+export const intervals = (stored: Rehearsals['every_days']): number[] =>
+  [...new Set([0, 1, 7, 30, stored ?? 0])].toSorted((a, b) => a - b);
 
 /** When the reader's clock next shows this full hour. */
 export function nextAtHour(hour: number, now: number): Date {
@@ -23,8 +28,13 @@ export function nextAtHour(hour: number, now: number): Date {
 
 /** "2 clusters passed, 1 failed". */
 export function tallyText({ clusters }: Pick<Rehearsal, 'clusters'>): string {
-  const parts = [...new Set(['passed', 'failed', 'skipped', ...clusters.map((c) => c.result)])].map((result) => ({ result, n: clusters.filter((c) => c.result === result).length })).filter(({ n }) => n > 0);
-  return parts.map(({ result, n }, i) => `${i === 0 ? count(n, 'cluster') : n} ${result}`).join(', ') || 'No clusters';
+  const parts = [...new Set(['passed', 'failed', 'skipped', ...clusters.map((c) => c.result)])]
+    .map((result) => ({ result, n: clusters.filter((c) => c.result === result).length }))
+    .filter(({ n }) => n > 0);
+  return (
+    parts.map(({ result, n }, i) => `${i === 0 ? count(n, 'cluster') : n} ${result}`).join(', ') ||
+    'No clusters'
+  );
 }
 
 /** An optional check that did not pass was not made, which is no failure. */

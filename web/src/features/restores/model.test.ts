@@ -1,10 +1,30 @@
 import { expect, it } from 'vitest';
 import type { Backup } from '~/api/schema';
-import { freeName, line, nameFault, neighbour, newestGood, requestOf, withNewestMoment } from './model';
+import {
+  freeName,
+  line,
+  nameFault,
+  neighbour,
+  newestGood,
+  requestOf,
+  withNewestMoment,
+} from './model';
 
 const now = Date.parse('2026-11-20T14:00:00Z');
-const backup = (id: string, at: string, status: Backup['status'] = 'completed', proof: Backup['proof'] = 'verified'): Backup =>
-  ({ id, created_at: at, status, proof, cluster: 'shop', copies: [{ storage: 'local', status: status === 'failed' ? 'failed' : 'completed' }] }) as never;
+const backup = (
+  id: string,
+  at: string,
+  status: Backup['status'] = 'completed',
+  proof: Backup['proof'] = 'verified',
+): Backup =>
+  ({
+    id,
+    created_at: at,
+    status,
+    proof,
+    cluster: 'shop',
+    copies: [{ storage: 'local', status: status === 'failed' ? 'failed' : 'completed' }],
+  }) as never;
 const old = backup('old', '2026-11-13T14:00:00Z');
 const bad = backup('bad', '2026-11-14T14:00:00Z', 'failed');
 const young = backup('young', '2026-11-20T03:00:00Z', 'completed', 'suspicious');
@@ -54,25 +74,58 @@ it('asks for a plan only when nothing is missing', () => {
   const base = { backup: old, name: 'new-one', other: '', cluster: 'shop' };
   expect(requestOf({ ...base, where: 'new' })).toEqual({ backup: 'old', new: 'new-one' });
   expect(requestOf({ ...base, where: 'new' }, 'wrong')).toBeUndefined();
-  expect(requestOf({ ...base, where: 'this', storage: 'local' })).toEqual({ backup: 'old', to: 'shop', storage: 'local' });
+  expect(requestOf({ ...base, where: 'this', storage: 'local' })).toEqual({
+    backup: 'old',
+    to: 'shop',
+    storage: 'local',
+  });
   expect(requestOf({ ...base, where: 'other' })).toBeUndefined();
   expect(requestOf({ ...base, backup: undefined, where: 'this' })).toBeUndefined();
-  expect(requestOf({ ...base, where: 'this', until: '2026-11-20T13:05:30Z' })).toEqual({ until: '2026-11-20T13:05:30Z', from_cluster: 'shop', to: 'shop' });
-  expect(requestOf({ ...base, backup: undefined, where: 'new', until: '2026-11-20T13:05:30Z' })).toEqual({ until: '2026-11-20T13:05:30Z', from_cluster: 'shop', new: 'new-one' });
+  expect(requestOf({ ...base, where: 'this', until: '2026-11-20T13:05:30Z' })).toEqual({
+    until: '2026-11-20T13:05:30Z',
+    from_cluster: 'shop',
+    to: 'shop',
+  });
+  expect(
+    requestOf({ ...base, backup: undefined, where: 'new', until: '2026-11-20T13:05:30Z' }),
+  ).toEqual({ until: '2026-11-20T13:05:30Z', from_cluster: 'shop', new: 'new-one' });
 });
 
 it('only an existing cluster gets a delta restore', () => {
-  const choice = { until: 'then', name: 'copy', other: '', cluster: 'shop', method: 'delta_without_backup' } as const;
-  expect(requestOf({ ...choice, where: 'this' })).toMatchObject({ to: 'shop', delta: true, skip_safety_backup: true });
-  expect(requestOf({ ...choice, where: 'this', method: 'delta' })).not.toHaveProperty('skip_safety_backup');
+  const choice = {
+    until: 'then',
+    name: 'copy',
+    other: '',
+    cluster: 'shop',
+    method: 'delta_without_backup',
+  } as const;
+  expect(requestOf({ ...choice, where: 'this' })).toMatchObject({
+    to: 'shop',
+    delta: true,
+    skip_safety_backup: true,
+  });
+  expect(requestOf({ ...choice, where: 'this', method: 'delta' })).not.toHaveProperty(
+    'skip_safety_backup',
+  );
   expect(requestOf({ ...choice, where: 'new' })).not.toHaveProperty('delta');
 });
 
 it('preselects the end of the PITR window only if it is newer than every backup, and nothing was chosen', () => {
   const window = { from: Date.parse('2026-11-13T14:00:00Z'), to: now, gaps: [] };
   const newest = { restore: 'newest' };
-  expect(withNewestMoment(newest, window, [old])).toEqual({ restore: 'newest', at: '2026-11-20T14:00:00Z', to: 'this' });
+  expect(withNewestMoment(newest, window, [old])).toEqual({
+    restore: 'newest',
+    at: '2026-11-20T14:00:00Z',
+    to: 'this',
+  });
   expect(withNewestMoment(newest, undefined, [old])).toEqual(newest);
-  expect(withNewestMoment(newest, window, [old, backup('later', '2026-11-20T14:00:05Z')])).toEqual(newest);
-  for (const asked of [{ restore: 'old' }, { ...newest, at: '2026-11-14T00:00:00Z' }, { ...newest, to: 'other' as const }]) expect(withNewestMoment(asked, window, [old])).toEqual(asked);
+  expect(withNewestMoment(newest, window, [old, backup('later', '2026-11-20T14:00:05Z')])).toEqual(
+    newest,
+  );
+  for (const asked of [
+    { restore: 'old' },
+    { ...newest, at: '2026-11-14T00:00:00Z' },
+    { ...newest, to: 'other' as const },
+  ])
+    expect(withNewestMoment(asked, window, [old])).toEqual(asked);
 });

@@ -17,7 +17,11 @@ export type Where = 'new' | 'this' | 'other';
  */
 export type Method = 'beside' | 'delta' | 'delta_without_backup';
 
-const methods: Record<Method, RestoreRequest> = { beside: {}, delta: { delta: true }, delta_without_backup: { delta: true, skip_safety_backup: true } };
+const methods: Record<Method, RestoreRequest> = {
+  beside: {},
+  delta: { delta: true },
+  delta_without_backup: { delta: true, skip_safety_backup: true },
+};
 
 /** A backup on the time line. `at` is its time in ms, and `place` its position from 0 (left) to 1 (now). */
 export interface Mark {
@@ -57,41 +61,65 @@ export function line(backups: readonly Backup[], now: number): Line {
 
 /** Returns the noun and the status that select the icon of a backup: its verification if it has one, or else its status. */
 export const looks = (b: Backup) =>
-  b.status === 'completed' && b.proof !== 'none' ? ({ noun: 'proof', status: b.proof } as const) : ({ noun: 'backup', status: statusOf(b) } as const);
+  b.status === 'completed' && b.proof !== 'none'
+    ? ({ noun: 'proof', status: b.proof } as const)
+    : ({ noun: 'backup', status: statusOf(b) } as const);
 
 /** Returns the next older (-1) or newer (1) restorable backup, stopping at either end. If `id` is not among them, it returns the newest. */
-export function neighbour(backups: readonly Backup[], id: string | undefined, by: -1 | 1): Backup | undefined {
-  const restorables = backups.filter(restorable).toSorted((a, b) => Date.parse(a.created_at) - Date.parse(b.created_at));
+export function neighbour(
+  backups: readonly Backup[],
+  id: string | undefined,
+  by: -1 | 1,
+): Backup | undefined {
+  const restorables = backups
+    .filter(restorable)
+    .toSorted((a, b) => Date.parse(a.created_at) - Date.parse(b.created_at));
   if (restorables.length === 0) return undefined;
   const at = restorables.findIndex((b) => b.id === id);
-  return at < 0 ? restorables.at(-1) : restorables[Math.min(restorables.length - 1, Math.max(0, at + by))];
+  return at < 0
+    ? restorables.at(-1)
+    : restorables[Math.min(restorables.length - 1, Math.max(0, at + by))];
 }
 
 /**
  * Returns the backup to preselect: `latest`, which the server names as only it knows whose data was replaced. Without that, it is the
  * newest completed one that is not suspicious, or else any restorable one.
  */
-export const newestGood = (backups: readonly Backup[], latest?: string | null): Backup | undefined => {
-  const restorables = backups.filter(restorable).toSorted((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at));
+export const newestGood = (
+  backups: readonly Backup[],
+  latest?: string | null,
+): Backup | undefined => {
+  const restorables = backups
+    .filter(restorable)
+    .toSorted((a, b) => Date.parse(b.created_at) - Date.parse(a.created_at));
   const good = restorables.filter((b) => b.status === 'completed' && b.proof !== 'suspicious');
   return restorables.find((b) => b.id === latest) ?? good[0] ?? restorables[0];
 };
 
 /** Whether the cluster is down. Its user then wants it back with the newest data, not a look at older data. */
-export const isDown = (c: Pick<Cluster, 'status'>): boolean => c.status === 'failed' || c.status === 'unreachable';
+export const isDown = (c: Pick<Cluster, 'status'>): boolean =>
+  c.status === 'failed' || c.status === 'unreachable';
 
 /**
  * Returns the preselection for a cluster that is down: a restore into the cluster itself, to the end of its PITR window. `asked` stays
  * unchanged if the user has chosen something, or if the window does not end after the newest backup.
  */
-export function withNewestMoment(asked: RestoreSearch, window: Window | undefined, backups: readonly Backup[], latest?: string | null): RestoreSearch {
+export function withNewestMoment(
+  asked: RestoreSearch,
+  window: Window | undefined,
+  backups: readonly Backup[],
+  latest?: string | null,
+): RestoreSearch {
   const newest = newestGood(backups, latest);
   if (asked.restore !== 'newest' || asked.at || asked.to || !window || !newest) return asked;
-  return window.to > (parse(asOf(newest)) ?? 0) ? { ...asked, at: written(window.to), to: 'this' } : asked;
+  return window.to > (parse(asOf(newest)) ?? 0)
+    ? { ...asked, at: written(window.to), to: 'this' }
+    : asked;
 }
 
 /** Whether a warning of the plan points to a newer backup or a later time. */
-export const isAboutNewerData = ({ actions = [] }: ServerText): boolean => actions.some((a) => a.kind === 'option_newer_time' || a.kind === 'restore_newer_backup');
+export const isAboutNewerData = ({ actions = [] }: ServerText): boolean =>
+  actions.some((a) => a.kind === 'option_newer_time' || a.kind === 'restore_newer_backup');
 
 /** Returns a free name for the new cluster: `orders-db-restored`, or else that name with the first free number. */
 export function freeName(cluster: string, taken: readonly string[]): string {
@@ -100,12 +128,21 @@ export function freeName(cluster: string, taken: readonly string[]): string {
   for (let n = 2; ; n += 1) if (!taken.includes(`${stem}-${n}`)) return `${stem}-${n}`;
 }
 
-export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
-  return nameWrong(name) ?? (taken.includes(name) ? `The name ${name} is taken in ${project}. Choose another.` : undefined);
+export function nameFault(
+  name: string,
+  taken: readonly string[],
+  project: string,
+): string | undefined {
+  return (
+    nameWrong(name) ??
+    (taken.includes(name) ? `The name ${name} is taken in ${project}. Choose another.` : undefined)
+  );
 }
 
 /** Whether a restore can be undone, or an undone one redone. Both work while the replaced data is kept. */
-export const undoable = (r: Restore): boolean => (r.status === 'completed' || r.status === 'undone') && (parse(r.previous_data_until) ?? 0) > serverNow();
+export const undoable = (r: Restore): boolean =>
+  (r.status === 'completed' || r.status === 'undone') &&
+  (parse(r.previous_data_until) ?? 0) > serverNow();
 
 /** What the user has chosen in the restore dialog. */
 interface Choice {

@@ -21,10 +21,13 @@ const floorSecond = (at: number) => Math.floor(at / SECOND) * SECOND;
 /** Returns the window of a WAL archive, rounded inwards to whole seconds, or `undefined` if no second can be restored. */
 export function windowOf(kept: PointInTime | null | undefined): Window | undefined {
   const [from, to] = [parse(kept?.from), parse(kept?.to)];
-  if (!kept || from === undefined || to === undefined || ceilSecond(from) > floorSecond(to)) return undefined;
+  if (!kept || from === undefined || to === undefined || ceilSecond(from) > floorSecond(to))
+    return undefined;
   const gaps = kept.gaps.flatMap((g) => {
     const [start, end] = [parse(g.from), parse(g.to)];
-    return start === undefined || end === undefined || end <= start ? [] : [{ from: start, to: end }];
+    return start === undefined || end === undefined || end <= start
+      ? []
+      : [{ from: start, to: end }];
   });
   return { from: ceilSecond(from), to: floorSecond(to), gaps };
 }
@@ -39,7 +42,12 @@ export function settled(w: Window, at: number, by: -1 | 1 = -1): number {
 }
 
 /** Returns the time of the nearest backup before (`by` -1) or after (1) a time, or else that end of the window. */
-export function backupBeside(backups: readonly Backup[], w: Window, at: number, by: -1 | 1): number {
+export function backupBeside(
+  backups: readonly Backup[],
+  w: Window,
+  at: number,
+  by: -1 | 1,
+): number {
   const points = backups
     .filter(restorable)
     .map((b) => ceilSecond(parse(b.finished_at) ?? parse(b.created_at) ?? 0))
@@ -53,7 +61,13 @@ export function backupBeside(backups: readonly Backup[], w: Window, at: number, 
  * Returns the time after a key press on the time line, or `undefined` for other keys. Arrows move by a minute, with Shift by an hour. Page
  * Up and Page Down move from backup to backup.
  */
-export function byKey(key: string, shift: boolean, at: number, w: Window, backups: readonly Backup[]): number | undefined {
+export function byKey(
+  key: string,
+  shift: boolean,
+  at: number,
+  w: Window,
+  backups: readonly Backup[],
+): number | undefined {
   const step = shift ? HOUR : MINUTE;
   switch (key) {
     case 'ArrowLeft':
@@ -81,11 +95,18 @@ export function inWords(at: number, now: number, clock: Clock = {}): string {
 }
 
 /** Returns why a time cannot be restored, or `undefined` if it can. */
-export function momentFault(w: Window, at: number | undefined, now: number, clock: Clock = {}): string | undefined {
+export function momentFault(
+  w: Window,
+  at: number | undefined,
+  now: number,
+  clock: Clock = {},
+): string | undefined {
   if (at === undefined) return 'Enter a date and a time, including seconds.';
   const say = (t: number) => inWords(t, now, clock);
-  if (at < w.from) return `Point-in-time recovery starts at ${say(w.from)}. Choose a later time or a backup.`;
-  if (at > w.to) return at > now ? 'This time is in the future.' : `The WAL archive ends at ${say(w.to)}.`;
+  if (at < w.from)
+    return `Point-in-time recovery starts at ${say(w.from)}. Choose a later time or a backup.`;
+  if (at > w.to)
+    return at > now ? 'This time is in the future.' : `The WAL archive ends at ${say(w.to)}.`;
   const gap = gapAt(w, at);
   return gap ? `The WAL archive has a gap from ${say(gap.from)} to ${say(gap.to)}.` : undefined;
 }

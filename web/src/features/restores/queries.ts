@@ -1,4 +1,9 @@
-import { infiniteQueryOptions, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import {
+  infiniteQueryOptions,
+  queryOptions,
+  useMutation,
+  useQueryClient,
+} from '@tanstack/react-query';
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
@@ -11,7 +16,14 @@ const NOUN = 'restores';
 export const restoresQuery = (project: string, cluster: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { cluster }),
-    queryFn: ({ pageParam }) => ask(api.GET('/api/v1/restores', { params: { query: { project, cluster, limit: '100', ...(pageParam ? { cursor: pageParam } : {}) } } })),
+    queryFn: ({ pageParam }) =>
+      ask(
+        api.GET('/api/v1/restores', {
+          params: {
+            query: { project, cluster, limit: '100', ...(pageParam ? { cursor: pageParam } : {}) },
+          },
+        }),
+      ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
     refetchInterval: pace(),
@@ -22,7 +34,14 @@ export const restoresQuery = (project: string, cluster: string) =>
 export const tableRestoresQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.list(project, 'operations', { cluster, kind: 'extract' }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/operations', { params: { query: { project, cluster, kind: 'extract', ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/operations', {
+            params: { query: { project, cluster, kind: 'extract', ...paging } },
+          }),
+        ),
+      ),
     // `began` adds every operation that this browser starts to all cached lists of the cluster, whatever its kind.
     select: (page) => page.items.filter((o) => o.kind === 'extract'),
     refetchInterval: pace(),
@@ -32,7 +51,8 @@ export const tableRestoresQuery = (project: string, cluster: string) =>
 export const restoreQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, id),
-    queryFn: () => ask(api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } })),
   });
 
 /** The cluster's point-in-time recovery state with its ETag. The window grows all the time, so it is polled each `every` ms. */
@@ -40,7 +60,11 @@ export const momentsQuery = (project: string, cluster: string, every: number | f
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'point-in-time'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(api.GET('/api/v1/clusters/{id}/point-in-time', { params: { path: { id: cluster }, query: { project } } }));
+      const { data, tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}/point-in-time', {
+          params: { path: { id: cluster }, query: { project } },
+        }),
+      );
       return { ...data, tag };
     },
     refetchInterval: every,
@@ -51,7 +75,13 @@ export const momentsQuery = (project: string, cluster: string, every: number | f
 export const restorePlanQuery = (project: string, body: RestoreRequest | undefined) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, 'new', 'plan', { ...body }),
-    queryFn: (): Promise<RestorePlan> => ask(api.POST('/api/v1/restores/plan', { params: { query: { project } }, body: body as RestoreRequest })),
+    queryFn: (): Promise<RestorePlan> =>
+      ask(
+        api.POST('/api/v1/restores/plan', {
+          params: { query: { project } },
+          body: body as RestoreRequest,
+        }),
+      ),
     enabled: body !== undefined,
     retry: false,
     gcTime: 0,
@@ -62,7 +92,12 @@ export function useRestore(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, hash, body }: { key: string; hash: string; body: RestoreRequest }) =>
-      ask(api.POST('/api/v1/restores', { params: { query: { project }, header: { 'Idempotency-Key': key, 'If-Match': hash } }, body })),
+      ask(
+        api.POST('/api/v1/restores', {
+          params: { query: { project }, header: { 'Idempotency-Key': key, 'If-Match': hash } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       void client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
@@ -75,8 +110,18 @@ export const undoPlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'undo'),
     queryFn: async () => {
-      const { tag } = await askTagged(api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } }));
-      return { plan: (await ask(api.POST('/api/v1/restores/{id}/undo', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan, tag };
+      const { tag } = await askTagged(
+        api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } }),
+      );
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/restores/{id}/undo', {
+            params: { path: { id }, query: { project, dry_run: 'true' } },
+            body: {},
+          }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -89,7 +134,11 @@ export function useUndo(project: string, restore: Restore) {
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
       ask(
         api.POST('/api/v1/restores/{id}/undo', {
-          params: { path: { id: restore.id }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } },
+          params: {
+            path: { id: restore.id },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
           body: { confirm: restore.target_cluster },
         }),
       ),

@@ -1,5 +1,12 @@
 import { entryOf, type EnumTable } from '~/api/enums';
-import type { Assertion, BackupPolicy, PointInTime, SetBackupPolicy, SetPointInTime, ReadFrom } from '~/api/schema';
+import type {
+  Assertion,
+  BackupPolicy,
+  PointInTime,
+  SetBackupPolicy,
+  SetPointInTime,
+  ReadFrom,
+} from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { Tone } from '~/shared/lib/statuses';
@@ -22,11 +29,25 @@ export interface Keeping {
 }
 
 /** Returns the initial form. It is always on, because the dialog also enables PITR. `usual` are the cluster's storages. */
-export const keepingDraft = (p: PointInTime, usual: readonly string[]): Keeping => ({ on: true, days: p.keep_days ?? 7, storages: p.on ? p.storages.map((s) => s.storage) : usual });
+export const keepingDraft = (p: PointInTime, usual: readonly string[]): Keeping => ({
+  on: true,
+  days: p.keep_days ?? 7,
+  storages: p.on ? p.storages.map((s) => s.storage) : usual,
+});
 
 /** Builds the request. It names the storages only if the user has changed them. */
-export const keepingBody = (draft: Keeping, p: PointInTime, usual: readonly string[]): SetPointInTime =>
-  draft.on ? { on: true, keep_days: Number(draft.days), ...storagesUnlessDefault(draft.storages, keepingDraft(p, usual).storages) } : { on: false };
+export const keepingBody = (
+  draft: Keeping,
+  p: PointInTime,
+  usual: readonly string[],
+): SetPointInTime =>
+  draft.on
+    ? {
+        on: true,
+        keep_days: Number(draft.days),
+        ...storagesUnlessDefault(draft.storages, keepingDraft(p, usual).storages),
+      }
+    : { on: false };
 
 export function keepingFaults(k: Keeping): { days?: string; storages?: string } {
   const days = Number(k.days);
@@ -48,13 +69,24 @@ export interface PolicyDraft {
   minKeep: number | string;
 }
 
-export const policyDraft = (p: BackupPolicy): PolicyDraft => ({ from: p.from, limit: p.manual_limit, keepLast: p.manual_keep_last ?? '', minKeep: p.min_keep });
+export const policyDraft = (p: BackupPolicy): PolicyDraft => ({
+  from: p.from,
+  limit: p.manual_limit,
+  keepLast: p.manual_keep_last ?? '',
+  minKeep: p.min_keep,
+});
 
-const between = (value: number | string, least: number, most: number) => value !== '' && Number.isInteger(Number(value)) && Number(value) >= least && Number(value) <= most;
+const between = (value: number | string, least: number, most: number) =>
+  value !== '' &&
+  Number.isInteger(Number(value)) &&
+  Number(value) >= least &&
+  Number(value) <= most;
 
 export function policyFaults(d: PolicyDraft): { keepLast?: string; minKeep?: string } {
   return {
-    ...(d.keepLast === '' || between(d.keepLast, 1, 100_000) ? {} : { keepLast: 'Enter 1 or more, or leave the field empty.' }),
+    ...(d.keepLast === '' || between(d.keepLast, 1, 100_000)
+      ? {}
+      : { keepLast: 'Enter 1 or more, or leave the field empty.' }),
     ...(between(d.minKeep, 1, 1000) ? {} : { minKeep: 'Enter a number from 1 to 1000.' }),
   };
 }
@@ -66,13 +98,19 @@ export const policyBody = (d: PolicyDraft): SetBackupPolicy => ({
   min_keep: Number(d.minKeep),
 });
 
-const SOURCES: EnumTable<ReadFrom, string> = { primary: 'Taken from the primary', replica: 'Taken from a replica if one is in sync' };
+const SOURCES: EnumTable<ReadFrom, string> = {
+  primary: 'Taken from the primary',
+  replica: 'Taken from a replica if one is in sync',
+};
 
 /** Describes the backup rules. With `fixedSource`, the node that backups are read from cannot be chosen, and is not mentioned. */
 export function policyText(p: BackupPolicy, fixedSource = false): string {
   const from = entryOf(SOURCES, p.from) ?? `Taken from “${p.from}”`;
-  const least = p.min_keep === 1 ? 'The last good backup is' : `The last ${p.min_keep} good backups are`;
-  const manual = p.manual_keep_last ? `The last ${count(p.manual_keep_last, 'manual backup')} ${p.manual_keep_last === 1 ? 'is' : 'are'} kept` : 'Manual backups are kept 7 days';
+  const least =
+    p.min_keep === 1 ? 'The last good backup is' : `The last ${p.min_keep} good backups are`;
+  const manual = p.manual_keep_last
+    ? `The last ${count(p.manual_keep_last, 'manual backup')} ${p.manual_keep_last === 1 ? 'is' : 'are'} kept`
+    : 'Manual backups are kept 7 days';
   return `${fixedSource ? '' : `${from}. `}${least} always kept. ${manual}.${p.manual_limit ? ' At most one manual backup an hour.' : ''}`;
 }
 
@@ -92,10 +130,13 @@ export type Form = (typeof forms)[number]['value'];
 /** Splits an expectation such as `at least 1000` into its comparison and its value. A text without a comparison means `equals`. */
 export function expectOf(text: string): { form: Form; value: string } {
   const found = forms.find((f) => text === f.value || text.startsWith(`${f.value} `));
-  return found ? { form: found.value, value: text.slice(found.value.length).trim() } : { form: 'equals', value: text };
+  return found
+    ? { form: found.value, value: text.slice(found.value.length).trim() }
+    : { form: 'equals', value: text };
 }
 
-export const expectText = (form: Form, value: string): string => (form === 'not empty' ? form : `${form} ${value.trim()}`.trim());
+export const expectText = (form: Form, value: string): string =>
+  form === 'not empty' ? form : `${form} ${value.trim()}`.trim();
 
 export type Wrong = Partial<Record<keyof Assertion, string>>;
 
@@ -108,7 +149,8 @@ export function assertionFaults(a: Assertion, others: readonly string[]): Wrong 
   if (name) wrong.name = name;
   else if (others.includes(a.name)) wrong.name = `A check named ${a.name} already exists.`;
   if (a.query.trim() === '') wrong.query = 'Enter a query.';
-  if (takes === 'number' && (value === '' || !Number.isFinite(Number(value)))) wrong.expect = 'Use a number.';
+  if (takes === 'number' && (value === '' || !Number.isFinite(Number(value))))
+    wrong.expect = 'Use a number.';
   else if (form === 'matches' && value === '') wrong.expect = 'Enter an expression.';
   return wrong;
 }
@@ -117,8 +159,13 @@ export function assertionFaults(a: Assertion, others: readonly string[]): Wrong 
 export const MOST = 50;
 
 /** Returns the list with `a` in place of the check at the index `at`, or appended if there is no index. */
-export function placed(all: readonly Assertion[], at: number | undefined, a: Assertion): Assertion[] {
+export function placed(
+  all: readonly Assertion[],
+  at: number | undefined,
+  a: Assertion,
+): Assertion[] {
   return at === undefined ? [...all, a] : all.with(at, a);
 }
 
-export const same = (a: readonly Assertion[], b: readonly Assertion[]): boolean => JSON.stringify(a) === JSON.stringify(b);
+export const same = (a: readonly Assertion[], b: readonly Assertion[]): boolean =>
+  JSON.stringify(a) === JSON.stringify(b);

@@ -6,17 +6,31 @@ import { began } from '~/features/operations';
 
 const NOUN = 'clusters';
 const paramsOf = (project: string, id: string) => ({ path: { id }, query: { project } });
-const dryRunParamsOf = (project: string, id: string) => ({ path: { id }, query: { project, dry_run: 'true' } });
+const dryRunParamsOf = (project: string, id: string) => ({
+  path: { id },
+  query: { project, dry_run: 'true' },
+});
 /** Options for plans, which are valid only at the moment: they are neither cached nor retried. */
 const UNCACHED = { retry: false, gcTime: 0, staleTime: 0 } as const;
 
 // ---- points in time ----
 
 /** The plan for a change of point-in-time recovery. It is loaded only while the form is `ready`. */
-export const keepingPlanQuery = (project: string, cluster: string, body: SetPointInTime, ready: boolean) =>
+export const keepingPlanQuery = (
+  project: string,
+  cluster: string,
+  body: SetPointInTime,
+  ready: boolean,
+) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, cluster, 'point-in-time-plan', { ...body }),
-    queryFn: async () => (await ask(api.PUT('/api/v1/clusters/{id}/point-in-time', { params: dryRunParamsOf(project, cluster), body }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.PUT('/api/v1/clusters/{id}/point-in-time', {
+          params: dryRunParamsOf(project, cluster),
+          body,
+        }),
+      )) as Plan,
     enabled: ready,
     ...UNCACHED,
   });
@@ -26,10 +40,17 @@ export function useSetKeeping(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ body, tag }: { body: SetPointInTime; tag?: string }) =>
-      ask(api.PUT('/api/v1/clusters/{id}/point-in-time', { params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } }, body })),
+      ask(
+        api.PUT('/api/v1/clusters/{id}/point-in-time', {
+          params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
-      return client.invalidateQueries({ queryKey: keys.part(project, NOUN, cluster, 'point-in-time') });
+      return client.invalidateQueries({
+        queryKey: keys.part(project, NOUN, cluster, 'point-in-time'),
+      });
     },
   });
 }
@@ -40,8 +61,19 @@ export function useSetKeeping(project: string, cluster: string) {
 export function useSetStorages(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (storages: string[]) => ask(api.PATCH('/api/v1/clusters/{id}', { params: paramsOf(project, cluster), body: { storages } })),
-    onSuccess: () => Promise.all([NOUN, 'schedules'].map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) }))),
+    mutationFn: (storages: string[]) =>
+      ask(
+        api.PATCH('/api/v1/clusters/{id}', {
+          params: paramsOf(project, cluster),
+          body: { storages },
+        }),
+      ),
+    onSuccess: () =>
+      Promise.all(
+        [NOUN, 'schedules'].map((noun) =>
+          client.invalidateQueries({ queryKey: keys.all(project, noun) }),
+        ),
+      ),
   });
 }
 
@@ -51,17 +83,30 @@ export const policyQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, cluster, 'backup-policy'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(api.GET('/api/v1/clusters/{id}/backup-policy', { params: paramsOf(project, cluster) }));
+      const { data, tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}/backup-policy', { params: paramsOf(project, cluster) }),
+      );
       return { ...data, tag };
     },
     staleTime: 0,
   });
 
 /** The plan for a change of the backup rules. The cast is needed because the API schema has only the type of the real answer. */
-export const policyPlanQuery = (project: string, cluster: string, body: SetBackupPolicy, ready: boolean) =>
+export const policyPlanQuery = (
+  project: string,
+  cluster: string,
+  body: SetBackupPolicy,
+  ready: boolean,
+) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, cluster, 'backup-policy-plan', { ...body }),
-    queryFn: async () => (await ask(api.PUT('/api/v1/clusters/{id}/backup-policy', { params: dryRunParamsOf(project, cluster), body }))) as unknown as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.PUT('/api/v1/clusters/{id}/backup-policy', {
+          params: dryRunParamsOf(project, cluster),
+          body,
+        }),
+      )) as unknown as Plan,
     enabled: ready,
     ...UNCACHED,
   });
@@ -70,10 +115,17 @@ export function useSetPolicy(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ body, tag }: { body: SetBackupPolicy; tag?: string }) =>
-      ask(api.PUT('/api/v1/clusters/{id}/backup-policy', { params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } }, body })),
+      ask(
+        api.PUT('/api/v1/clusters/{id}/backup-policy', {
+          params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } },
+          body,
+        }),
+      ),
     onSuccess: () => {
       void client.invalidateQueries({ queryKey: keys.all(project, 'backups') });
-      return client.invalidateQueries({ queryKey: keys.part(project, NOUN, cluster, 'backup-policy') });
+      return client.invalidateQueries({
+        queryKey: keys.part(project, NOUN, cluster, 'backup-policy'),
+      });
     },
   });
 }
@@ -84,7 +136,9 @@ export const assertionsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, cluster, 'assertions'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(api.GET('/api/v1/clusters/{id}/assertions', { params: paramsOf(project, cluster) }));
+      const { data, tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}/assertions', { params: paramsOf(project, cluster) }),
+      );
       return { ...data, tag };
     },
     retry: false,
@@ -94,7 +148,13 @@ export const assertionsQuery = (project: string, cluster: string) =>
 /** Runs checks on the live data, without saving them. */
 export function useTryAssertions(project: string, cluster: string) {
   return useMutation({
-    mutationFn: (assertions: Assertion[]) => ask(api.POST('/api/v1/clusters/{id}/assertions/try', { params: paramsOf(project, cluster), body: { assertions } })),
+    mutationFn: (assertions: Assertion[]) =>
+      ask(
+        api.POST('/api/v1/clusters/{id}/assertions/try', {
+          params: paramsOf(project, cluster),
+          body: { assertions },
+        }),
+      ),
   });
 }
 
@@ -102,7 +162,13 @@ export function useSetAssertions(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ assertions, tag }: { assertions: Assertion[]; tag?: string }) =>
-      ask(api.PUT('/api/v1/clusters/{id}/assertions', { params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } }, body: { assertions } })),
-    onSuccess: () => client.invalidateQueries({ queryKey: keys.part(project, NOUN, cluster, 'assertions') }),
+      ask(
+        api.PUT('/api/v1/clusters/{id}/assertions', {
+          params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } },
+          body: { assertions },
+        }),
+      ),
+    onSuccess: () =>
+      client.invalidateQueries({ queryKey: keys.part(project, NOUN, cluster, 'assertions') }),
   });
 }

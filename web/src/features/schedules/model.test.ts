@@ -1,19 +1,53 @@
 import { expect, it } from 'vitest';
 import type { Schedule } from '~/api/schema';
-import { bodyOf, copiesTighter, copiesWrong, draftOf, faults, flippedDays, grid, keptAtOnce, lineOf, retentionText, tighter, toggledDay, toggledHour, whenOf, whenText } from './model';
+import {
+  bodyOf,
+  copiesTighter,
+  copiesWrong,
+  draftOf,
+  faults,
+  flippedDays,
+  grid,
+  keptAtOnce,
+  lineOf,
+  retentionText,
+  tighter,
+  toggledDay,
+  toggledHour,
+  whenOf,
+  whenText,
+} from './model';
 
 const nightly = whenOf({ every_day: true, every_hour: false, days: [], hours: [3] } as never);
-const busy = whenOf({ every_day: false, every_hour: false, days: ['mon', 'wed'], hours: [3, 15] } as never);
+const busy = whenOf({
+  every_day: false,
+  every_hour: false,
+  days: ['mon', 'wed'],
+  hours: [3, 15],
+} as never);
 
 it('puts every run of the week into its hour', () => {
   const cells = grid({ ...busy, between: ['15:30'] });
   expect([cells.length, cells[0]?.[3], cells[1]?.[3], cells[2]?.[15]]).toEqual([7, 1, 0, 2]);
-  expect(grid(nightly).flat().filter((n) => n > 0)).toHaveLength(7);
+  expect(
+    grid(nightly)
+      .flat()
+      .filter((n) => n > 0),
+  ).toHaveLength(7);
 });
 
 it('knows times between the hours', () => {
-  const when = whenOf({ every_day: true, every_hour: false, days: [], hours: [15], times: ['03:30', '15:00'] } as never);
-  expect([whenText(when), keptAtOnce(when, 7, undefined)]).toEqual(['every day at 03:30, 15:00', 14]);
+  const when = whenOf({
+    every_day: true,
+    every_hour: false,
+    days: [],
+    hours: [15],
+    times: ['03:30', '15:00'],
+  } as never);
+  expect([whenText(when), keptAtOnce(when, 7, undefined)]).toEqual([
+    'every day at 03:30, 15:00',
+    14,
+  ]);
   expect(grid(when)[0]?.[3]).toBe(1);
   const draft = { ...draftOf(undefined, 'UTC', ['local']), hours: [], between: ['3:30'] };
   expect([bodyOf(draft).times, faults({ ...draft, name: 'odd' }, [])]).toEqual([['3:30'], {}]);
@@ -36,7 +70,9 @@ it('keeps days and hours in their order', () => {
 it('says when and how long in words', () => {
   expect(whenText(nightly)).toBe('every day at 03:00');
   expect(whenText(busy)).toBe('Mon, Wed at 03:00, 15:00');
-  expect(whenText(whenOf({ every_day: true, every_hour: true, days: [], hours: [] } as never))).toBe('every day, every hour');
+  expect(
+    whenText(whenOf({ every_day: true, every_hour: true, days: [], hours: [] } as never)),
+  ).toBe('every day, every hour');
   expect(retentionText({ days: 7 })).toBe('keep 7 days');
   expect(retentionText({ days: 1, keep_last: 3 })).toBe('keep 1 day or the newest 3 backups');
   expect(retentionText({ gfs: { daily: 7, weekly: 4 } })).toBe('keep 7 daily, 4 weekly');
@@ -58,7 +94,13 @@ it('knows a tighter retention', () => {
 
 it('finds each fault under its field', () => {
   const empty = { ...draftOf(undefined, 'UTC', []), days: [], hours: [], keepDays: '' };
-  expect(Object.keys(faults(empty, [])).toSorted()).toEqual(['days', 'hours', 'name', 'retention', 'storages']);
+  expect(Object.keys(faults(empty, [])).toSorted()).toEqual([
+    'days',
+    'hours',
+    'name',
+    'retention',
+    'storages',
+  ]);
   const good = { ...draftOf(undefined, 'Europe/Berlin', ['local']), name: 'nightly' };
   expect(faults(good, [])).toEqual({});
   expect(faults(good, ['nightly']).name).toContain('already');
@@ -70,24 +112,62 @@ it('begins a new schedule with the storages of its cluster, and names only other
   expect(draft.storages).toEqual(usual);
   expect(bodyOf(draft, undefined, usual)).not.toHaveProperty('storages');
   expect(bodyOf({ ...draft, storages: ['far'] }, undefined, usual).storages).toEqual(['far']);
-  expect(bodyOf(draft, { storages: ['local'], retention: {} } as Schedule, usual).storages).toEqual(usual);
+  expect(bodyOf(draft, { storages: ['local'], retention: {} } as Schedule, usual).storages).toEqual(
+    usual,
+  );
 });
 
 it('sends what the form says, and keeps generations it does not show', () => {
-  const before = { name: 'x', every_day: true, every_hour: false, days: [], hours: [3], time_zone: 'UTC', storages: ['local'], overlap: 'skip', retention: { days: 7, gfs: { weekly: 4 } } } as unknown as Schedule;
+  const before = {
+    name: 'x',
+    every_day: true,
+    every_hour: false,
+    days: [],
+    hours: [3],
+    time_zone: 'UTC',
+    storages: ['local'],
+    overlap: 'skip',
+    retention: { days: 7, gfs: { weekly: 4 } },
+  } as unknown as Schedule;
   const draft = { ...draftOf(before, 'UTC', []), keepDays: 14 };
-  expect(bodyOf(draft, before)).toEqual({ name: 'x', every_day: true, times: ['03:00'], time_zone: 'UTC', retention: { gfs: { weekly: 4 }, max_bytes: undefined, days: 14 }, storages: ['local'], copy_retention: {}, overlap: 'skip' });
+  expect(bodyOf(draft, before)).toEqual({
+    name: 'x',
+    every_day: true,
+    times: ['03:00'],
+    time_zone: 'UTC',
+    retention: { gfs: { weekly: 4 }, max_bytes: undefined, days: 14 },
+    storages: ['local'],
+    copy_retention: {},
+    overlap: 'skip',
+  });
 });
 
-const spread = { name: 'x', every_day: true, every_hour: false, days: [], hours: [3], time_zone: 'UTC', storages: ['local', 'far'], copy_retention: { local: 7 }, overlap: 'queue', retention: { days: 90 } } as unknown as Schedule;
+const spread = {
+  name: 'x',
+  every_day: true,
+  every_hour: false,
+  days: [],
+  hours: [3],
+  time_zone: 'UTC',
+  storages: ['local', 'far'],
+  copy_retention: { local: 7 },
+  overlap: 'queue',
+  retention: { days: 90 },
+} as unknown as Schedule;
 
 it('keeps copies for a shorter time, and what waits waiting', () => {
   const draft = draftOf(spread, 'UTC', []);
-  expect(bodyOf(draft, spread)).toMatchObject({ storages: ['local', 'far'], copy_retention: { local: 7 }, overlap: 'queue' });
+  expect(bodyOf(draft, spread)).toMatchObject({
+    storages: ['local', 'far'],
+    copy_retention: { local: 7 },
+    overlap: 'queue',
+  });
   expect(bodyOf({ ...draft, copyDays: { local: '' } }, spread).copy_retention).toEqual({});
   expect(bodyOf({ ...draft, storages: ['local'] }, spread).copy_retention).toEqual({});
   expect(lineOf(spread, 'UTC')).toBe('Every day at 03:00, kept 90 days (local for 7 days, far)');
-  expect(lineOf({ ...spread, copy_retention: {}, retention: { keep_last: 3 } } as never, 'Asia/Tokyo')).toBe('Every day at 03:00 (UTC), keeps the newest 3 backups (local, far)');
+  expect(
+    lineOf({ ...spread, copy_retention: {}, retention: { keep_last: 3 } } as never, 'Asia/Tokyo'),
+  ).toBe('Every day at 03:00 (UTC), keeps the newest 3 backups (local, far)');
 });
 
 it('holds copies to what the backup is kept, where that is by days alone', () => {
@@ -95,12 +175,20 @@ it('holds copies to what the backup is kept, where that is by days alone', () =>
   expect(Object.keys(copiesWrong(draft, spread).of)).toEqual(['local']);
   expect(faults(draft, []).copies).toBeDefined();
   expect(copiesWrong({ ...draft, keepLast: 10 }, spread)).toEqual({ of: {} });
-  expect(copiesWrong(draft, { ...spread, retention: { days: 90, gfs: { weekly: 4 } } } as never)).toEqual({ of: {} });
+  expect(
+    copiesWrong(draft, { ...spread, retention: { days: 90, gfs: { weekly: 4 } } } as never),
+  ).toEqual({ of: {} });
   expect(copiesWrong({ ...draft, copyDays: { local: 7, far: 30 } }, spread).rule).toBeDefined();
-  expect(copiesWrong({ ...draft, copyDays: { local: 7 } }, spread, ['far']).rule).toContain('snapshots');
+  expect(copiesWrong({ ...draft, copyDays: { local: 7 } }, spread, ['far']).rule).toContain(
+    'snapshots',
+  );
 });
 
 it('knows where copies go sooner than before', () => {
   const draft = draftOf(spread, 'UTC', []);
-  expect([copiesTighter(spread, draft), copiesTighter(spread, { ...draft, copyDays: { local: 3 } }), copiesTighter(spread, { ...draft, storages: ['local'] })]).toEqual([false, true, false]);
+  expect([
+    copiesTighter(spread, draft),
+    copiesTighter(spread, { ...draft, copyDays: { local: 3 } }),
+    copiesTighter(spread, { ...draft, storages: ['local'] }),
+  ]).toEqual([false, true, false]);
 });

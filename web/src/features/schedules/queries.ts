@@ -10,12 +10,20 @@ import type { Of } from './model';
 const NOUN = 'schedules';
 
 /** The schedules of a cluster or of a group. */
-export const schedulesOf = (project: string, of: Of) => (of.kind === 'clusters' ? schedulesQuery(project, of.id) : groupSchedulesQuery(project, of));
+export const schedulesOf = (project: string, of: Of) =>
+  of.kind === 'clusters' ? schedulesQuery(project, of.id) : groupSchedulesQuery(project, of);
 
 const groupSchedulesQuery = (project: string, { id, name }: Of) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { group: name }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/groups/{id}/schedules', { params: { path: { id }, query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(
+          api.GET('/api/v1/groups/{id}/schedules', {
+            params: { path: { id }, query: { project, ...paging } },
+          }),
+        ),
+      ),
     refetchInterval: pace(30_000),
     meta: { belongs: (s: Schedule) => s.group === name },
   });
@@ -25,7 +33,12 @@ export const previewQuery = (project: string, of: Of, body: SetSchedule, enabled
   queryOptions({
     queryKey: keys.part(project, NOUN, of.id, 'preview', { ...body }),
     queryFn: () =>
-      ask(api.POST(`/api/v1/${of.kind}/{id}/schedules/preview`, { params: { path: { id: of.id }, query: { project, count: '5' } }, body })),
+      ask(
+        api.POST(`/api/v1/${of.kind}/{id}/schedules/preview`, {
+          params: { path: { id: of.id }, query: { project, count: '5' } },
+          body,
+        }),
+      ),
     enabled,
     retry: false,
     gcTime: 10_000,
@@ -42,21 +55,38 @@ export function useSetSchedule(project: string, of: Of) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: SetSchedule }) =>
-      ask(api.POST(`/api/v1/${of.kind}/{id}/schedules`, { params: { path: { id: of.id }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+      ask(
+        api.POST(`/api/v1/${of.kind}/{id}/schedules`, {
+          params: { path: { id: of.id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess,
   });
 }
 
 /** Loads the current ETag of a schedule, for `If-Match`. */
 async function tagOf(project: string, id: string): Promise<string | undefined> {
-  return (await askTagged(api.GET('/api/v1/schedules/{id}', { params: { path: { id }, query: { project } } }))).tag;
+  return (
+    await askTagged(
+      api.GET('/api/v1/schedules/{id}', { params: { path: { id }, query: { project } } }),
+    )
+  ).tag;
 }
 
 export function usePause(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: async ({ id, verb }: { id: string; verb: 'pause' | 'resume' }) =>
-      ask(api.POST(`/api/v1/schedules/{id}/${verb}`, { params: { path: { id }, query: { project }, header: { 'If-Match': await tagOf(project, id) } } })),
+      ask(
+        api.POST(`/api/v1/schedules/{id}/${verb}`, {
+          params: {
+            path: { id },
+            query: { project },
+            header: { 'If-Match': await tagOf(project, id) },
+          },
+        }),
+      ),
     onSuccess,
   });
 }
@@ -65,7 +95,15 @@ export function useRemoveSchedule(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: async (id: string) =>
-      ask(api.DELETE('/api/v1/schedules/{id}', { params: { path: { id }, query: { project }, header: { 'If-Match': await tagOf(project, id) } } })),
+      ask(
+        api.DELETE('/api/v1/schedules/{id}', {
+          params: {
+            path: { id },
+            query: { project },
+            header: { 'If-Match': await tagOf(project, id) },
+          },
+        }),
+      ),
     onSuccess,
   });
 }

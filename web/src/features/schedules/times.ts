@@ -1,8 +1,13 @@
 const clock = (hour: number, minute: string) => `${String(hour).padStart(2, '0')}:${minute}`;
 
 function twelveHours(item: string): string[] | undefined {
-  const [, hour, minute = '00', half] = /^(0?[1-9]|1[0-2])(?::(\d\d))?([ap])m$/.exec(item.replace('noon', '12pm').replace('midnight', '12am')) ?? [];
-  return hour === undefined ? undefined : [clock((Number(hour) % 12) + (half === 'p' ? 12 : 0), minute)];
+  const [, hour, minute = '00', half] =
+    /^(0?[1-9]|1[0-2])(?::(\d\d))?([ap])m$/.exec(
+      item.replace('noon', '12pm').replace('midnight', '12am'),
+    ) ?? [];
+  return hour === undefined
+    ? undefined
+    : [clock((Number(hour) % 12) + (half === 'p' ? 12 : 0), minute)];
 }
 
 /** `3`, or `22-4` for every hour between. */
@@ -18,5 +23,10 @@ export function timesOf(text: string): string[] {
   const items = text.replaceAll(/\s+(?=[ap]m\b)/gi, '').split(/[\s,;]+/);
   // In `3, 5pm`, the first hour may be meant as 3pm too, so the server judges it.
   const hasHalves = /[ap]m\b|noon|midnight/i.test(text);
-  return items.filter(Boolean).flatMap((item) => twelveHours(item.toLowerCase()) ?? (hasHalves ? undefined : wholeHours(item)) ?? item);
+  return items
+    .filter(Boolean)
+    .flatMap(
+      (item) =>
+        twelveHours(item.toLowerCase()) ?? (hasHalves ? undefined : wholeHours(item)) ?? item,
+    );
 }

@@ -11,7 +11,11 @@ export const settingsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'settings'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(api.GET('/api/v1/clusters/{id}/settings', { params: { path: { id: cluster }, query: { project } } }));
+      const { data, tag } = await askTagged(
+        api.GET('/api/v1/clusters/{id}/settings', {
+          params: { path: { id: cluster }, query: { project } },
+        }),
+      );
       return { ...data, tag };
     },
     staleTime: 0,
@@ -22,7 +26,9 @@ export const settingsPlanQuery = (project: string, cluster: string, settings: Dr
     queryKey: keys.plan(project, 'clusters', cluster, 'settings-plan', { settings }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(api.PATCH('/api/v1/clusters/{id}/settings', { params, body: { settings } }))) as Plan;
+      return (await ask(
+        api.PATCH('/api/v1/clusters/{id}/settings', { params, body: { settings } }),
+      )) as Plan;
     },
     retry: false,
     gcTime: 0,
@@ -40,7 +46,9 @@ export function usePatchSettings(project: string, cluster: string) {
       ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
-      return client.invalidateQueries({ queryKey: keys.part(project, 'clusters', cluster, 'settings') });
+      return client.invalidateQueries({
+        queryKey: keys.part(project, 'clusters', cluster, 'settings'),
+      });
     },
   });
 }
@@ -48,7 +56,12 @@ export function usePatchSettings(project: string, cluster: string) {
 export const extensionsQuery = (project: string, cluster: string, database?: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'extensions', { database }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project, database, limit: '500' } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/extensions', {
+          params: { path: { id: cluster }, query: { project, database, limit: '500' } },
+        }),
+      ),
   });
 
 /** Adds an extension to a database if `wanted` is true, and removes it otherwise. Without `database`, it is the cluster's own database. */
@@ -57,8 +70,17 @@ export function useSetExtension(project: string, cluster: string, database?: str
   return useMutation({
     mutationFn: ({ name, wanted }: { name: string; wanted: boolean }) =>
       wanted
-        ? ask(api.POST('/api/v1/clusters/{id}/extensions', { params: { path: { id: cluster }, query: { project } }, body: { name, database } }))
-        : ask(api.DELETE('/api/v1/clusters/{id}/extensions/{name}', { params: { path: { id: cluster, name }, query: { project, database } } })),
+        ? ask(
+            api.POST('/api/v1/clusters/{id}/extensions', {
+              params: { path: { id: cluster }, query: { project } },
+              body: { name, database },
+            }),
+          )
+        : ask(
+            api.DELETE('/api/v1/clusters/{id}/extensions/{name}', {
+              params: { path: { id: cluster, name }, query: { project, database } },
+            }),
+          ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }

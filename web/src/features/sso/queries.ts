@@ -11,16 +11,30 @@ const POLL_MS = 15_000;
 const params = { query: {} };
 
 /** What the sign-in page offers of single sign-on. It needs no session. */
-export const offerQuery = queryOptions({ queryKey: [KEY, 'offer'], queryFn: () => ask(api.POST('/api/v1/session/sso/look')), retry: false });
+export const offerQuery = queryOptions({
+  queryKey: [KEY, 'offer'],
+  queryFn: () => ask(api.POST('/api/v1/session/sso/look')),
+  retry: false,
+});
 
 /** Whether the signed-in user is linked to an account at the identity provider. */
-export const linkQuery = queryOptions({ queryKey: [KEY, 'link'], queryFn: () => ask(api.GET('/api/v1/me/sso')), retry: false });
+export const linkQuery = queryOptions({
+  queryKey: [KEY, 'link'],
+  queryFn: () => ask(api.GET('/api/v1/me/sso')),
+  retry: false,
+});
 
-export const ssoQuery = queryOptions({ queryKey: [KEY, 'settings'], queryFn: () => ask(api.GET('/api/v1/sso')), refetchInterval: POLL_MS, retry: false });
+export const ssoQuery = queryOptions({
+  queryKey: [KEY, 'settings'],
+  queryFn: () => ask(api.GET('/api/v1/sso')),
+  refetchInterval: POLL_MS,
+  retry: false,
+});
 
 export const accountsQuery = queryOptions({
   queryKey: [KEY, 'accounts'],
-  queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/sso/accounts', { params: { query: paging } }))),
+  queryFn: () =>
+    wholeList((paging) => ask(api.GET('/api/v1/sso/accounts', { params: { query: paging } }))),
   refetchInterval: POLL_MS,
   retry: false,
 });
@@ -28,12 +42,20 @@ export const accountsQuery = queryOptions({
 const follow = (redirect: SsoRedirect) => location.assign(redirect.location);
 
 export function useStartSignIn() {
-  return useMutation({ gcTime: 0, mutationFn: (body: StartSso) => ask(api.POST('/api/v1/session/sso/start', { body })), onSuccess: follow });
+  return useMutation({
+    gcTime: 0,
+    mutationFn: (body: StartSso) => ask(api.POST('/api/v1/session/sso/start', { body })),
+    onSuccess: follow,
+  });
 }
 
 /** Sends the browser to the identity provider, to link the signed-in user to an account there. */
 export function useStartLink() {
-  return useMutation({ gcTime: 0, mutationFn: (body: LinkSso) => ask(api.POST('/api/v1/me/sso', { body })), onSuccess: follow });
+  return useMutation({
+    gcTime: 0,
+    mutationFn: (body: LinkSso) => ask(api.POST('/api/v1/me/sso', { body })),
+    onSuccess: follow,
+  });
 }
 
 /**
@@ -54,21 +76,34 @@ export function useFinishSignIn() {
 export const isTest = (body: FinishSso) => body.state.startsWith('test.');
 
 export function useFinishTest() {
-  return useMutation({ mutationFn: (body: FinishSso) => ask(api.POST('/api/v1/session/sso/test', { body })) });
+  return useMutation({
+    mutationFn: (body: FinishSso) => ask(api.POST('/api/v1/session/sso/test', { body })),
+  });
 }
 
 function useChange<T>(send: (body: T) => Promise<unknown>) {
   const client = useQueryClient();
-  return useMutation({ gcTime: 0, mutationFn: send, onSuccess: () => client.invalidateQueries({ queryKey: [KEY] }) });
+  return useMutation({
+    gcTime: 0,
+    mutationFn: send,
+    onSuccess: () => client.invalidateQueries({ queryKey: [KEY] }),
+  });
 }
 
-export const useSetProvider = () => useChange((body: SetSso) => ask(api.PATCH('/api/v1/sso', { params, body })));
+export const useSetProvider = () =>
+  useChange((body: SetSso) => ask(api.PATCH('/api/v1/sso', { params, body })));
 
-export const useRemoveProvider = () => useChange((confirm: string) => ask(api.DELETE('/api/v1/sso', { params, body: { confirm } })));
+export const useRemoveProvider = () =>
+  useChange((confirm: string) => ask(api.DELETE('/api/v1/sso', { params, body: { confirm } })));
 
 /** Sets whether single sign-on is required, in which case passwords are refused. */
-export const useRequire = () => useChange((required: boolean) => ask(api.PUT('/api/v1/sso/required', { params, body: { required } })));
+export const useRequire = () =>
+  useChange((required: boolean) =>
+    ask(api.PUT('/api/v1/sso/required', { params, body: { required } })),
+  );
 
-export const useMapGroup = () => useChange((body: MapGroup) => ask(api.PUT('/api/v1/sso/mappings', { params, body })));
+export const useMapGroup = () =>
+  useChange((body: MapGroup) => ask(api.PUT('/api/v1/sso/mappings', { params, body })));
 
-export const useUnmapGroup = () => useChange((body: MapGroup) => ask(api.DELETE('/api/v1/sso/mappings', { params, body })));
+export const useUnmapGroup = () =>
+  useChange((body: MapGroup) => ask(api.DELETE('/api/v1/sso/mappings', { params, body })));

@@ -8,7 +8,8 @@ const stays = 'Leave empty to keep the current value';
 const helps: Record<string, string> = {
   access_key: 'Enter its secret key too. Leave empty to keep the current one',
   secret_key: 'Leave empty to keep the current one. Stored encrypted',
-  session_token: 'Only for temporary credentials. A new secret key without it removes the current token',
+  session_token:
+    'Only for temporary credentials. A new secret key without it removes the current token',
   ssh_key: 'Leave empty to keep the current one. OpenSSH, PEM; stored encrypted',
 };
 
@@ -16,7 +17,11 @@ const helps: Record<string, string> = {
 export function loginFields({ kind, location }: Storage): readonly Field[] {
   if (kind === 'borg' && !location.startsWith('ssh://')) return [];
   const fields = addable.find((k) => k.kind === kind)?.fields ?? [];
-  return LOGIN.flatMap((name) => fields.filter((f) => f.name === name)).map((f) => ({ ...f, required: false, help: helps[f.name] ?? stays }));
+  return LOGIN.flatMap((name) => fields.filter((f) => f.name === name)).map((f) => ({
+    ...f,
+    required: false,
+    help: helps[f.name] ?? stays,
+  }));
 }
 
 export function loginFaults(draft: Draft): Draft {
@@ -27,4 +32,5 @@ export function loginFaults(draft: Draft): Draft {
 }
 
 /** What is sent: only what was filled in. */
-export const loginBody = (fields: readonly Field[], draft: Draft): PatchStorage => filled(fields, draft) as PatchStorage;
+export const loginBody = (fields: readonly Field[], draft: Draft): PatchStorage =>
+  filled(fields, draft) as PatchStorage;

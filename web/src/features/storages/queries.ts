@@ -10,15 +10,23 @@ import type { User } from './use';
 
 const NOUN = 'storages';
 
-const invalidate = (client: QueryClient, project: string, nouns: readonly string[]) => Promise.all(nouns.map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) })));
+const invalidate = (client: QueryClient, project: string, nouns: readonly string[]) =>
+  Promise.all(nouns.map((noun) => client.invalidateQueries({ queryKey: keys.all(project, noun) })));
 
 /** A change of a storage can change the off-site restore point of every cluster, without an event. */
-const storagesChanged = (client: QueryClient, project: string) => Promise.all([client.invalidateQueries({ queryKey: keys.lists(project, NOUN) }), invalidate(client, project, ['clusters'])]);
+const storagesChanged = (client: QueryClient, project: string) =>
+  Promise.all([
+    client.invalidateQueries({ queryKey: keys.lists(project, NOUN) }),
+    invalidate(client, project, ['clusters']),
+  ]);
 
 export const storagesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } })),
+      ),
     refetchInterval: pace(15_000),
     meta: { belongs: () => true },
   });
@@ -27,7 +35,8 @@ export const storagesQuery = (project: string) =>
 export const trafficQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, name, 'traffic'),
-    queryFn: () => ask(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } })),
+    queryFn: () =>
+      ask(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } })),
     refetchInterval: 60_000,
   });
 
@@ -43,7 +52,11 @@ export const storedQuery = (project: string) =>
       const backups: Backup[] = [];
       let cursor: string | null | undefined;
       for (let page = 0; page < MOST_PAGES; page += 1) {
-        const part = await ask(api.GET('/api/v1/backups', { params: { query: { project, limit: '500', ...(cursor ? { cursor } : {}) } } }));
+        const part = await ask(
+          api.GET('/api/v1/backups', {
+            params: { query: { project, limit: '500', ...(cursor ? { cursor } : {}) } },
+          }),
+        );
         backups.push(...part.items);
         cursor = part.next;
         if (!cursor) break;
@@ -57,7 +70,13 @@ export const storedQuery = (project: string) =>
 export function useAddStorage(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: ({ key, body }: { key: string; body: AddStorage }) => askResult(api.POST('/api/v1/storages', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: ({ key, body }: { key: string; body: AddStorage }) =>
+      askResult(
+        api.POST('/api/v1/storages', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: () => storagesChanged(client, project),
     gcTime: 0,
   });
@@ -67,7 +86,10 @@ export function useAddStorage(project: string) {
 export const projectSchedulesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'schedules', { all: true }),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/schedules', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/schedules', { params: { query: { project, ...paging } } })),
+      ),
     meta: { belongs: () => true },
   });
 
@@ -78,12 +100,31 @@ export const projectSchedulesQuery = (project: string) =>
 export function useUseStorage(project: string, storage: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: async ({ users, backups }: { users: readonly User[]; backups: readonly Backup[]; isPartial: boolean }) => {
+    mutationFn: async ({
+      users,
+      backups,
+    }: {
+      users: readonly User[];
+      backups: readonly Backup[];
+      isPartial: boolean;
+    }) => {
       const query = { project };
       for (const u of users) {
-        for (const s of u.schedules) await ask(api.POST(`/api/v1/${u.kind}/{id}/schedules`, { params: { path: { id: u.name }, query }, body: { name: s.name, storages: [...s.storages, storage] } }));
+        for (const s of u.schedules)
+          await ask(
+            api.POST(`/api/v1/${u.kind}/{id}/schedules`, {
+              params: { path: { id: u.name }, query },
+              body: { name: s.name, storages: [...s.storages, storage] },
+            }),
+          );
       }
-      for (const b of backups) await ask(api.POST('/api/v1/backups/{id}/copies', { params: { path: { id: b.id }, query }, body: { storage } }));
+      for (const b of backups)
+        await ask(
+          api.POST('/api/v1/backups/{id}/copies', {
+            params: { path: { id: b.id }, query },
+            body: { storage },
+          }),
+        );
       return { names: users.map((u) => u.name), copies: backups.length };
     },
     onSettled: () => invalidate(client, project, ['schedules', 'backups', 'operations']),
@@ -111,7 +152,8 @@ export function useUseForClusters(project: string, storage: string) {
       }
       return outcomes;
     },
-    onSettled: () => invalidate(client, project, ['clusters', 'schedules', 'backups', 'operations']),
+    onSettled: () =>
+      invalidate(client, project, ['clusters', 'schedules', 'backups', 'operations']),
   });
 }
 
@@ -120,12 +162,22 @@ export const checkKey = (project: string, name: string) => keys.part(project, NO
 
 /** Reads the check that `useCheckStorage` has cached, or `null`. It never sends a request. */
 export const lastCheckQuery = (project: string, name: string) =>
-  queryOptions({ queryKey: checkKey(project, name), queryFn: (): Promise<StorageCheck | null> => Promise.resolve(null), staleTime: Number.POSITIVE_INFINITY, gcTime: 600_000 });
+  queryOptions({
+    queryKey: checkKey(project, name),
+    queryFn: (): Promise<StorageCheck | null> => Promise.resolve(null),
+    staleTime: Number.POSITIVE_INFINITY,
+    gcTime: 600_000,
+  });
 
 export function useCheckStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.POST('/api/v1/storages/{id}/check', { params: { path: { id: name }, query: { project } } })),
+    mutationFn: () =>
+      ask(
+        api.POST('/api/v1/storages/{id}/check', {
+          params: { path: { id: name }, query: { project } },
+        }),
+      ),
     onSuccess: (check) => {
       client.setQueryData(checkKey(project, name), check);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
@@ -139,7 +191,9 @@ export function useRemoveStorage(project: string, name: string) {
     mutationFn: async () => {
       const params = { path: { id: name }, query: { project } };
       const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
-      await ask(api.DELETE('/api/v1/storages/{id}', { params: { ...params, header: { 'If-Match': tag } } }));
+      await ask(
+        api.DELETE('/api/v1/storages/{id}', { params: { ...params, header: { 'If-Match': tag } } }),
+      );
     },
     onSuccess: () => storagesChanged(client, project),
   });
@@ -148,7 +202,13 @@ export function useRemoveStorage(project: string, name: string) {
 export const retirePlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'retire'),
-    queryFn: async () => (await ask(api.POST('/api/v1/storages/{id}/retire', { params: { path: { id: name }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/storages/{id}/retire', {
+          params: { path: { id: name }, query: { project, dry_run: 'true' } },
+          body: {},
+        }),
+      )) as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -157,8 +217,19 @@ export const retirePlanQuery = (project: string, name: string) =>
 export function useRetireStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.POST('/api/v1/storages/{id}/retire', { params: { path: { id: name }, query: { project } }, body: { confirm: name } })),
-    onSuccess: () => Promise.all([storagesChanged(client, project), invalidate(client, project, ['schedules', 'backups']), client.invalidateQueries({ queryKey: storedQuery(project).queryKey })]),
+    mutationFn: () =>
+      ask(
+        api.POST('/api/v1/storages/{id}/retire', {
+          params: { path: { id: name }, query: { project } },
+          body: { confirm: name },
+        }),
+      ),
+    onSuccess: () =>
+      Promise.all([
+        storagesChanged(client, project),
+        invalidate(client, project, ['schedules', 'backups']),
+        client.invalidateQueries({ queryKey: storedQuery(project).queryKey }),
+      ]),
   });
 }
 
@@ -169,9 +240,15 @@ export function useSetStorage(project: string, name: string) {
     mutationFn: async (body: PatchStorage) => {
       const params = { path: { id: name }, query: { project } };
       const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
-      return ask(api.PATCH('/api/v1/storages/{id}', { params, headers: { 'If-Match': tag }, body }));
+      return ask(
+        api.PATCH('/api/v1/storages/{id}', { params, headers: { 'If-Match': tag }, body }),
+      );
     },
-    onSuccess: () => Promise.all([storagesChanged(client, project), client.invalidateQueries({ queryKey: trafficQuery(project, name).queryKey })]),
+    onSuccess: () =>
+      Promise.all([
+        storagesChanged(client, project),
+        client.invalidateQueries({ queryKey: trafficQuery(project, name).queryKey }),
+      ]),
     gcTime: 0,
   });
 }
@@ -181,8 +258,17 @@ export const rekeyPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'rekey'),
     queryFn: async () => {
-      const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } }));
-      return { plan: (await ask(api.POST('/api/v1/storages/{id}/rekey', { params: { path: { id: name }, query: { project, dry_run: 'true' } } }))) as Plan, tag };
+      const { tag } = await askTagged(
+        api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } }),
+      );
+      return {
+        plan: (await ask(
+          api.POST('/api/v1/storages/{id}/rekey', {
+            params: { path: { id: name }, query: { project, dry_run: 'true' } },
+          }),
+        )) as Plan,
+        tag,
+      };
     },
     gcTime: 0,
     staleTime: 0,
@@ -193,7 +279,15 @@ export function useRekeyStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
-      ask(api.POST('/api/v1/storages/{id}/rekey', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key, 'If-Match': tag } } })),
+      ask(
+        api.POST('/api/v1/storages/{id}/rekey', {
+          params: {
+            path: { id: name },
+            query: { project },
+            header: { 'Idempotency-Key': key, 'If-Match': tag },
+          },
+        }),
+      ),
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
@@ -204,7 +298,12 @@ export function useRekeyStorage(project: string, name: string) {
 export const repairPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'repair'),
-    queryFn: async () => (await ask(api.POST('/api/v1/storages/{id}/repair', { params: { path: { id: name }, query: { project, dry_run: 'true' } } }))) as Plan,
+    queryFn: async () =>
+      (await ask(
+        api.POST('/api/v1/storages/{id}/repair', {
+          params: { path: { id: name }, query: { project, dry_run: 'true' } },
+        }),
+      )) as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
@@ -213,7 +312,12 @@ export const repairPlanQuery = (project: string, name: string) =>
 export function useRepairStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (key: string) => ask(api.POST('/api/v1/storages/{id}/repair', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } } })),
+    mutationFn: (key: string) =>
+      ask(
+        api.POST('/api/v1/storages/{id}/repair', {
+          params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
 }

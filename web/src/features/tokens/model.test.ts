@@ -22,5 +22,7 @@ it('lists those that open something first', () => {
 });
 
 it('does not show the role of a limited token, which has no rights from it', () => {
-  expect(accessText({ administrator: false, role: 'admin', copies: { cluster: 'shop', script: 'x' } })).toBe('masked copies of shop');
+  expect(
+    accessText({ administrator: false, role: 'admin', copies: { cluster: 'shop', script: 'x' } }),
+  ).toBe('masked copies of shop');
 });

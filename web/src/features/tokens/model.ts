@@ -6,13 +6,18 @@ import { parse } from '~/shared/lib/time';
 const WEEK = 7 * 86_400_000;
 
 /** Whether it opens anything, and for how long. */
-export function tokenLook(t: Pick<Token, 'revoked_at' | 'expires_at' | 'suspended'>, now: number): Look {
+export function tokenLook(
+  t: Pick<Token, 'revoked_at' | 'expires_at' | 'suspended'>,
+  now: number,
+): Look {
   if (t.revoked_at) return { word: 'Revoked', tone: 'idle', icon: IconBan };
   if (t.suspended) return { word: 'Suspended', tone: 'warn', icon: IconAlertTriangle };
   const end = parse(t.expires_at);
   if (end === undefined) return { word: 'Valid', tone: 'good', icon: IconCircleCheck };
   if (end <= now) return { word: 'Expired', tone: 'idle', icon: IconClock };
-  return end - now < WEEK ? { word: 'Expires soon', tone: 'warn', icon: IconAlertTriangle } : { word: 'Valid', tone: 'good', icon: IconCircleCheck };
+  return end - now < WEEK
+    ? { word: 'Expires soon', tone: 'warn', icon: IconAlertTriangle }
+    : { word: 'Valid', tone: 'good', icon: IconCircleCheck };
 }
 
 /** Those that open something first, the newest of them first. */
@@ -33,9 +38,14 @@ export function accessText(t: Pick<Token, 'administrator' | 'role' | 'copies'>):
   return t.administrator ? 'administrator' : t.role;
 }
 
-export function limitFaults({ cluster, script }: CopyLimits): { cluster?: string; script?: string } {
+export function limitFaults({ cluster, script }: CopyLimits): {
+  cluster?: string;
+  script?: string;
+} {
   return {
     ...(cluster ? {} : { cluster: 'Choose the cluster that the token can copy.' }),
-    ...(script.trim() ? {} : { script: 'Enter the SQL that removes what the token must not read.' }),
+    ...(script.trim()
+      ? {}
+      : { script: 'Enter the SQL that removes what the token must not read.' }),
   };
 }

@@ -8,7 +8,10 @@ import type { CreateToken } from '~/api/schema';
 export const tokensQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'tokens'),
-    queryFn: () => wholeList((paging) => ask(api.GET('/api/v1/tokens', { params: { query: { project, ...paging } } }))),
+    queryFn: () =>
+      wholeList((paging) =>
+        ask(api.GET('/api/v1/tokens', { params: { query: { project, ...paging } } })),
+      ),
     ...polled(30_000),
     retry: false,
   });
@@ -18,7 +21,13 @@ export function useCreateToken(project: string) {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: ({ key, body }: { key: string; body: CreateToken }) => askResult(api.POST('/api/v1/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: ({ key, body }: { key: string; body: CreateToken }) =>
+      askResult(
+        api.POST('/api/v1/tokens', {
+          params: { query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'tokens') }),
   });
 }
@@ -26,7 +35,8 @@ export function useCreateToken(project: string) {
 export function useRevokeToken(project: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (id: string) => ask(api.DELETE('/api/v1/tokens/{id}', { params: { path: { id }, query: { project } } })),
+    mutationFn: (id: string) =>
+      ask(api.DELETE('/api/v1/tokens/{id}', { params: { path: { id }, query: { project } } })),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'tokens') }),
   });
 }

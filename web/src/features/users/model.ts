@@ -5,24 +5,42 @@ import { engineBytes } from '~/shared/lib/bytes';
 import { inputValue } from '~/shared/lib/time';
 import type { Scope } from './scopes';
 
-const accessTitles: EnumTable<DbAccess, string> = { 'read-only': 'Read-only', consume: 'Consume', 'read-write': 'Read-write', owner: 'Owner', replication: 'Replication' };
+const accessTitles: EnumTable<DbAccess, string> = {
+  'read-only': 'Read-only',
+  consume: 'Consume',
+  'read-write': 'Read-write',
+  owner: 'Owner',
+  replication: 'Replication',
+};
 
 export const accessTitle = (access: string): string => wordOf(accessTitles, access);
 
 /** Says what a user may do. An imported user has no access level. */
-export const accessText = (user: DbUser): string => (user.keeps_grants ? 'Imported grants' : `${accessTitle(user.access)}${user.binary_log ? ', binary log' : ''}`);
+export const accessText = (user: DbUser): string =>
+  user.keeps_grants
+    ? 'Imported grants'
+    : `${accessTitle(user.access)}${user.binary_log ? ', binary log' : ''}`;
 
 /** Lists the databases or key patterns that a user is limited to, or says that the user has all. */
-export const scopeText = (user: DbUser, { field, things }: Scope): string => user[field].join(field === 'keys' ? ' ' : ', ') || (user.keeps_grants ? 'As granted' : `All ${things}`);
+export const scopeText = (user: DbUser, { field, things }: Scope): string =>
+  user[field].join(field === 'keys' ? ' ' : ', ') ||
+  (user.keeps_grants ? 'As granted' : `All ${things}`);
 
 /** Says whether a user can log in. An expired user may still be able to, until Mainstay has disabled it. */
 export function statusText(user: DbUser, now: number): string {
-  if (user.expires_at && Date.parse(user.expires_at) <= now) return user.disabled ? 'Expired' : 'Expired, not disabled yet';
+  if (user.expires_at && Date.parse(user.expires_at) <= now)
+    return user.disabled ? 'Expired' : 'Expired, not disabled yet';
   return user.disabled ? 'Disabled' : 'Enabled';
 }
 
-export function limitsText({ connection_limit: connections, statement_timeout_ms: timeout }: DbUser): string {
-  const limits = [connections ? `${connections} ${connections === 1 ? 'connection' : 'connections'}` : '', timeout ? `${timeout / 1000} s per statement` : ''];
+export function limitsText({
+  connection_limit: connections,
+  statement_timeout_ms: timeout,
+}: DbUser): string {
+  const limits = [
+    connections ? `${connections} ${connections === 1 ? 'connection' : 'connections'}` : '',
+    timeout ? `${timeout / 1000} s per statement` : '',
+  ];
   return limits.filter(Boolean).join(', ') || 'None';
 }
 
@@ -44,7 +62,16 @@ export interface UserForm {
 /** Stands for a date without its time, which the browser reports as an empty value. */
 export const INCOMPLETE_TIME = 'incomplete';
 
-export const emptyForm: UserForm = { access: 'read-only', keepsGrants: false, binaryLog: false, databases: [], patterns: '', connections: '', timeoutSeconds: '', expires: '' };
+export const emptyForm: UserForm = {
+  access: 'read-only',
+  keepsGrants: false,
+  binaryLog: false,
+  databases: [],
+  patterns: '',
+  connections: '',
+  timeoutSeconds: '',
+  expires: '',
+};
 
 export const formOf = (user: DbUser): UserForm => ({
   access: user.access,
@@ -59,8 +86,11 @@ export const formOf = (user: DbUser): UserForm => ({
 
 /** Why the form cannot be sent, or nothing. */
 export function formFault(form: UserForm): string | undefined {
-  if (form.expires === INCOMPLETE_TIME) return 'Enter the date and the time of the expiry, or neither.';
-  return isUnreadable(form.timeoutSeconds) ? 'Enter a statement timeout such as 30, 500ms or 5 min.' : undefined;
+  if (form.expires === INCOMPLETE_TIME)
+    return 'Enter the date and the time of the expiry, or neither.';
+  return isUnreadable(form.timeoutSeconds)
+    ? 'Enter a statement timeout such as 30, 500ms or 5 min.'
+    : undefined;
 }
 
 /** The fields of a request, in which 0 means no limit. A replication user cannot be limited to databases or keys. */
@@ -83,7 +113,11 @@ export function patchOf(user: DbUser, form: UserForm): PatchDbUser {
   const before: Record<string, unknown> = requestOf(formOf(user));
   // Each access level is a change for an imported user.
   if (user.keeps_grants && !form.keepsGrants) before.access = undefined;
-  return Object.fromEntries(Object.entries(requestOf(form)).filter(([field, value]) => JSON.stringify(value) !== JSON.stringify(before[field]))) as PatchDbUser;
+  return Object.fromEntries(
+    Object.entries(requestOf(form)).filter(
+      ([field, value]) => JSON.stringify(value) !== JSON.stringify(before[field]),
+    ),
+  ) as PatchDbUser;
 }
 
 /** How long the old password may work after a rotation, in seconds. */
@@ -95,11 +129,20 @@ export const overlaps = [
   { value: '604800', label: 'Works for 7 days' },
 ];
 
-export const slotDatabase = (slot: ReplicationSlot): string => slot.database || 'None (physical slot)';
+export const slotDatabase = (slot: ReplicationSlot): string =>
+  slot.database || 'None (physical slot)';
 
-export const slotState = (slot: ReplicationSlot): string => (slot.lost ? 'Lost: the consumer needs a new slot' : slot.active ? 'Consumer connected' : 'No consumer');
+export const slotState = (slot: ReplicationSlot): string =>
+  slot.lost
+    ? 'Lost: the consumer needs a new slot'
+    : slot.active
+      ? 'Consumer connected'
+      : 'No consumer';
 
-export function retainedText({ retained_bytes: retained, limit_bytes: limit }: ReplicationSlot): string {
+export function retainedText({
+  retained_bytes: retained,
+  limit_bytes: limit,
+}: ReplicationSlot): string {
   if (typeof retained !== 'number') return 'None';
   return `${engineBytes(retained)}${typeof limit === 'number' ? ` of ${engineBytes(limit)}` : ', no limit'}`;
 }

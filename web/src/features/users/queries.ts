@@ -17,14 +17,28 @@ export interface Place {
 export const usersQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'users'),
-    queryFn: () => allPages((page) => ask(api.GET('/api/v1/clusters/{id}/users', { params: { path: { id }, query: { project, ...page } } }))),
+    queryFn: () =>
+      allPages((page) =>
+        ask(
+          api.GET('/api/v1/clusters/{id}/users', {
+            params: { path: { id }, query: { project, ...page } },
+          }),
+        ),
+      ),
     staleTime: 0,
   });
 
 export const databasesQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'databases'),
-    queryFn: () => allPages((page) => ask(api.GET('/api/v1/clusters/{id}/databases', { params: { path: { id }, query: { project, ...page } } }))),
+    queryFn: () =>
+      allPages((page) =>
+        ask(
+          api.GET('/api/v1/clusters/{id}/databases', {
+            params: { path: { id }, query: { project, ...page } },
+          }),
+        ),
+      ),
     staleTime: 0,
     gcTime: 0,
   });
@@ -32,7 +46,14 @@ export const databasesQuery = (project: string, id: string) =>
 export const slotsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'slots'),
-    queryFn: () => allPages((page) => ask(api.GET('/api/v1/clusters/{id}/slots', { params: { path: { id }, query: { project, ...page } } }))),
+    queryFn: () =>
+      allPages((page) =>
+        ask(
+          api.GET('/api/v1/clusters/{id}/slots', {
+            params: { path: { id }, query: { project, ...page } },
+          }),
+        ),
+      ),
     refetchInterval: 10_000,
     staleTime: 0,
   });
@@ -44,7 +65,8 @@ export function useRefreshAfterOperations(project: string, cluster: string) {
   // The IDs of the ended operations as one string, which changes, and so runs the effect, whenever another one ends.
   const ended = data?.items.flatMap((o) => (active(o) ? [] : o.id)).join();
   useEffect(() => {
-    for (const list of [usersQuery, databasesQuery]) void client.invalidateQueries({ queryKey: list(project, cluster).queryKey });
+    for (const list of [usersQuery, databasesQuery])
+      void client.invalidateQueries({ queryKey: list(project, cluster).queryKey });
   }, [client, project, cluster, ended]);
 }
 
@@ -55,7 +77,12 @@ export function useRefreshAfterOperations(project: string, cluster: string) {
 export const credentialsQuery = (project: string, id: string, user: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'user-credentials', { user }),
-    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/users/{user}/credentials', { params: { path: { id, user }, query: { project } } })),
+    queryFn: () =>
+      ask(
+        api.GET('/api/v1/clusters/{id}/users/{user}/credentials', {
+          params: { path: { id, user }, query: { project } },
+        }),
+      ),
     staleTime: 'static',
     gcTime: 0,
   });
@@ -63,7 +90,13 @@ export const credentialsQuery = (project: string, id: string, user: string) =>
 export function useCreateUser(project: string, id: string, key: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (body: CreateDbUser) => askResult(api.POST('/api/v1/clusters/{id}/users', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: (body: CreateDbUser) =>
+      askResult(
+        api.POST('/api/v1/clusters/{id}/users', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation),
   });
 }
@@ -71,7 +104,13 @@ export function useCreateUser(project: string, id: string, key: string) {
 export function useCreateDatabase(project: string, id: string, key: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (name: string) => askResult(api.POST('/api/v1/clusters/{id}/databases', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body: { name } })),
+    mutationFn: (name: string) =>
+      askResult(
+        api.POST('/api/v1/clusters/{id}/databases', {
+          params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
+          body: { name },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation),
   });
 }
@@ -88,21 +127,46 @@ export interface Change {
 }
 
 /** Sends the request of a change to the cluster `id`. Without an idempotency `key` it is a dry run, which returns the plan. */
-function send(project: string, id: string, { verb, name, patch = {}, overlap }: Change, key?: string): Promise<Plan | Operation> {
+function send(
+  project: string,
+  id: string,
+  { verb, name, patch = {}, overlap }: Change,
+  key?: string,
+): Promise<Plan | Operation> {
   const query = { project, dry_run: key ? undefined : 'true' };
   const body = { confirm: name };
-  if (verb === 'delete-database') return ask(api.DELETE('/api/v1/clusters/{id}/databases/{database}', { params: { path: { id, database: name }, query }, body }));
+  if (verb === 'delete-database')
+    return ask(
+      api.DELETE('/api/v1/clusters/{id}/databases/{database}', {
+        params: { path: { id, database: name }, query },
+        body,
+      }),
+    );
   const path = { id, user: name };
-  if (verb === 'delete') return ask(api.DELETE('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body }));
-  if (verb === 'set') return ask(api.PATCH('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body: patch }));
+  if (verb === 'delete')
+    return ask(api.DELETE('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body }));
+  if (verb === 'set')
+    return ask(
+      api.PATCH('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body: patch }),
+    );
   const params = { path, query, header: { 'Idempotency-Key': key } };
-  if (verb === 'rotate') return ask(api.POST('/api/v1/clusters/{id}/users/{user}/rotate', { params, body: { overlap_seconds: overlap } }));
+  if (verb === 'rotate')
+    return ask(
+      api.POST('/api/v1/clusters/{id}/users/{user}/rotate', {
+        params,
+        body: { overlap_seconds: overlap },
+      }),
+    );
   return ask(api.POST(`/api/v1/clusters/{id}/users/{user}/${verb}`, { params }));
 }
 
 export const changePlanQuery = (project: string, id: string, change: Change) =>
   queryOptions({
-    queryKey: keys.plan(project, NOUN, id, change.verb, { name: change.name, patch: change.patch, overlap: change.overlap }),
+    queryKey: keys.plan(project, NOUN, id, change.verb, {
+      name: change.name,
+      patch: change.patch,
+      overlap: change.overlap,
+    }),
     queryFn: () => send(project, id, change) as Promise<Plan>,
     staleTime: 'static',
     gcTime: 0,
@@ -120,7 +184,13 @@ export function useChange(project: string, id: string, change: Change, key: stri
 export function useDeleteSlot(project: string, id: string, slot: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.DELETE('/api/v1/clusters/{id}/slots/{slot}', { params: { path: { id, slot }, query: { project } }, body: { confirm: slot } })),
+    mutationFn: () =>
+      ask(
+        api.DELETE('/api/v1/clusters/{id}/slots/{slot}', {
+          params: { path: { id, slot }, query: { project } },
+          body: { confirm: slot },
+        }),
+      ),
     onSettled: () => void client.invalidateQueries({ queryKey: slotsQuery(project, id).queryKey }),
   });
 }

@@ -14,17 +14,29 @@ export interface Scope {
   hasLimits: boolean;
 }
 
-const tables = { 'read-only': 'Reads all tables, including those created later.', 'read-write': 'Also inserts, updates and deletes rows.', owner: 'Also creates and drops tables.' };
+const tables = {
+  'read-only': 'Reads all tables, including those created later.',
+  'read-write': 'Also inserts, updates and deletes rows.',
+  owner: 'Also creates and drops tables.',
+};
 
 const sql: Scope = {
   field: 'databases',
   things: 'databases',
   input: { label: 'Databases', placeholder: 'reports' },
-  levels: { ...tables, replication: 'Reads all data and follows its changes, for change data capture.' },
+  levels: {
+    ...tables,
+    replication: 'Reads all data and follows its changes, for change data capture.',
+  },
   hasLimits: true,
 };
 
-const byKeys = (things: string, label: string, placeholder: string, levels: Scope['levels']): Scope => ({ field: 'keys', things, input: { label, placeholder }, levels, hasLimits: false });
+const byKeys = (
+  things: string,
+  label: string,
+  placeholder: string,
+  levels: Scope['levels'],
+): Scope => ({ field: 'keys', things, input: { label, placeholder }, levels, hasLimits: false });
 
 /** By the API's `client_family`. */
 const scopes = new Map<string, Scope>(
@@ -35,22 +47,43 @@ const scopes = new Map<string, Scope>(
       owner: 'Also empties databases, unless limited to key patterns.',
       replication: 'Reads all keys and follows their changes.',
     }),
-    kafka: byKeys('topics', 'Topic prefixes', 'orders. billing.', { 'read-only': 'Consumes messages.', 'read-write': 'Also produces messages.', owner: 'Also creates and deletes topics.' }),
-    opensearch: byKeys('indices', 'Index patterns', 'logs-* products', { 'read-only': 'Searches and reads documents.', 'read-write': 'Also writes and deletes documents.', owner: 'Also creates and deletes indices.' }),
-    etcd: byKeys('keys', 'Key prefixes', '/billing/ /shared/', { 'read-only': 'Reads and watches keys.', 'read-write': 'Also writes and deletes keys.', owner: 'The same as read-write.' }),
+    kafka: byKeys('topics', 'Topic prefixes', 'orders. billing.', {
+      'read-only': 'Consumes messages.',
+      'read-write': 'Also produces messages.',
+      owner: 'Also creates and deletes topics.',
+    }),
+    opensearch: byKeys('indices', 'Index patterns', 'logs-* products', {
+      'read-only': 'Searches and reads documents.',
+      'read-write': 'Also writes and deletes documents.',
+      owner: 'Also creates and deletes indices.',
+    }),
+    etcd: byKeys('keys', 'Key prefixes', '/billing/ /shared/', {
+      'read-only': 'Reads and watches keys.',
+      'read-write': 'Also writes and deletes keys.',
+      owner: 'The same as read-write.',
+    }),
     rabbitmq: {
       field: 'databases',
       things: 'virtual hosts',
       input: { label: 'Virtual hosts', placeholder: 'billing' },
-      levels: { consume: 'Receives messages, which removes them from their queue, and can purge queues.', 'read-write': 'Also publishes messages.', owner: 'Also creates and deletes queues and exchanges.' },
+      levels: {
+        consume: 'Receives messages, which removes them from their queue, and can purge queues.',
+        'read-write': 'Also publishes messages.',
+        owner: 'Also creates and deletes queues and exchanges.',
+      },
       hasLimits: false,
     },
     clickhouse: {
       ...sql,
-      levels: { ...tables, 'read-write': 'Also inserts rows. Updates and deletes them unless limited to databases.', owner: 'Also creates and drops tables. Cannot be limited to databases.' },
+      levels: {
+        ...tables,
+        'read-write': 'Also inserts rows. Updates and deletes them unless limited to databases.',
+        owner: 'Also creates and drops tables. Cannot be limited to databases.',
+      },
       hasLimits: false,
     },
   } satisfies Record<string, Scope>),
 );
 
-export const scopeOf = (engine: Pick<EngineEntry, 'client_family'> | undefined): Scope => scopes.get(engine?.client_family ?? '') ?? sql;
+export const scopeOf = (engine: Pick<EngineEntry, 'client_family'> | undefined): Scope =>
+  scopes.get(engine?.client_family ?? '') ?? sql;

@@ -2,7 +2,12 @@ import type { EnumTable } from '~/api/enums';
 import type { DbSession, QueryStats } from '~/api/schema';
 import { duration } from '~/shared/lib/time';
 
-export const stateTitles: EnumTable<DbSession['state'], string> = { blocked: 'Blocked', active: 'Active', idle_in_transaction: 'Idle in transaction', idle: 'Idle' };
+export const stateTitles: EnumTable<DbSession['state'], string> = {
+  blocked: 'Blocked',
+  active: 'Active',
+  idle_in_transaction: 'Idle in transaction',
+  idle: 'Idle',
+};
 
 /** Each node numbers its sessions by itself. */
 export const sessionKey = ({ node, id }: Pick<DbSession, 'node' | 'id'>): string => `${node} ${id}`;
@@ -23,21 +28,28 @@ export function blockers(sessions: readonly DbSession[]): Blocker[] {
   for (const waiter of sessions) {
     for (const id of waiter.blocked_by) {
       const key = sessionKey({ node: waiter.node, id });
-      const blocker = behind.get(key) ?? { node: waiter.node, id, session: byKey.get(key), waiting: [] };
+      const blocker = behind.get(key) ?? {
+        node: waiter.node,
+        id,
+        session: byKey.get(key),
+        waiting: [],
+      };
       blocker.waiting.push(waiter);
       behind.set(key, blocker);
     }
   }
   const withQueue = (head: Blocker): Blocker => {
     const waiting = new Set(head.waiting);
-    for (const waiter of waiting) for (const next of behind.get(sessionKey(waiter))?.waiting ?? []) waiting.add(next);
+    for (const waiter of waiting)
+      for (const next of behind.get(sessionKey(waiter))?.waiting ?? []) waiting.add(next);
     return { ...head, waiting: [...waiting] };
   };
   const heads = [...behind.values()].filter((b) => !b.session?.blocked_by.length);
   return heads.map(withQueue).toSorted((a, b) => b.waiting.length - a.waiting.length);
 }
 
-export const databaseAndUser = (q: QueryStats): string => [q.database && `database ${q.database}`, q.user && `user ${q.user}`].filter(Boolean).join(' · ');
+export const databaseAndUser = (q: QueryStats): string =>
+  [q.database && `database ${q.database}`, q.user && `user ${q.user}`].filter(Boolean).join(' · ');
 
 /** Most queries take less than a second: 0.04 ms, 12 ms, 1.5 s. */
 export function queryTime(seconds: number): string {

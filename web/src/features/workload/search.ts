@@ -7,4 +7,9 @@ export interface ActivitySearch extends RecentPeriod {
   query?: string;
 }
 
-export const activitySearch = (raw: Record<string, unknown>): ActivitySearch => clean({ ...period(raw), view: oneOf(raw['view'], ['queries', 'indexes', 'largest'] as const), query: text(raw['query']) });
+export const activitySearch = (raw: Record<string, unknown>): ActivitySearch =>
+  clean({
+    ...period(raw),
+    view: oneOf(raw['view'], ['queries', 'indexes', 'largest'] as const),
+    query: text(raw['query']),
+  });

@@ -7,7 +7,8 @@ const SHORT_LIST = 40;
 const TOKEN = /'[^']*'|"[^"]*"|`[^`]*`|--.*|\/\*[^]*?\*\/|\w+|\s+|[^]/g;
 const BLANK = /^(\s|--|\/\*)/;
 
-const cut = (text: string, length: number) => (text.length > length ? `${text.slice(0, length).trimEnd()}…` : text);
+const cut = (text: string, length: number) =>
+  text.length > length ? `${text.slice(0, length).trimEnd()}…` : text;
 
 /** Shortens a long query to its tables and conditions. Object mappers name every column, which would push those out of view. */
 export function shortQuery(text: string): string {
@@ -38,5 +39,7 @@ export function shortQuery(text: string): string {
   }
   short = short.trimEnd();
   // Many joins must not hide the conditions either.
-  return where === undefined ? cut(short, SHORT * 1.5) : `${cut(short.slice(0, where).trimEnd(), SHORT)} ${cut(short.slice(where), SHORT)}`;
+  return where === undefined
+    ? cut(short, SHORT * 1.5)
+    : `${cut(short.slice(0, where).trimEnd(), SHORT)} ${cut(short.slice(where), SHORT)}`;
 }

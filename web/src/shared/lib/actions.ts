@@ -32,11 +32,20 @@ interface Control {
 }
 
 /** Drops the query parameters that have no value. */
-const given = (search: Record<string, string | null | undefined>) => Object.fromEntries(Object.entries(search).filter((entry): entry is [string, string] => Boolean(entry[1])));
+const given = (search: Record<string, string | null | undefined>) =>
+  Object.fromEntries(
+    Object.entries(search).filter((entry): entry is [string, string] => Boolean(entry[1])),
+  );
 
 /** A page of the cluster. `parameter` selects the target there. */
 function tab(path: string, parameter?: string): Place {
-  return ({ action, cluster }) => (cluster ? { to: `${cluster}${path}`, search: parameter ? given({ [parameter]: action.target }) : undefined } : undefined);
+  return ({ action, cluster }) =>
+    cluster
+      ? {
+          to: `${cluster}${path}`,
+          search: parameter ? given({ [parameter]: action.target }) : undefined,
+        }
+      : undefined;
 }
 
 function page(path: string): Place {
@@ -50,7 +59,10 @@ function opened(path: string, needs: Role): Place {
 
 /** A dialog of the cluster, over one of its pages. */
 function dialog(name: LinkedDialog, needs: Role, path = ''): Place {
-  return ({ action, cluster }) => (cluster ? { to: `${cluster}${path}`, search: given({ dialog: name, subject: action.target }), needs } : undefined);
+  return ({ action, cluster }) =>
+    cluster
+      ? { to: `${cluster}${path}`, search: given({ dialog: name, subject: action.target }), needs }
+      : undefined;
 }
 
 /** The restore dialog, with the target `to` preselected. Without a cluster, the link leads to the project's backups. */
@@ -60,17 +72,29 @@ function restore(to?: 'this' | 'tables'): Place {
     if (!cluster) return backup(context);
     // Only an action that names the cluster and the backup preselects the overwriting of data.
     const where = to === 'this' && !(action.cluster && action.target) ? undefined : to;
-    return { to: `${cluster}/backups`, search: given({ restore: action.target ?? 'newest', at: action.until, to: where }), needs: 'operator' };
+    return {
+      to: `${cluster}/backups`,
+      search: given({ restore: action.target ?? 'newest', at: action.until, to: where }),
+      needs: 'operator',
+    };
   };
 }
 
-const backup: Place = ({ action, project, cluster }) => ({ to: `${cluster ?? project}/backups`, search: given({ backup: action.target }) });
-const operation: Place = ({ action, project }) => ({ to: `${project}/operations`, search: given({ show: 'all', op: action.target }) });
+const backup: Place = ({ action, project, cluster }) => ({
+  to: `${cluster ?? project}/backups`,
+  search: given({ backup: action.target }),
+});
+const operation: Place = ({ action, project }) => ({
+  to: `${project}/operations`,
+  search: given({ show: 'all', op: action.target }),
+});
 /** The backups of Mainstay itself are in the default project. */
 const controlPlane: Place = () => ({ to: '/p/default/recovery' });
 /** A cluster's dialog for upgrades has the button, and so has the engine's card for a new cluster. */
 const engineUpdates: Place = ({ action, project, cluster }) =>
-  cluster ? { to: cluster, search: { dialog: 'upgrade' }, needs: 'admin' } : { to: `${project}/clusters/new`, search: given({ engine: action.target }) };
+  cluster
+    ? { to: cluster, search: { dialog: 'upgrade' }, needs: 'admin' }
+    : { to: `${project}/clusters/new`, search: given({ engine: action.target }) };
 const hosts = page('/hosts');
 const storages = page('/storages');
 const recovery = page('/recovery');
@@ -100,7 +124,11 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   back_up: { label: 'Back up now', place: dialog('backup', 'operator', '/backups') },
   back_up_control_plane: { label: 'Back up now', place: controlPlane },
   back_up_group: { label: 'Back up group now for {target}', place: page('/groups') },
-  back_up_with_stop: { label: 'Back up now', place: dialog('backup', 'operator', '/backups'), option: STOP_NODES },
+  back_up_with_stop: {
+    label: 'Back up now',
+    place: dialog('backup', 'operator', '/backups'),
+    option: STOP_NODES,
+  },
   cancel_operation: { label: 'Cancel and undo', place: operation },
   cancel_resize: { label: 'Cancel resize', place: nodes },
   cancel_restart: { label: 'Cancel restart', place: nodes },
@@ -140,7 +168,11 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   map_sso_group: { label: 'Map group', place: () => ({ to: '/sso' }) },
   move_node: { label: 'Move {target}', place: dialog('move', 'admin', '/nodes') },
   promote_node: { label: 'Promote {target}', place: dialog('promote', 'admin', '/nodes') },
-  promote_node_with_data_loss: { label: 'Promote {target}', place: dialog('promote', 'admin', '/nodes'), option: PROMOTE_ANYWAY },
+  promote_node_with_data_loss: {
+    label: 'Promote {target}',
+    place: dialog('promote', 'admin', '/nodes'),
+    option: PROMOTE_ANYWAY,
+  },
   rebuild_etcd: { label: 'Rebuild etcd', place: hosts },
   rebuild_indexes: { label: 'Rebuild indexes', place: dialog('reindex', 'admin') },
   refresh_copy: { label: 'Refresh copy', place: dialog('refresh', 'admin') },
@@ -148,9 +180,17 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   release_disk_reserve: { label: 'Release reserve', place: dialog('release', 'operator') },
   remove_gone_host: { label: 'Remove host {target}', place: hosts, option: HOST_GONE },
   remove_host: { label: 'Remove host {target}', place: hosts },
-  remove_host_and_machine: { label: 'Remove host {target}', place: hosts, option: 'Destroy the machine' },
+  remove_host_and_machine: {
+    label: 'Remove host {target}',
+    place: hosts,
+    option: 'Destroy the machine',
+  },
   remove_node: { label: 'Remove {target}', place: dialog('remove', 'admin', '/nodes') },
-  remove_node_with_data_loss: { label: 'Remove {target}', place: dialog('remove', 'admin', '/nodes'), option: REMOVE_ANYWAY },
+  remove_node_with_data_loss: {
+    label: 'Remove {target}',
+    place: dialog('remove', 'admin', '/nodes'),
+    option: REMOVE_ANYWAY,
+  },
   repair_cluster: { label: 'Next steps', place: overview },
   repair_storage: { label: 'Repair {target}', place: storages },
   replace_gateway: { label: 'Replace gateway for {target}', place: hosts },
@@ -161,7 +201,11 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   restore: { label: 'Restore', place: restore('this') },
   restore_delta: { label: 'Restore', place: restore('this'), option: DELTA },
   restore_newer_backup: { label: 'Choose the newer backup', place: restore() },
-  restore_part: { label: 'Restore', place: restore('tables'), option: 'Single tables, deleted rows or keys' },
+  restore_part: {
+    label: 'Restore',
+    place: restore('tables'),
+    option: 'Single tables, deleted rows or keys',
+  },
   resume_schedule: { label: 'Resume', place: backups },
   resync: { label: 'Resync {target}', place: dialog('resync', 'admin', '/nodes') },
   retire_storage: { label: 'Retire {target}', place: storages },
@@ -170,7 +214,10 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   rotate_credentials: { label: 'Rotate credentials', place: dialog('rotate', 'admin') },
   rotate_db_user_password: { label: 'Rotate password for {target}', place: users },
   rotate_recovery_key: { label: 'Rotate key', place: recovery },
-  save_control_plane_kit: { label: 'Save recovery kit', place: () => ({ to: '/p/default/recovery', search: { kit: true }, needs: 'owner' }) },
+  save_control_plane_kit: {
+    label: 'Save recovery kit',
+    place: () => ({ to: '/p/default/recovery', search: { kit: true }, needs: 'owner' }),
+  },
   save_recovery_kit: { label: 'Export project kit', place: opened('/recovery', 'owner') },
   show_activity: { label: 'Activity', place: activity },
   show_backups: { label: 'Backups', place: backup },
@@ -236,7 +283,9 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
 export function controlOf(action: Action): Control | undefined {
   const control = entryOf(CONTROLS, action.kind);
   if (!control) return undefined;
-  const label = control.label.replace(/( for| to)? \{target\}/, (_, before = '') => (action.target ? `${before} ${action.target}` : ''));
+  const label = control.label.replace(/( for| to)? \{target\}/, (_, before = '') =>
+    action.target ? `${before} ${action.target}` : '',
+  );
   return { ...control, label };
 }
 
@@ -244,7 +293,11 @@ export function controlOf(action: Action): Control | undefined {
 export function linkOf(action: Action, project: string, cluster?: string | null): Link | undefined {
   const base = `/p/${encodeURIComponent(project)}`;
   const name = action.cluster ?? cluster;
-  return controlOf(action)?.place?.({ action, project: base, cluster: name ? `${base}/clusters/${encodeURIComponent(name)}` : undefined });
+  return controlOf(action)?.place?.({
+    action,
+    project: base,
+    cluster: name ? `${base}/clusters/${encodeURIComponent(name)}` : undefined,
+  });
 }
 
 /** Returns the text after the label that names the option to choose, or an empty string. */

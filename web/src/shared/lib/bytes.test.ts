@@ -13,12 +13,18 @@ it.each([
 ])('%d is %s', (n, text) => expect(bytes(n)).toBe(text));
 
 it('counts as engines do', () => {
-  expect([512 * 2 ** 20, 2 ** 31, 3.8 * 2 ** 30, 1023, 2 ** 40].map((n) => engineBytes(n))).toEqual(['512 MB', '2 GB', '3.8 GB', '1023 B', '1 TB']);
+  expect([512 * 2 ** 20, 2 ** 31, 3.8 * 2 ** 30, 1023, 2 ** 40].map((n) => engineBytes(n))).toEqual(
+    ['512 MB', '2 GB', '3.8 GB', '1023 B', '1 TB'],
+  );
 });
 
 it('tells the exact number, one thing and many', () => {
   expect(exactBytes(12_412_345)).toBe('12,412,345 bytes');
-  expect([count(1, 'node'), count(1204, 'entry', 'entries'), count(0, 'copy', 'copies')]).toEqual(['1 node', '1,204 entries', '0 copies']);
+  expect([count(1, 'node'), count(1204, 'entry', 'entries'), count(0, 'copy', 'copies')]).toEqual([
+    '1 node',
+    '1,204 entries',
+    '0 copies',
+  ]);
 });
 
 it('has no decimals above one percent', () => {

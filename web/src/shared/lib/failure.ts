@@ -5,7 +5,9 @@ import { asSentence, type ServerText } from './messages';
 export function failureOf(o: Operation): ServerText | undefined {
   if (o.status === 'cancelled') return undefined;
   if (o.failure) return { text: o.failure, actions: o.failure_actions, cluster: o.cluster };
-  return o.error?.message ? { text: o.error.message, actions: o.error.actions, cluster: o.cluster } : undefined;
+  return o.error?.message
+    ? { text: o.error.message, actions: o.error.actions, cluster: o.cluster }
+    : undefined;
 }
 
 /** The same as plain text. */
@@ -22,7 +24,9 @@ interface Run {
 }
 
 /** The API keeps the status `failed` for a backup or restore that was cancelled. */
-export const statusOf = (run: Run): string => (run.cancelled && run.status === 'failed' ? 'cancelled' : run.status);
+export const statusOf = (run: Run): string =>
+  run.cancelled && run.status === 'failed' ? 'cancelled' : run.status;
 
 /** Why a backup or restore failed. */
-export const errorOf = (run: Run): string | undefined => (run.error && !run.cancelled ? asSentence(run.error, run.error_actions) : undefined);
+export const errorOf = (run: Run): string | undefined =>
+  run.error && !run.cancelled ? asSentence(run.error, run.error_actions) : undefined;

@@ -1,6 +1,11 @@
 /** Where no line has a value between two that have: from the last known moment to the next, in seconds. */
-export function gapsOf(t: ArrayLike<number>, lines: readonly ArrayLike<number | null | undefined>[]): { from: number; to: number }[] {
-  const known = Array.from(t, (_, i) => lines.some((line) => line[i] !== null && line[i] !== undefined));
+export function gapsOf(
+  t: ArrayLike<number>,
+  lines: readonly ArrayLike<number | null | undefined>[],
+): { from: number; to: number }[] {
+  const known = Array.from(t, (_, i) =>
+    lines.some((line) => line[i] !== null && line[i] !== undefined),
+  );
   const out: { from: number; to: number }[] = [];
   let last = known.indexOf(true);
   if (last < 0) return [];

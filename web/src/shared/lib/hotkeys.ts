@@ -8,8 +8,15 @@ type Keys = Record<string, (event: KeyboardEvent) => void>;
 function taken(event: KeyboardEvent): boolean {
   if (event.ctrlKey || event.metaKey || event.altKey || event.defaultPrevented) return true;
   const target = event.target as HTMLElement | null;
-  if (target?.closest('input, textarea, select, [contenteditable], [role="menu"], [role="dialog"], [role="alertdialog"], [role="listbox"], .xterm')) return true;
-  return document.querySelector('[role="dialog"][data-modal-content], [role="alertdialog"]') !== null;
+  if (
+    target?.closest(
+      'input, textarea, select, [contenteditable], [role="menu"], [role="dialog"], [role="alertdialog"], [role="listbox"], .xterm',
+    )
+  )
+    return true;
+  return (
+    document.querySelector('[role="dialog"][data-modal-content], [role="alertdialog"]') !== null
+  );
 }
 
 export function useKeys(keys: Keys, enabled = true) {
@@ -22,7 +29,8 @@ export function useKeys(keys: Keys, enabled = true) {
     let before: { key: string; at: number } | undefined;
     const listen = (event: KeyboardEvent) => {
       if (taken(event) || !preference('singleKeys')) return;
-      const pair = before && event.timeStamp - before.at < 1000 ? `${before.key} ${event.key}` : undefined;
+      const pair =
+        before && event.timeStamp - before.at < 1000 ? `${before.key} ${event.key}` : undefined;
       before = { key: event.key, at: event.timeStamp };
       const run = (pair && current.current[pair]) ?? current.current[event.key];
       if (!run) return;

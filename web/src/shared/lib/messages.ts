@@ -18,10 +18,14 @@ export interface ServerText {
 export type Piece = { kind: 'text' | 'code'; text: string } | { kind: 'action'; action: Action };
 
 /** Joins a list of texts, such as `warnings`, with the list of their actions, such as `warning_messages`. */
-export const withActions = (texts: readonly string[] = [], messages: readonly ServerText[] = []): ServerText[] => texts.map((text, n) => ({ text, actions: messages[n]?.actions }));
+export const withActions = (
+  texts: readonly string[] = [],
+  messages: readonly ServerText[] = [],
+): ServerText[] => texts.map((text, n) => ({ text, actions: messages[n]?.actions }));
 
 /** Returns the actions whose command occurs in the text. This is for texts that share one list of actions. */
-export const quotedIn = (text: string, actions: readonly Action[] = []): Action[] => actions.filter((action) => text.includes(action.command));
+export const quotedIn = (text: string, actions: readonly Action[] = []): Action[] =>
+  actions.filter((action) => text.includes(action.command));
 
 /** Returns the first sentence of a text. A full stop in code or in quotes, or before a lowercase word, does not end it. */
 export function firstSentence(text: string): string {
@@ -31,7 +35,9 @@ export function firstSentence(text: string): string {
 
 /** Replaces the UTC timestamps in a text of the server by times in the reader's zone. */
 export function localTimes(text: string, now = serverNow(), clock: Clock = {}): string {
-  return text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g, (at) => moment(Date.parse(at), now, clock));
+  return text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g, (at) =>
+    moment(Date.parse(at), now, clock),
+  );
 }
 
 /** Whether code can be run as it is: a `mainstay` command, or a statement that begins with a word in capitals, such as SQL. */
@@ -44,7 +50,10 @@ const escaped = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
  * longest is tried first.
  */
 function splitter(actions: readonly Action[]): RegExp {
-  const commands = actions.map((action) => action.command).filter(Boolean).toSorted((a, b) => b.length - a.length);
+  const commands = actions
+    .map((action) => action.command)
+    .filter(Boolean)
+    .toSorted((a, b) => b.length - a.length);
   const bare = commands.map((command) => `(?<![\\w-])${escaped(command)}(?![\\w-])`);
   return new RegExp(`(${['`[^`]+`', ...bare].join('|')})`);
 }
@@ -61,12 +70,25 @@ function split(text: string, actions: readonly Action[], now: number, clock: Clo
 
 /** Appends the actions whose command does not occur in the text. */
 function withOtherActions(pieces: Piece[], actions: readonly Action[]): Piece[] {
-  const others = actions.filter((action) => !pieces.some((piece) => piece.kind === 'action' && piece.action.command === action.command));
-  return [...pieces, ...others.flatMap((action, n): Piece[] => [{ kind: 'text', text: n === 0 ? ' ' : ' · ' }, { kind: 'action', action }])];
+  const others = actions.filter(
+    (action) =>
+      !pieces.some((piece) => piece.kind === 'action' && piece.action.command === action.command),
+  );
+  return [
+    ...pieces,
+    ...others.flatMap((action, n): Piece[] => [
+      { kind: 'text', text: n === 0 ? ' ' : ' · ' },
+      { kind: 'action', action },
+    ]),
+  ];
 }
 
 /** Splits a message into text, code and actions, without adding a capital or a full stop. */
-export function piecesOf({ text, actions = [] }: ServerText, now = serverNow(), clock: Clock = {}): Piece[] {
+export function piecesOf(
+  { text, actions = [] }: ServerText,
+  now = serverNow(),
+  clock: Clock = {},
+): Piece[] {
   return withOtherActions(split(text, actions, now, clock), actions);
 }
 
@@ -74,17 +96,38 @@ export function piecesOf({ text, actions = [] }: ServerText, now = serverNow(), 
  * Like `piecesOf`, but adds a capital and a full stop. A first word with characters other than lowercase letters is a name, and gets no
  * capital.
  */
-export function sentenceOf({ text, actions = [] }: ServerText, now = serverNow(), clock: Clock = {}): Piece[] {
+export function sentenceOf(
+  { text, actions = [] }: ServerText,
+  now = serverNow(),
+  clock: Clock = {},
+): Piece[] {
   const trimmed = text.trim();
   const pieces = split(/(^|[.!?…])$/.test(trimmed) ? trimmed : `${trimmed}.`, actions, now, clock);
-  const withCapital = (piece: Piece, n: number): Piece => (n === 0 && piece.kind === 'text' ? { ...piece, text: piece.text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()) } : piece);
+  const withCapital = (piece: Piece, n: number): Piece =>
+    n === 0 && piece.kind === 'text'
+      ? {
+          ...piece,
+          text: piece.text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()),
+        }
+      : piece;
   return withOtherActions(pieces.map(withCapital), actions);
 }
 
-const pieceText = (piece: Piece) => (piece.kind === 'action' ? actionText(piece.action) : piece.kind === 'text' ? piece.text : `“${piece.text}”`);
+const pieceText = (piece: Piece) =>
+  piece.kind === 'action'
+    ? actionText(piece.action)
+    : piece.kind === 'text'
+      ? piece.text
+      : `“${piece.text}”`;
 
 /** A sentence as plain text, for places that cannot show code or links. */
-export const asSentence = (text: string, actions?: readonly Action[], now = serverNow(), clock: Clock = {}): string => sentenceOf({ text, actions }, now, clock).map(pieceText).join('');
+export const asSentence = (
+  text: string,
+  actions?: readonly Action[],
+  now = serverNow(),
+  clock: Clock = {},
+): string => sentenceOf({ text, actions }, now, clock).map(pieceText).join('');
 
 /** Plain text without a capital or a full stop. */
-export const plainText = (text: string, actions?: readonly Action[]): string => piecesOf({ text, actions }).map(pieceText).join('');
+export const plainText = (text: string, actions?: readonly Action[]): string =>
+  piecesOf({ text, actions }).map(pieceText).join('');

@@ -14,10 +14,19 @@ export function periodQuery({ range, since, until }: Period): { since?: string; 
 }
 
 /** The values of two `datetime-local` inputs as a period, or what is wrong with them. */
-export function readPeriod(from: string, to: string, now: number): { since: string; until?: string } | { field: 'from' | 'to'; fault: string } {
+export function readPeriod(
+  from: string,
+  to: string,
+  now: number,
+): { since: string; until?: string } | { field: 'from' | 'to'; fault: string } {
   const [start, end] = [parse(from), parse(to)];
   // A year that is still being typed is a valid date too.
-  if (start === undefined || start < 0 || start >= now) return { field: 'from', fault: 'Enter a time in the past.' };
-  if (end !== undefined && end <= start) return { field: 'to', fault: 'Enter a time after the start.' };
-  return { since: new Date(start).toISOString(), until: end === undefined || end > now ? undefined : new Date(end).toISOString() };
+  if (start === undefined || start < 0 || start >= now)
+    return { field: 'from', fault: 'Enter a time in the past.' };
+  if (end !== undefined && end <= start)
+    return { field: 'to', fault: 'Enter a time after the start.' };
+  return {
+    since: new Date(start).toISOString(),
+    until: end === undefined || end > now ? undefined : new Date(end).toISOString(),
+  };
 }

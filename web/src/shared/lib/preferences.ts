@@ -14,7 +14,15 @@ export interface Preferences {
 }
 
 // The list of all backups has a column for the cluster, and no room for the duration on a laptop's screen.
-const defaults: Preferences = { compact: false, hour12: false, singleKeys: true, screenReader: false, hidden: { 'all-backups': ['took'] }, project: null, ready: [] };
+const defaults: Preferences = {
+  compact: false,
+  hour12: false,
+  singleKeys: true,
+  screenReader: false,
+  hidden: { 'all-backups': ['took'] },
+  project: null,
+  ready: [],
+};
 const KEY = 'mainstay-preferences';
 
 function read(): Preferences {

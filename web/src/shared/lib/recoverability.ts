@@ -46,31 +46,72 @@ const MAX_RESTORE_TEST_AGE = 8 * 24 * 3_600_000;
  * Describes how well a cluster can be restored, with times in the reader's zone. The first case that applies decides, and the tone is good
  * only if none of the problems applies.
  */
-export function recoverability(facts: Facts, now: number, context: Context = {}, clock: Clock = {}): Said {
+export function recoverability(
+  facts: Facts,
+  now: number,
+  context: Context = {},
+  clock: Clock = {},
+): Said {
   const to = parse(facts.to);
   const alert = (kind: string) => context.alerts?.find((a) => a.kind === kind);
   const backupAlert = alert('backup_overdue') ?? alert('backup_failed');
   if (to === undefined) {
     if (context.deleted) return { tone: 'bad', text: 'No good backup is left.' };
-    if (backupAlert || alert('copy_unreadable')) return { tone: 'bad', text: 'No good backup, so the cluster cannot be restored.', way: 'back_up' };
-    if (context.isStagingCopy) return { tone: 'idle', text: 'This staging copy has no backup. It needs one only if you want to keep changes made in it.' };
+    if (backupAlert || alert('copy_unreadable'))
+      return {
+        tone: 'bad',
+        text: 'No good backup, so the cluster cannot be restored.',
+        way: 'back_up',
+      };
+    if (context.isStagingCopy)
+      return {
+        tone: 'idle',
+        text: 'This staging copy has no backup. It needs one only if you want to keep changes made in it.',
+      };
     // It is normal for a new cluster to have no backup.
     return { tone: 'idle', text: 'No backup yet.', way: 'back_up' };
   }
   const point = moment(to, now, clock) + (facts.contents ? ` (${facts.contents})` : '');
   if (context.unreachable && context.heardAt !== undefined) {
-    return { tone: 'unknown', text: `The latest restore point is ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`, way: 'look' };
+    return {
+      tone: 'unknown',
+      text: `The latest restore point is ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`,
+      way: 'look',
+    };
   }
-  if (backupAlert) return { tone: 'bad', text: `The latest restore point is still ${point}: ${asClause(plainText(backupAlert.sentence, backupAlert.actions))}`, way: 'look' };
-  const copies = facts.copies === 1 && facts.copies_verified === 1 ? 'Backup verified' : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
+  if (backupAlert)
+    return {
+      tone: 'bad',
+      text: `The latest restore point is still ${point}: ${asClause(plainText(backupAlert.sentence, backupAlert.actions))}`,
+      way: 'look',
+    };
+  const copies =
+    facts.copies === 1 && facts.copies_verified === 1
+      ? 'Backup verified'
+      : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
   const start = `The latest restore point is ${point}. ${copies}`;
   if (facts.copies_verified < facts.copies) return { tone: 'warn', text: `${start}.`, way: 'look' };
-  if (context.attached) return { tone: 'idle', text: `${start}. Restore tests are not available for attached clusters.` };
+  if (context.attached)
+    return {
+      tone: 'idle',
+      text: `${start}. Restore tests are not available for attached clusters.`,
+    };
   const tested = parse(facts.last_drill_at);
-  if (alert('drill_failed')) return { tone: 'warn', text: `${start}; the last restore or restore test failed.`, way: 'look' };
-  if (tested === undefined || facts.last_drill_seconds == null) return { tone: 'warn', text: `${start}; restore not tested yet.`, way: 'drill' };
+  if (alert('drill_failed'))
+    return {
+      tone: 'warn',
+      text: `${start}; the last restore or restore test failed.`,
+      way: 'look',
+    };
+  if (tested === undefined || facts.last_drill_seconds == null)
+    return { tone: 'warn', text: `${start}; restore not tested yet.`, way: 'drill' };
   const took = duration(facts.last_drill_seconds);
-  if (now - tested > MAX_RESTORE_TEST_AGE) return { tone: 'warn', text: `${start}; restore last tested ${moment(tested, now, clock)}, in ${took}.`, way: 'drill' };
+  if (now - tested > MAX_RESTORE_TEST_AGE)
+    return {
+      tone: 'warn',
+      text: `${start}; restore last tested ${moment(tested, now, clock)}, in ${took}.`,
+      way: 'drill',
+    };
   return { tone: 'good', text: `${start}; restore tested in ${took}.` };
 }
 

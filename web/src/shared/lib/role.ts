@@ -14,7 +14,11 @@ export interface Standing {
   project: string;
 }
 
-export const StandingContext = createContext<Standing>({ role: 'viewer', administrator: false, project: 'default' });
+export const StandingContext = createContext<Standing>({
+  role: 'viewer',
+  administrator: false,
+  project: 'default',
+});
 
 export const useStanding = () => useContext(StandingContext);
 

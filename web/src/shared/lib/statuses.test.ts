@@ -10,8 +10,12 @@ it('never shows as good what it does not know', () => {
 
 it('has a word for each status of the contract', () => {
   const of = (noun: keyof typeof statuses) => Object.keys(statuses[noun]).toSorted().join(' ');
-  expect(of('cluster')).toBe('creating degraded deleted deleting failed failing_over restoring running stopped unreachable updating');
-  expect(of('node')).toBe('ahead creating failed fenced lagging running seeding stopped unknown verifying');
+  expect(of('cluster')).toBe(
+    'creating degraded deleted deleting failed failing_over restoring running stopped unreachable updating',
+  );
+  expect(of('node')).toBe(
+    'ahead creating failed fenced lagging running seeding stopped unknown verifying',
+  );
   expect(of('host')).toBe('drained ready unknown unreachable');
   expect(of('backup')).toBe('cancelled completed deleting expired failed partial running');
   expect(of('proof')).toBe('drilled none suspicious verified');

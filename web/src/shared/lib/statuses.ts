@@ -111,7 +111,8 @@ export const statuses = {
 export type Noun = keyof typeof statuses;
 
 /** A value that this build does not know is shown by its name, and as unknown: never as good. */
-export const unknownLook = (value: string): Look => look(valueName(value), 'unknown', IconHelpCircle);
+export const unknownLook = (value: string): Look =>
+  look(valueName(value), 'unknown', IconHelpCircle);
 
 export function lookOf(noun: Noun, status: string): Look {
   return entryOf<Look>(statuses[noun], status) ?? unknownLook(status);

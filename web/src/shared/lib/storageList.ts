@@ -13,15 +13,24 @@ export const offsiteNames = (all: readonly Storage[]): string[] =>
     .map((s) => s.name);
 
 /** The storages that the server gives a new cluster. */
-export const defaultStorages = (offsite: readonly string[]): string[] => [LOCAL, ...offsite.slice(0, 1)];
+export const defaultStorages = (offsite: readonly string[]): string[] => [
+  LOCAL,
+  ...offsite.slice(0, 1),
+];
 
 /** The storages that all of these clusters use, or `local` if there are none. The server gives them to a new schedule. */
 export function sharedStorages(clusters: readonly Pick<Cluster, 'storages'>[]): string[] {
-  const shared = (clusters[0]?.storages ?? []).filter((name) => clusters.every((c) => c.storages?.includes(name)));
+  const shared = (clusters[0]?.storages ?? []).filter((name) =>
+    clusters.every((c) => c.storages?.includes(name)),
+  );
   return shared.length > 0 ? shared : [LOCAL];
 }
 
-export const sameStorages = (a: readonly string[], b: readonly string[]): boolean => a.length === b.length && a.every((name) => b.includes(name));
+export const sameStorages = (a: readonly string[], b: readonly string[]): boolean =>
+  a.length === b.length && a.every((name) => b.includes(name));
 
 /** A request names no storages if the default is unchanged: only then can an off-site copy fail without failing the request. */
-export const storagesUnlessDefault = (chosen: readonly string[], usual: readonly string[]): { storages?: string[] } => (sameStorages(chosen, usual) ? {} : { storages: [...chosen] });
+export const storagesUnlessDefault = (
+  chosen: readonly string[],
+  usual: readonly string[],
+): { storages?: string[] } => (sameStorages(chosen, usual) ? {} : { storages: [...chosen] });

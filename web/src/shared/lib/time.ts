@@ -26,17 +26,32 @@ function format(locale: string, options: Intl.DateTimeFormatOptions): Intl.DateT
 
 /** The day in the reader's zone, to compare with others. */
 function day(at: number, clock: Clock): string {
-  return format('en-CA', { timeZone: clock.timeZone, year: 'numeric', month: '2-digit', day: '2-digit' }).format(at);
+  return format('en-CA', {
+    timeZone: clock.timeZone,
+    year: 'numeric',
+    month: '2-digit',
+    day: '2-digit',
+  }).format(at);
 }
 
 /** Formats the time of day, such as 03:14. */
 export function wall(at: number, clock: Clock = {}, seconds = false): string {
-  const options: Intl.DateTimeFormatOptions = { timeZone: clock.timeZone, hour: '2-digit', minute: '2-digit', hourCycle: clock.hour12 ? 'h12' : 'h23' };
+  const options: Intl.DateTimeFormatOptions = {
+    timeZone: clock.timeZone,
+    hour: '2-digit',
+    minute: '2-digit',
+    hourCycle: clock.hour12 ? 'h12' : 'h23',
+  };
   return format('en-GB', seconds ? { ...options, second: '2-digit' } : options).format(at);
 }
 
 function date(at: number, clock: Clock): string {
-  return format('en-GB', { timeZone: clock.timeZone, day: 'numeric', month: 'short', year: 'numeric' }).format(at);
+  return format('en-GB', {
+    timeZone: clock.timeZone,
+    day: 'numeric',
+    month: 'short',
+    year: 'numeric',
+  }).format(at);
 }
 
 function weekday(at: number, clock: Clock): string {
@@ -81,7 +96,8 @@ export function duration(seconds: number): string {
   const whole = Math.round(seconds);
   if (whole < 60) return `${whole} s`;
   if (whole < 3600) return twoUnits(Math.floor(whole / 60), 'min', whole % 60, 's');
-  if (whole < 2 * 86_400) return twoUnits(Math.floor(whole / 3600), 'h', Math.floor((whole % 3600) / 60), 'min');
+  if (whole < 2 * 86_400)
+    return twoUnits(Math.floor(whole / 3600), 'h', Math.floor((whole % 3600) / 60), 'min');
   return `${Math.floor(whole / 86_400)} d`;
 }
 
@@ -115,6 +131,9 @@ export function inputValue(at: number): string {
 }
 
 /** Returns the milliseconds between two moments, if both are known. */
-export function between(from: string | null | undefined, to: string | null | undefined): number | undefined {
+export function between(
+  from: string | null | undefined,
+  to: string | null | undefined,
+): number | undefined {
   return from && to ? Date.parse(to) - Date.parse(from) : undefined;
 }

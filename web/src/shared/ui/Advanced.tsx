@@ -7,7 +7,11 @@ export function Advanced({ about, children }: { about?: string; children: ReactN
     <details>
       <summary style={{ cursor: 'pointer', padding: '4px 0' }}>
         <strong>Advanced</strong>
-        {about ? <Text span inherit c="dimmed">: {about}</Text> : null}
+        {about ? (
+          <Text span inherit c="dimmed">
+            : {about}
+          </Text>
+        ) : null}
       </summary>
       <Stack gap="md" mt="sm">
         {children}

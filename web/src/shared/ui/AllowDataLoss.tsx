@@ -20,5 +20,12 @@ function Consent({ allowed }: { allowed: boolean }) {
     // The dialog's plan is a dry run of the same request.
     void client.invalidateQueries({ predicate: ({ queryKey }) => queryKey[1] === 'planned' });
   };
-  return <Checkbox color="danger" label={ALLOW_DATA_LOSS} checked={allowed} onChange={(event) => change(event.currentTarget.checked)} />;
+  return (
+    <Checkbox
+      color="danger"
+      label={ALLOW_DATA_LOSS}
+      checked={allowed}
+      onChange={(event) => change(event.currentTarget.checked)}
+    />
+  );
 }

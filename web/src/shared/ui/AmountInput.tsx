@@ -20,5 +20,13 @@ export function AmountInput({ value, onChange, read, format = String, ...rest }:
     onChange(read(text));
   };
   const shown = typed ?? (typeof value === 'number' ? format(value) : value);
-  return <TextInput {...rest} autoComplete="off" value={shown} onChange={(e) => change(e.currentTarget.value)} onBlur={() => setTyped(undefined)} />;
+  return (
+    <TextInput
+      {...rest}
+      autoComplete="off"
+      value={shown}
+      onChange={(e) => change(e.currentTarget.value)}
+      onBlur={() => setTyped(undefined)}
+    />
+  );
 }

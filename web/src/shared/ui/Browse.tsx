@@ -4,7 +4,10 @@ import { ariaSort, SortButton } from './SortButton';
 import type { Sort } from './table';
 import classes from './Browse.module.css';
 
-export const aboutRows = (rows: number | null | undefined): string => (rows === null || rows === undefined ? 'number of rows unknown' : `about ${rows.toLocaleString('en')} rows`);
+export const aboutRows = (rows: number | null | undefined): string =>
+  rows === null || rows === undefined
+    ? 'number of rows unknown'
+    : `about ${rows.toLocaleString('en')} rows`;
 
 interface ListProps<T> {
   label: string;
@@ -18,7 +21,15 @@ interface ListProps<T> {
 }
 
 /** Tables or keys, of a backup or of live data. */
-export function ItemList<T extends { name: string }>({ label, items, empty, detail, opens, onOpen, actions }: ListProps<T>) {
+export function ItemList<T extends { name: string }>({
+  label,
+  items,
+  empty,
+  detail,
+  opens,
+  onOpen,
+  actions,
+}: ListProps<T>) {
   return (
     <section aria-label={label}>
       {items.length === 0 ? <Text c="dimmed">{empty}</Text> : null}
@@ -27,7 +38,16 @@ export function ItemList<T extends { name: string }>({ label, items, empty, deta
           // A scan can return a key twice.
           <li key={`${n} ${item.name}`} className={classes.item}>
             <div className={classes.name}>
-              <Anchor component="button" type="button" inherit fw={500} mih={24} ta="left" aria-label={`${opens} of ${item.name}`} onClick={() => onOpen(item)}>
+              <Anchor
+                component="button"
+                type="button"
+                inherit
+                fw={500}
+                mih={24}
+                ta="left"
+                aria-label={`${opens} of ${item.name}`}
+                onClick={() => onOpen(item)}
+              >
                 {item.name}
               </Anchor>
               <span className={classes.detail}>{detail(item)}</span>
@@ -70,7 +90,13 @@ export function RowsTable({ columns, rows, empty = 'No rows.', sort, onSort }: R
           {rows.map((row, n) => (
             <tr key={n}>
               {row.map((cell, at) => (
-                <td key={at}>{cell === null ? <i className={classes.null}>NULL</i> : <div className={classes.value}>{cell}</div>}</td>
+                <td key={at}>
+                  {cell === null ? (
+                    <i className={classes.null}>NULL</i>
+                  ) : (
+                    <div className={classes.value}>{cell}</div>
+                  )}
+                </td>
               ))}
             </tr>
           ))}

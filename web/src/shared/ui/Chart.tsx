@@ -19,15 +19,25 @@ interface Props extends Omit<Drawing, 'peaks'> {
 
 /** Returns the data in uPlot's format: the times, the values of each line, and then the peaks of each line, if any. */
 function aligned({ data, lines }: Props): uPlot.AlignedData {
-  const drawn = (values: Values) => lines.map((line) => values[line.label] ?? data.t.map(() => null));
-  return [data.t, ...drawn(data.series), ...(data.peaks ? drawn(data.peaks) : [])] as unknown as uPlot.AlignedData;
+  const drawn = (values: Values) =>
+    lines.map((line) => values[line.label] ?? data.t.map(() => null));
+  return [
+    data.t,
+    ...drawn(data.series),
+    ...(data.peaks ? drawn(data.peaks) : []),
+  ] as unknown as uPlot.AlignedData;
 }
 
 /** Whether the user has zoomed in, so that less than the whole period is visible. Half a second allows for rounding. */
 function zoomed(u: uPlot): boolean {
   const times = u.data[0];
   const { min, max } = u.scales['x'] as { min?: number; max?: number };
-  return min !== undefined && max !== undefined && times.length > 1 && max - min < (times.at(-1) as number) - (times[0] as number) - 0.5;
+  return (
+    min !== undefined &&
+    max !== undefined &&
+    times.length > 1 &&
+    max - min < (times.at(-1) as number) - (times[0] as number) - 0.5
+  );
 }
 
 /** A line chart over time. Charts with the same `sync` share their cursor, and the values under the cursor replace the legend. */
@@ -55,9 +65,20 @@ export function Chart(props: Props) {
   useEffect(() => {
     const box = container.current;
     if (!box) return;
-    const created = new uPlot(plotOptions({ ...latestProps.current, peaks }, box.clientWidth || 300, setCursorText, () => latestProps.current.marks ?? []), aligned(latestProps.current), box);
+    const created = new uPlot(
+      plotOptions(
+        { ...latestProps.current, peaks },
+        box.clientWidth || 300,
+        setCursorText,
+        () => latestProps.current.marks ?? [],
+      ),
+      aligned(latestProps.current),
+      box,
+    );
     plot.current = created;
-    const watch = new ResizeObserver(() => created.setSize({ width: box.clientWidth || 300, height: HEIGHT }));
+    const watch = new ResizeObserver(() =>
+      created.setSize({ width: box.clientWidth || 300, height: HEIGHT }),
+    );
     watch.observe(box);
     return () => {
       watch.disconnect();
@@ -69,7 +90,10 @@ export function Chart(props: Props) {
   return (
     <figure className={classes.figure}>
       <figcaption className={classes.title}>
-        {title} {limit === undefined ? null : <span className={classes.limit}>Limit {props.format(limit)}</span>}
+        {title}{' '}
+        {limit === undefined ? null : (
+          <span className={classes.limit}>Limit {props.format(limit)}</span>
+        )}
       </figcaption>
       <div className={classes.read}>
         {cursorText || (
@@ -93,7 +117,8 @@ export function Chart(props: Props) {
         tabIndex={0}
         onKeyDown={(event) => {
           if (event.ctrlKey || event.metaKey || event.altKey) return;
-          if (plot.current && plotKey(plot.current, event.key, event.shiftKey)) event.preventDefault();
+          if (plot.current && plotKey(plot.current, event.key, event.shiftKey))
+            event.preventDefault();
         }}
       />
     </figure>

@@ -8,7 +8,9 @@ import { forgetLossRefusal } from '~/api/dataLoss';
  */
 export function CheckAgain({ error }: { error: unknown }) {
   const client = useQueryClient();
-  const [plan] = client.getQueryCache().findAll({ predicate: ({ queryKey, state }) => queryKey[1] === 'planned' && state.error === error });
+  const [plan] = client.getQueryCache().findAll({
+    predicate: ({ queryKey, state }) => queryKey[1] === 'planned' && state.error === error,
+  });
   if (!plan) return null;
   const check = () => {
     // If data would still be lost, the new refusal asks for the consent again.

@@ -47,14 +47,27 @@ export function ConfirmDialog(props: Props) {
     if (!busy) onClose();
   };
   return (
-    <Modal.Root opened={opened} onClose={close} size={size} centered fullScreen={small} transitionProps={{ duration: 120 }} closeOnClickOutside={false}>
+    <Modal.Root
+      opened={opened}
+      onClose={close}
+      size={size}
+      centered
+      fullScreen={small}
+      transitionProps={{ duration: 120 }}
+      closeOnClickOutside={false}
+    >
       <Modal.Overlay backgroundOpacity={0.4} />
-      <Modal.Content ref={props.danger || props.typed !== undefined ? markAsAlert : undefined} data-modal-content>
+      <Modal.Content
+        ref={props.danger || props.typed !== undefined ? markAsAlert : undefined}
+        data-modal-content
+      >
         <Modal.Header role="none">
           <Modal.Title>{title}</Modal.Title>
         </Modal.Header>
         <Modal.Body pt={0}>
-          <LeaveDialog value={close}>{opened ? <DialogForm {...props} onClose={close} /> : null}</LeaveDialog>
+          <LeaveDialog value={close}>
+            {opened ? <DialogForm {...props} onClose={close} /> : null}
+          </LeaveDialog>
         </Modal.Body>
       </Modal.Content>
     </Modal.Root>
@@ -62,7 +75,20 @@ export function ConfirmDialog(props: Props) {
 }
 
 /** The form. It is mounted only while the dialog is open, so that the typed name is forgotten on closing. */
-function DialogForm({ onClose, children, action, dismiss = 'Cancel', typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
+function DialogForm({
+  onClose,
+  children,
+  action,
+  dismiss = 'Cancel',
+  typed,
+  danger,
+  busy,
+  error,
+  blocked,
+  onConfirm,
+  result,
+  focus = result ? 'action' : 'cancel',
+}: Props) {
   const [text, setText] = useState('');
   const { link } = useConnection();
   const offline = link === 'offline' && !result;
@@ -76,14 +102,33 @@ function DialogForm({ onClose, children, action, dismiss = 'Cancel', typed, dang
       <Stack gap="md">
         {children}
         <AllowDataLoss />
-        {offline ? <Sentence tone="warn">Not connected to Mainstay. Changes cannot be sent.</Sentence> : null}
-        <DialogFooter confirmation={typed === undefined || blocked ? undefined : { name: typed, text, onChange: setText }} error={error}>
+        {offline ? (
+          <Sentence tone="warn">Not connected to Mainstay. Changes cannot be sent.</Sentence>
+        ) : null}
+        <DialogFooter
+          confirmation={
+            typed === undefined || blocked ? undefined : { name: typed, text, onChange: setText }
+          }
+          error={error}
+        >
           {result ? null : (
-            <Button variant="default" onClick={onClose} disabled={busy} data-autofocus={focus === 'cancel' || undefined}>
+            <Button
+              variant="default"
+              onClick={onClose}
+              disabled={busy}
+              data-autofocus={focus === 'cancel' || undefined}
+            >
               {dismiss}
             </Button>
           )}
-          <Button type="submit" color={danger ? 'danger' : undefined} disabled={!ready} title={blocked} loading={busy} data-autofocus={focus === 'action' || undefined}>
+          <Button
+            type="submit"
+            color={danger ? 'danger' : undefined}
+            disabled={!ready}
+            title={blocked}
+            loading={busy}
+            data-autofocus={focus === 'action' || undefined}
+          >
             {action}
           </Button>
         </DialogFooter>

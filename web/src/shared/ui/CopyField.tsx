@@ -14,7 +14,15 @@ async function copy(text: string): Promise<boolean> {
 }
 
 /** A button that copies `value`, or else the result of `load`, and announces whether that worked. `what` names the value in its label. */
-export function CopyButton({ value, what, load }: { value?: string; what: string; load?: () => Promise<string> }) {
+export function CopyButton({
+  value,
+  what,
+  load,
+}: {
+  value?: string;
+  what: string;
+  load?: () => Promise<string>;
+}) {
   const [state, setState] = useState<'idle' | 'copied' | 'refused'>('idle');
   const run = async () => {
     const done = await copy(value ?? (await load?.()) ?? '');
@@ -22,11 +30,26 @@ export function CopyButton({ value, what, load }: { value?: string; what: string
     say(done ? 'Copied' : 'The browser does not allow copying here. Select the text and copy it.');
     setTimeout(() => setState('idle'), 2000);
   };
-  const label = state === 'copied' ? 'Copied' : state === 'refused' ? 'Not copied: select the text and copy it' : `Copy ${what}`;
+  const label =
+    state === 'copied'
+      ? 'Copied'
+      : state === 'refused'
+        ? 'Not copied: select the text and copy it'
+        : `Copy ${what}`;
   return (
     <Tooltip label={label}>
-      <ActionIcon variant="subtle" color="gray" size={28} aria-label={`Copy ${what}`} onClick={() => void run()}>
-        {state === 'copied' ? <IconCheck size={16} stroke={1.75} /> : <IconCopy size={16} stroke={1.75} />}
+      <ActionIcon
+        variant="subtle"
+        color="gray"
+        size={28}
+        aria-label={`Copy ${what}`}
+        onClick={() => void run()}
+      >
+        {state === 'copied' ? (
+          <IconCheck size={16} stroke={1.75} />
+        ) : (
+          <IconCopy size={16} stroke={1.75} />
+        )}
       </ActionIcon>
     </Tooltip>
   );
@@ -55,7 +78,12 @@ export function CopyField({ value, what, shown, command, multiline, wraps, child
         </span>
       ) : null}
       {multiline ? (
-        <pre className={classes.block} data-wraps={wraps || undefined} tabIndex={0} aria-label={what}>
+        <pre
+          className={classes.block}
+          data-wraps={wraps || undefined}
+          tabIndex={0}
+          aria-label={what}
+        >
           {shown ?? value}
         </pre>
       ) : (

@@ -1,4 +1,13 @@
-import { memo, useEffect, useLayoutEffect, useMemo, useRef, useState, type ReactNode, type RefObject } from 'react';
+import {
+  memo,
+  useEffect,
+  useLayoutEffect,
+  useMemo,
+  useRef,
+  useState,
+  type ReactNode,
+  type RefObject,
+} from 'react';
 import { ActionIcon, Menu, Tooltip } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { IconDots } from '@tabler/icons-react';
@@ -66,7 +75,9 @@ export function DataTable<T>(props: Props<T>) {
   const place = useRef<HTMLDivElement>(null);
   const keys = useRowKeys(place, (key) => {
     const row = shown.find((r) => id(r) === key);
-    return row ? { open: () => props.onOpen?.(row), choose: () => toggleChosen(props, row) } : undefined;
+    return row
+      ? { open: () => props.onOpen?.(row), choose: () => toggleChosen(props, row) }
+      : undefined;
   });
   return (
     // The keys walk the rows, which take the focus one by one.
@@ -88,7 +99,11 @@ export function DataTable<T>(props: Props<T>) {
           </button>
         </div>
       ) : null}
-      {small ? <Cards {...props} rows={shown} /> : <Rows {...props} rows={shown} sort={sort} onSort={onSort} flashing={flashing} />}
+      {small ? (
+        <Cards {...props} rows={shown} />
+      ) : (
+        <Rows {...props} rows={shown} sort={sort} onSort={onSort} flashing={flashing} />
+      )}
     </div>
   );
 }
@@ -118,11 +133,18 @@ function Rows<T>(props: Props<T> & { flashing: ReadonlySet<string> }) {
   const latestProps = useLatestProps(props);
   const shown = useMemo(() => columns.filter((c) => !hidden?.includes(c.id)), [columns, hidden]);
   const rowPieces = useMemo(() => pieces(rows), [rows]);
-  const head = useSteadyWidths(rowPieces.length > 1, `${shown.map((c) => c.id).join(' ')} ${compact}`);
+  const head = useSteadyWidths(
+    rowPieces.length > 1,
+    `${shown.map((c) => c.id).join(' ')} ${compact}`,
+  );
   const span = shown.length + Number(Boolean(menu)) + Number(Boolean(onChoose));
   return (
     <div className={classes.scroll} role="region" aria-label={caption} tabIndex={0}>
-      <table className={classes.table} data-compact={compact || undefined} aria-rowcount={rowPieces.length > 1 ? rows.length + 1 : undefined}>
+      <table
+        className={classes.table}
+        data-compact={compact || undefined}
+        aria-rowcount={rowPieces.length > 1 ? rows.length + 1 : undefined}
+      >
         <caption className="ms-visually-hidden">{caption}</caption>
         <thead>
           <tr ref={head} aria-rowindex={rowPieces.length > 1 ? 1 : undefined}>
@@ -142,7 +164,13 @@ function Rows<T>(props: Props<T> & { flashing: ReadonlySet<string> }) {
           </tr>
         </thead>
         {rowPieces.map((piece) => (
-          <TablePiece key={piece.start} piece={piece} whole={rowPieces.length === 1} rowHeight={compact ? 33 : 41} span={span}>
+          <TablePiece
+            key={piece.start}
+            piece={piece}
+            whole={rowPieces.length === 1}
+            rowHeight={compact ? 33 : 41}
+            span={span}
+          >
             {(row, place) => (
               <Row
                 key={id(row)}
@@ -173,8 +201,18 @@ interface PieceProps<T> {
 }
 
 /** One piece of the table: its rows, or an empty row of the same height while it is far from the viewport. */
-function TablePiece<T>({ piece, whole, rowHeight, span, children }: PieceProps<T> & { span: number }) {
-  const { place, drawn, height } = usePiece<HTMLTableSectionElement>(piece.first, whole, piece.rows.length * rowHeight);
+function TablePiece<T>({
+  piece,
+  whole,
+  rowHeight,
+  span,
+  children,
+}: PieceProps<T> & { span: number }) {
+  const { place, drawn, height } = usePiece<HTMLTableSectionElement>(
+    piece.first,
+    whole,
+    piece.rows.length * rowHeight,
+  );
   return (
     <tbody ref={place} aria-hidden={drawn ? undefined : true}>
       {drawn ? (
@@ -223,7 +261,16 @@ interface RowProps<T> {
   flash: boolean;
 }
 
-const Row = memo(function Row<T>({ row, place, columns, latestProps, opens, menu, chosen, flash }: RowProps<T>) {
+const Row = memo(function Row<T>({
+  row,
+  place,
+  columns,
+  latestProps,
+  opens,
+  menu,
+  chosen,
+  flash,
+}: RowProps<T>) {
   const { id, name } = latestProps.current;
   return (
     <tr
@@ -236,13 +283,22 @@ const Row = memo(function Row<T>({ row, place, columns, latestProps, opens, menu
     >
       {chosen === undefined ? null : (
         <td className={classes.choose}>
-          <input type="checkbox" aria-label={`Select ${name(row)}`} checked={chosen} onChange={() => toggleChosen(latestProps.current, row)} />
+          <input
+            type="checkbox"
+            aria-label={`Select ${name(row)}`}
+            checked={chosen}
+            onChange={() => toggleChosen(latestProps.current, row)}
+          />
         </td>
       )}
       {columns.map((column, n) => {
         const Cell = n === 0 ? 'th' : 'td';
         return (
-          <Cell key={column.id} scope={n === 0 ? 'row' : undefined} className={column.number ? classes.number : column.name ? classes.name : undefined}>
+          <Cell
+            key={column.id}
+            scope={n === 0 ? 'row' : undefined}
+            className={column.number ? classes.number : column.name ? classes.name : undefined}
+          >
             {column.cell(row)}
           </Cell>
         );
@@ -258,13 +314,25 @@ const Row = memo(function Row<T>({ row, place, columns, latestProps, opens, menu
 
 /** Whether a click hit a control inside a row, in which case it does not open the row. */
 function isControl(target: EventTarget): boolean {
-  return target instanceof Element && target.closest('a, button, input, select, label, [role="menu"], [role="menuitem"]') !== null;
+  return (
+    target instanceof Element &&
+    target.closest('a, button, input, select, label, [role="menu"], [role="menuitem"]') !== null
+  );
 }
 
 function Head<T>({ column, rows, sort, onSort }: Props<T> & { column: Column<T> }) {
   return (
-    <th scope="col" className={column.number ? classes.number : undefined} style={{ minWidth: column.width }} aria-sort={ariaSort(column.id, sort)}>
-      {onSort && isSortable(column, rows) ? <SortButton id={column.id} head={column.head} sort={sort} onSort={onSort} /> : column.head}
+    <th
+      scope="col"
+      className={column.number ? classes.number : undefined}
+      style={{ minWidth: column.width }}
+      aria-sort={ariaSort(column.id, sort)}
+    >
+      {onSort && isSortable(column, rows) ? (
+        <SortButton id={column.id} head={column.head} sort={sort} onSort={onSort} />
+      ) : (
+        column.head
+      )}
     </th>
   );
 }
@@ -301,9 +369,18 @@ function Cards<T>({ caption, rows, id, name, menu, onOpen, card }: Props<T>) {
 
 /** One piece of the card list: its cards, or an empty space of the same height while it is far from the viewport. */
 function CardPiece<T>({ piece, whole, rowHeight, children }: PieceProps<T>) {
-  const { place, drawn, height } = usePiece<HTMLDivElement>(piece.first, whole, piece.rows.length * rowHeight);
+  const { place, drawn, height } = usePiece<HTMLDivElement>(
+    piece.first,
+    whole,
+    piece.rows.length * rowHeight,
+  );
   return (
-    <div ref={place} role="presentation" className={classes.pile} style={drawn ? undefined : { height }}>
+    <div
+      ref={place}
+      role="presentation"
+      className={classes.pile}
+      style={drawn ? undefined : { height }}
+    >
       {drawn ? piece.rows.map((r, n) => children(r, piece.start + n)) : null}
     </div>
   );
@@ -315,11 +392,19 @@ export function RowMenu({ name, items }: { name: string; items: () => MenuItem[]
   return (
     <Menu opened={opened} onChange={setOpened} withinPortal>
       <Menu.Target>
-        <ActionIcon variant="subtle" color="gray" size={28} aria-label={`More actions for ${name}`} data-row-menu>
+        <ActionIcon
+          variant="subtle"
+          color="gray"
+          size={28}
+          aria-label={`More actions for ${name}`}
+          data-row-menu
+        >
           <IconDots size={16} stroke={1.75} />
         </ActionIcon>
       </Menu.Target>
-      <Menu.Dropdown>{opened ? items().map((item) => <Item key={item.label} item={item} />) : null}</Menu.Dropdown>
+      <Menu.Dropdown>
+        {opened ? items().map((item) => <Item key={item.label} item={item} />) : null}
+      </Menu.Dropdown>
     </Menu>
   );
 }

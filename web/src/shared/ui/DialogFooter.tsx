@@ -32,11 +32,17 @@ export function DialogFooter({ confirmation, error, children }: Props) {
       setCovered(coveredWarnings(footer.current).length);
     });
   }, []);
-  const showWarnings = () => coveredWarnings(footer.current)[0]?.scrollIntoView({ block: 'center' });
+  const showWarnings = () =>
+    coveredWarnings(footer.current)[0]?.scrollIntoView({ block: 'center' });
   return (
     <div ref={footer} className={classes.footer}>
       {covered > 0 ? (
-        <Button variant="default" size="compact-sm" className={classes.below} onClick={showWarnings}>
+        <Button
+          variant="default"
+          size="compact-sm"
+          className={classes.below}
+          onClick={showWarnings}
+        >
           Show {count(covered, 'warning')} below
         </Button>
       ) : null}
@@ -99,7 +105,12 @@ function coveredWarnings(footer: HTMLElement | null): Element[] {
   if (!footer) return [];
   const fold = footer.getBoundingClientRect().top;
   const warnings = footer.closest(BODY)?.querySelectorAll(WARNINGS) ?? [];
-  return [...warnings].filter((warning) => !footer.contains(warning) && !warning.closest('[role="alert"]') && warning.getBoundingClientRect().bottom > fold);
+  return [...warnings].filter(
+    (warning) =>
+      !footer.contains(warning) &&
+      !warning.closest('[role="alert"]') &&
+      warning.getBoundingClientRect().bottom > fold,
+  );
 }
 
 /** Calls `measure` whenever the dialog scrolls or changes, until the returned function is called. */

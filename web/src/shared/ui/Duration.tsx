@@ -2,7 +2,13 @@ import { serverNow, useNow } from '~/shared/lib/now';
 import { duration, parse } from '~/shared/lib/time';
 import { Unknown } from './Time';
 
-export function Duration({ seconds, none = 'Unknown' }: { seconds: number | null | undefined; none?: string }) {
+export function Duration({
+  seconds,
+  none = 'Unknown',
+}: {
+  seconds: number | null | undefined;
+  none?: string;
+}) {
   if (seconds === null || seconds === undefined) return <Unknown why={none} />;
   return <span style={{ whiteSpace: 'nowrap' }}>{duration(seconds)}</span>;
 }
@@ -15,5 +21,9 @@ export function Elapsed({ from, to }: { from: string | null | undefined; to?: st
   if (start === undefined) return <Unknown why="Not started" />;
   const seconds = ((end ?? serverNow()) - start) / 1000;
   // A clock that runs behind the server's shows nothing negative; a running one has no tenths.
-  return <Duration seconds={end === undefined ? Math.max(0, Math.floor(seconds)) : Math.max(0, seconds)} />;
+  return (
+    <Duration
+      seconds={end === undefined ? Math.max(0, Math.floor(seconds)) : Math.max(0, seconds)}
+    />
+  );
 }

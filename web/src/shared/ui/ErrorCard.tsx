@@ -22,7 +22,12 @@ export function ErrorCard({ error, things, project, retry }: Props) {
     <Card withBorder role="alert">
       <Stack gap="sm">
         <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
-          Could not load {things}. {error instanceof Error ? <ErrorMessage error={error} /> : 'An error occurred on this page.'}
+          Could not load {things}.{' '}
+          {error instanceof Error ? (
+            <ErrorMessage error={error} />
+          ) : (
+            'An error occurred on this page.'
+          )}
         </Sentence>
         {problem?.install ? <InstallButton offer={problem.install} /> : null}
         <Group gap="sm">
@@ -32,11 +37,18 @@ export function ErrorCard({ error, things, project, retry }: Props) {
             </Button>
           ) : null}
           {problem?.status === 404 && project ? (
-            <Anchor renderRoot={(props) => <Link to="/p/$project/clusters" params={{ project }} {...props} />}>All clusters</Anchor>
+            <Anchor
+              renderRoot={(props) => (
+                <Link to="/p/$project/clusters" params={{ project }} {...props} />
+              )}
+            >
+              All clusters
+            </Anchor>
           ) : null}
           {problem?.requestId ? (
             <Text size="xs" c="dimmed">
-              Request <code>{problem.requestId}</code> <CopyButton value={problem.requestId} what="request ID" />
+              Request <code>{problem.requestId}</code>{' '}
+              <CopyButton value={problem.requestId} what="request ID" />
             </Text>
           ) : null}
         </Group>
@@ -59,13 +71,20 @@ export function ActError({ error }: { error: unknown }) {
       </div>
     );
   }
-  const stale = problem?.status === 412 ? 'This item changed after you opened it. Review the current state and apply again. ' : '';
+  const stale =
+    problem?.status === 412
+      ? 'This item changed after you opened it. Review the current state and apply again. '
+      : '';
   return (
     <>
       <div role="alert">
         <Sentence tone="bad" banner>
           {stale}
-          {error instanceof Error ? <ErrorMessage error={error} /> : 'An error occurred on this page. No request was sent to Mainstay.'}
+          {error instanceof Error ? (
+            <ErrorMessage error={error} />
+          ) : (
+            'An error occurred on this page. No request was sent to Mainstay.'
+          )}
           {problem?.requestId ? (
             <details>
               <summary>Details</summary>

@@ -27,7 +27,10 @@ export function FilterMenu({ label, value, options, onChange }: Props) {
         </Button>
       </Menu.Target>
       <Menu.Dropdown>
-        <Menu.RadioGroup value={value ?? ''} onChange={(next) => onChange(String(next) || undefined)}>
+        <Menu.RadioGroup
+          value={value ?? ''}
+          onChange={(next) => onChange(String(next) || undefined)}
+        >
           <Menu.RadioItem value="">All</Menu.RadioItem>
           {options.map((o) => (
             <Menu.RadioItem key={o.value} value={o.value}>

@@ -8,9 +8,15 @@ import { engineBytes } from '~/shared/lib/bytes';
 import { followOperation } from '~/shared/lib/followOperation';
 import { useMay } from '~/shared/lib/role';
 
-async function install(project: string | undefined, offer: InstallOffer, onProgress: (text: string) => void): Promise<void> {
+async function install(
+  project: string | undefined,
+  offer: InstallOffer,
+  onProgress: (text: string) => void,
+): Promise<void> {
   const body = { engines: offer.builds.map((b) => b.id), hosts: offer.hosts };
-  const begun = await askResult(api.POST('/api/v1/engine-builds', { params: { query: { project } }, body }));
+  const begun = await askResult(
+    api.POST('/api/v1/engine-builds', { params: { query: { project } }, body }),
+  );
   await followOperation(project, begun.id, onProgress);
 }
 
@@ -19,7 +25,10 @@ export function InstallButton({ offer }: { offer: InstallOffer }) {
   const { project } = useParams({ strict: false });
   const client = useQueryClient();
   const [progress, setProgress] = useState('');
-  const act = useMutation({ mutationFn: () => install(project, offer, setProgress), onSuccess: () => client.invalidateQueries() });
+  const act = useMutation({
+    mutationFn: () => install(project, offer, setProgress),
+    onSuccess: () => client.invalidateQueries(),
+  });
   const download = offer.builds.reduce((sum, b) => sum + b.download_bytes, 0);
   if (!useMay('admin')) return <Text size="sm">An admin of this project can install it.</Text>;
   if (act.isSuccess) return <Text size="sm">Installed. You can continue now.</Text>;

@@ -26,5 +26,9 @@ export function lagText(node: Lagging): string | undefined {
 export function Lag({ node }: { node: Lagging }) {
   if (node.role === 'primary') return <Unknown why="Not applicable to the primary" />;
   const text = lagText(node);
-  return text ? <span style={{ whiteSpace: 'nowrap' }}>{text}</span> : <Unknown why="Lag not reported" />;
+  return text ? (
+    <span style={{ whiteSpace: 'nowrap' }}>{text}</span>
+  ) : (
+    <Unknown why="Lag not reported" />
+  );
 }

@@ -22,25 +22,55 @@ export interface ListOptions<T> {
  * Filters and sorts the loaded rows. Returns the resulting rows as `wanted`, and the `controls` to render above them. `hasMenu` adds a sort
  * menu, for lists without column headers.
  */
-export function useListView<T>(options: ListOptions<T>, fields: readonly Field<T>[], hasMenu: boolean) {
+export function useListView<T>(
+  options: ListOptions<T>,
+  fields: readonly Field<T>[],
+  hasMenu: boolean,
+) {
   const { rows, order, ownFilters, partial } = options;
   const [text, setText] = useState('');
   const [ownSort, setOwnSort] = useState<Sort>();
   const sort = options.onSort ? options.sort : ownSort;
   const onSort = options.onSort ?? setOwnSort;
   // Each render creates new fields, but their sort keys stay the same.
-  // oxlint-disable-next-line react/exhaustive-deps
-  const wanted = useMemo(() => sorted(matching(rows, fields, text), fields, sort, order), [rows, text, sort?.by, sort?.down]);
+  const wanted = useMemo(
+    () => sorted(matching(rows, fields, text), fields, sort, order),
+    // oxlint-disable-next-line react/exhaustive-deps
+    [rows, text, sort?.by, sort?.down],
+  );
   // A field that has text stays, even if the list has become short.
   const isLong = rows.length >= MIN_ROWS || text !== '';
   const hasField = isLong && !ownFilters;
   const showsMenu = isLong && hasMenu;
-  const note = [text && `Showing ${wanted.length} of ${rows.length}.`, partial && (text || sort?.by) && 'Only the loaded rows are sorted and filtered; there may be more.'].filter(Boolean).join(' ');
+  const note = [
+    text && `Showing ${wanted.length} of ${rows.length}.`,
+    partial &&
+      (text || sort?.by) &&
+      'Only the loaded rows are sorted and filtered; there may be more.',
+  ]
+    .filter(Boolean)
+    .join(' ');
   const controls =
     hasField || showsMenu || note ? (
       <Group gap="sm" mb="sm">
-        {hasField ? <TextInput type="search" aria-label="Filter this list" placeholder="Filter this list" flex="1 1 120px" maw={280} value={text} onChange={(event) => setText(event.currentTarget.value)} /> : null}
-        {showsMenu ? <SortMenu fields={fields.filter((field) => isSortable(field, rows))} sort={sort} onSort={onSort} /> : null}
+        {hasField ? (
+          <TextInput
+            type="search"
+            aria-label="Filter this list"
+            placeholder="Filter this list"
+            flex="1 1 120px"
+            maw={280}
+            value={text}
+            onChange={(event) => setText(event.currentTarget.value)}
+          />
+        ) : null}
+        {showsMenu ? (
+          <SortMenu
+            fields={fields.filter((field) => isSortable(field, rows))}
+            sort={sort}
+            onSort={onSort}
+          />
+        ) : null}
         <Text size="sm" c="dimmed" aria-live="polite">
           {note}
         </Text>
@@ -49,10 +79,24 @@ export function useListView<T>(options: ListOptions<T>, fields: readonly Field<T
   return { wanted, controls, text, sort, onSort };
 }
 
-function SortMenu<T>({ fields, sort, onSort }: { fields: readonly Field<T>[]; sort?: Sort; onSort: (sort: Sort) => void }) {
+function SortMenu<T>({
+  fields,
+  sort,
+  onSort,
+}: {
+  fields: readonly Field<T>[];
+  sort?: Sort;
+  onSort: (sort: Sort) => void;
+}) {
   const choices = [
     { label: 'Default order', by: '', down: false },
-    ...fields.flatMap(({ id, head }) => [false, true].map((down) => ({ label: `${head}, ${down ? 'descending' : 'ascending'}`, by: id, down }))),
+    ...fields.flatMap(({ id, head }) =>
+      [false, true].map((down) => ({
+        label: `${head}, ${down ? 'descending' : 'ascending'}`,
+        by: id,
+        down,
+      })),
+    ),
   ];
   const chosen = choices.find(({ by, down }) => by === sort?.by && down === Boolean(sort.down));
   return (
@@ -67,7 +111,11 @@ function SortMenu<T>({ fields, sort, onSort }: { fields: readonly Field<T>[]; so
 }
 
 /** Puts a filter and a choice of order above cards that are not a table. */
-export function ListView<T>({ fields, children, ...options }: ListOptions<T> & { fields: readonly Field<T>[]; children: (rows: T[]) => ReactNode }) {
+export function ListView<T>({
+  fields,
+  children,
+  ...options
+}: ListOptions<T> & { fields: readonly Field<T>[]; children: (rows: T[]) => ReactNode }) {
   const { wanted, controls } = useListView(options, fields, true);
   return (
     <div>

@@ -26,7 +26,9 @@ export function Loaded<T>({ query, things, skeleton, children }: Props<T>) {
       <>
         {failure ? (
           <Sentence tone="unknown" banner>
-            Could not update {things} since <Time at={new Date(query.dataUpdatedAt).toISOString()} />. <ErrorMessage error={failure} />
+            Could not update {things} since{' '}
+            <Time at={new Date(query.dataUpdatedAt).toISOString()} />.{' '}
+            <ErrorMessage error={failure} />
           </Sentence>
         ) : null}
         {children(query.data)}

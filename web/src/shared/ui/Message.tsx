@@ -4,7 +4,14 @@ import { Link, useParams } from '@tanstack/react-router';
 import { isProblem } from '~/api/problem';
 import type { Action } from '~/api/schema';
 import { actionText, controlOf, linkOf, optionText } from '~/shared/lib/actions';
-import { firstSentence, isCommand, piecesOf, sentenceOf, type Piece, type ServerText } from '~/shared/lib/messages';
+import {
+  firstSentence,
+  isCommand,
+  piecesOf,
+  sentenceOf,
+  type Piece,
+  type ServerText,
+} from '~/shared/lib/messages';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { CopyButton } from './CopyField';
 import { LeaveDialog } from './leave';
@@ -23,7 +30,13 @@ export function BriefMessage(message: ServerText) {
   return (
     <>
       <Message {...message} text={isExpanded ? message.text : first} />{' '}
-      <Anchor component="button" type="button" inherit aria-expanded={isExpanded} onClick={() => setIsExpanded(!isExpanded)}>
+      <Anchor
+        component="button"
+        type="button"
+        inherit
+        aria-expanded={isExpanded}
+        onClick={() => setIsExpanded(!isExpanded)}
+      >
         {isExpanded ? 'Less' : 'More'}
       </Anchor>
     </>
@@ -37,11 +50,25 @@ export function WithCommands(message: ServerText) {
 
 /** Why a request failed, and what to do. */
 export function ErrorMessage({ error, cluster }: { error: Error; cluster?: string }) {
-  return isProblem(error) ? <Message text={error.text} actions={error.actions} cluster={cluster} /> : <Message text={error.message} />;
+  return isProblem(error) ? (
+    <Message text={error.text} actions={error.actions} cluster={cluster} />
+  ) : (
+    <Message text={error.message} />
+  );
 }
 
 function Pieces({ pieces, cluster }: { pieces: Piece[]; cluster: ServerText['cluster'] }) {
-  return pieces.map((piece, n) => <Fragment key={n}>{piece.kind === 'action' ? <ActionLink action={piece.action} cluster={cluster} /> : piece.kind === 'text' ? piece.text : <Code text={piece.text} />}</Fragment>);
+  return pieces.map((piece, n) => (
+    <Fragment key={n}>
+      {piece.kind === 'action' ? (
+        <ActionLink action={piece.action} cluster={cluster} />
+      ) : piece.kind === 'text' ? (
+        piece.text
+      ) : (
+        <Code text={piece.text} />
+      )}
+    </Fragment>
+  ));
 }
 
 function Code({ text }: { text: string }) {
@@ -70,7 +97,13 @@ function ActionLink({ action, cluster }: { action: Action; cluster: ServerText['
   if (!control || !link) return <Code text={action.command} />;
   return (
     <>
-      <Link to={link.to} search={(mayOpen ? link.search : undefined) as never} title={action.command} className={classes.action} onClick={leave}>
+      <Link
+        to={link.to}
+        search={(mayOpen ? link.search : undefined) as never}
+        title={action.command}
+        className={classes.action}
+        onClick={leave}
+      >
         {control.label}
       </Link>
       {optionText(control)}

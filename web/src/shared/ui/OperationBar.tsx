@@ -10,15 +10,20 @@ import { Elapsed } from './Duration';
 import classes from './OperationBar.module.css';
 
 /** Whether an operation has not ended. With a status that this build does not know, it is active until it has an end time. */
-export const active = (o: Operation) => ['queued', 'running', 'unwinding', 'stuck'].includes(o.status) || (lookOf('operation', o.status).tone === 'unknown' && !o.finished_at);
+export const active = (o: Operation) =>
+  ['queued', 'running', 'unwinding', 'stuck'].includes(o.status) ||
+  (lookOf('operation', o.status).tone === 'unknown' && !o.finished_at);
 
 /** Returns the steps without those that were unnecessary from the start. A step that a user skipped has an end time, and stays. */
-export const neededSteps = (o: Operation) => o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
+export const neededSteps = (o: Operation) =>
+  o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
 
 /** Returns the number of the current step and the number of all steps, or `undefined` if the operation has ended or has no steps. */
 function position(o: Operation): [step: number, total: number] | undefined {
   const total = neededSteps(o).length;
-  return total === 0 || !active(o) ? undefined : [Math.min(o.steps.filter((s) => s.finished_at).length + 1, total), total];
+  return total === 0 || !active(o)
+    ? undefined
+    : [Math.min(o.steps.filter((s) => s.finished_at).length + 1, total), total];
 }
 
 /** "step 3 of 7". */
@@ -29,7 +34,8 @@ export function progress(o: Operation): string {
 
 /** The title of the step that is being done. */
 export function currentStep(o: Operation): string {
-  const step = o.steps.find((s) => s.name === o.step) ?? o.steps.find((s) => s.started_at && !s.finished_at);
+  const step =
+    o.steps.find((s) => s.name === o.step) ?? o.steps.find((s) => s.started_at && !s.finished_at);
   return step?.title ?? o.step ?? '';
 }
 
@@ -42,7 +48,10 @@ function useAnnounced(o: Operation, title: string) {
     if (lastAnnounced.current === state) return;
     lastAnnounced.current = state;
     const word = lookOf('operation', o.status).word;
-    say(active(o) ? `${title}: ${quarter} percent` : `${title}: ${word}`, o.status === 'failed' || o.status === 'stuck' ? 'assertive' : 'polite');
+    say(
+      active(o) ? `${title}: ${quarter} percent` : `${title}: ${word}`,
+      o.status === 'failed' || o.status === 'stuck' ? 'assertive' : 'polite',
+    );
   }, [o, title]);
 }
 
@@ -63,18 +72,40 @@ export function OperationBar({ operation, title, doing, result, actions }: Props
   const tone = lookOf('operation', o.status).tone;
   const running = active(o);
   const at = position(o);
-  const detail = running && (o.sentence ? <WithCommands text={o.sentence} actions={o.actions} cluster={o.cluster} /> : currentStep(o));
+  const detail =
+    running &&
+    (o.sentence ? (
+      <WithCommands text={o.sentence} actions={o.actions} cluster={o.cluster} />
+    ) : (
+      currentStep(o)
+    ));
   const failure = running ? undefined : failureOf(o);
-  const outcome = failure ? <span className={classes.error}><Message {...failure} /></span> : o.status === 'succeeded' && result;
+  const outcome = failure ? (
+    <span className={classes.error}>
+      <Message {...failure} />
+    </span>
+  ) : (
+    o.status === 'succeeded' && result
+  );
   return (
-    <section className={classes.bar} data-tone={tone} aria-label={`Operation: ${title}`} tabIndex={-1}>
+    <section
+      className={classes.bar}
+      data-tone={tone}
+      aria-label={`Operation: ${title}`}
+      tabIndex={-1}
+    >
       <div className={classes.line}>
         <StatusIcon noun="operation" status={o.status} />
         <div className={classes.text}>
           {outcome || <strong>{(o.status === 'running' && doing) || title}</strong>}
           {at ? ` (${at.join('/')})` : null}
           {detail ? <span className={classes.step}> · {detail}</span> : null}
-          {!running && !outcome ? <span className={classes.step}> {lookOf('operation', o.status).word.toLowerCase()}</span> : null}
+          {!running && !outcome ? (
+            <span className={classes.step}>
+              {' '}
+              {lookOf('operation', o.status).word.toLowerCase()}
+            </span>
+          ) : null}
         </div>
         <Group gap="sm" className={classes.end}>
           {running && o.percent > 0 ? <span className={classes.number}>{o.percent} %</span> : null}
@@ -84,7 +115,15 @@ export function OperationBar({ operation, title, doing, result, actions }: Props
           {actions}
         </Group>
       </div>
-      {running && o.percent > 0 ? <Progress value={o.percent} size={3} radius={0} aria-label={`${title}, percent done`} className={classes.progress} /> : null}
+      {running && o.percent > 0 ? (
+        <Progress
+          value={o.percent}
+          size={3}
+          radius={0}
+          aria-label={`${title}, percent done`}
+          className={classes.progress}
+        />
+      ) : null}
     </section>
   );
 }

@@ -21,7 +21,8 @@ export function PageHead({ title, name, count, children }: Props) {
       opened = true;
       return;
     }
-    if (document.activeElement === document.body || document.activeElement === null) head.current?.focus({ preventScroll: true });
+    if (document.activeElement === document.body || document.activeElement === null)
+      head.current?.focus({ preventScroll: true });
   }, [name]);
   return (
     <div className={classes.head}>

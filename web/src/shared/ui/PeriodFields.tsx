@@ -7,7 +7,11 @@ import { inputValue, parse } from '~/shared/lib/time';
 const MINUTE = 60_000;
 
 /** Returns the initial custom period: from an hour ago until now. `Period<never>` is a period without a preset range. */
-export const lastHour = (): Period<never> => ({ range: undefined, since: new Date((Math.floor(serverNow() / MINUTE) - 60) * MINUTE).toISOString(), until: undefined });
+export const lastHour = (): Period<never> => ({
+  range: undefined,
+  since: new Date((Math.floor(serverNow() / MINUTE) - 60) * MINUTE).toISOString(),
+  until: undefined,
+});
 
 /** Formats a timestamp for a `datetime-local` input, to the minute. */
 function inputText(moment: string | undefined): string {
@@ -16,8 +20,17 @@ function inputText(moment: string | undefined): string {
 }
 
 /** The fields for the start and the end of a custom period, in the reader's time zone. Only a valid period is passed on. */
-export function PeriodFields({ period, onChange }: { period: Period; onChange: (period: Period<never>) => void }) {
-  const [texts, setTexts] = useState({ from: inputText(period.since), to: inputText(period.until) });
+export function PeriodFields({
+  period,
+  onChange,
+}: {
+  period: Period;
+  onChange: (period: Period<never>) => void;
+}) {
+  const [texts, setTexts] = useState({
+    from: inputText(period.since),
+    to: inputText(period.until),
+  });
   const read = readPeriod(texts.from, texts.to, serverNow());
   const field = (name: 'from' | 'to', label: string) => (
     <TextInput
@@ -41,7 +54,12 @@ export function PeriodFields({ period, onChange }: { period: Period; onChange: (
   );
 }
 
-const labels = { '15m': 'Last 15 minutes', '1h': 'Last hour', '24h': 'Last 24 hours', '7d': 'Last 7 days' };
+const labels = {
+  '15m': 'Last 15 minutes',
+  '1h': 'Last hour',
+  '24h': 'Last 24 hours',
+  '7d': 'Last 7 days',
+};
 
 type Range = keyof typeof labels;
 
@@ -54,11 +72,25 @@ interface Props {
 
 /** A select with the preset periods, followed by the fields of a custom period if that is chosen. */
 export function PeriodSelect({ period, all, onChange }: Props) {
-  const data = [...(all ? [{ value: '', label: all }] : []), ...Object.entries(labels).map(([value, label]) => ({ value, label })), { value: 'custom', label: 'Custom' }];
-  const choose = (value: string) => onChange(value === 'custom' ? lastHour() : { range: (value as Range) || undefined, since: undefined, until: undefined });
+  const data = [
+    ...(all ? [{ value: '', label: all }] : []),
+    ...Object.entries(labels).map(([value, label]) => ({ value, label })),
+    { value: 'custom', label: 'Custom' },
+  ];
+  const choose = (value: string) =>
+    onChange(
+      value === 'custom'
+        ? lastHour()
+        : { range: (value as Range) || undefined, since: undefined, until: undefined },
+    );
   return (
     <>
-      <NativeSelect label="Period" data={data} value={period.since ? 'custom' : (period.range ?? '')} onChange={(event) => choose(event.currentTarget.value)} />
+      <NativeSelect
+        label="Period"
+        data={data}
+        value={period.since ? 'custom' : (period.range ?? '')}
+        onChange={(event) => choose(event.currentTarget.value)}
+      />
       {period.since ? <PeriodFields period={period} onChange={onChange} /> : null}
     </>
   );

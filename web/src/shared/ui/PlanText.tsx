@@ -6,7 +6,15 @@ import { PlannedSteps } from './StepList';
 import { Sentence } from './Sentence';
 
 /** What the server says it would do: what it comes to, what to mind, and the steps. */
-export function PlanText({ plan, steps = true, summary = true }: { plan: Plan; steps?: boolean; summary?: boolean }) {
+export function PlanText({
+  plan,
+  steps = true,
+  summary = true,
+}: {
+  plan: Plan;
+  steps?: boolean;
+  summary?: boolean;
+}) {
   return (
     <Stack gap="sm">
       {withActions(summary ? plan.summary : [], plan.summary_messages).map((line) => (

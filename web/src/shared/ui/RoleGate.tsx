@@ -5,14 +5,23 @@ import type { Role } from '~/api/schema';
 import { useMay, useStanding } from '~/shared/lib/role';
 
 /** Only for those who may: what a role never allows is left out. */
-export function RoleGate({ needs, children, otherwise = null }: { needs: Role; children: ReactNode; otherwise?: ReactNode }) {
+export function RoleGate({
+  needs,
+  children,
+  otherwise = null,
+}: {
+  needs: Role;
+  children: ReactNode;
+  otherwise?: ReactNode;
+}) {
   return useMay(needs) ? children : otherwise;
 }
 
 const OFFLINE = 'Not connected';
 
 /** Why nothing can be sent now, or nothing. */
-export const useOffline = (): string | undefined => (useConnection().link === 'offline' ? OFFLINE : undefined);
+export const useOffline = (): string | undefined =>
+  useConnection().link === 'offline' ? OFFLINE : undefined;
 
 /** Why the reader cannot act now, or nothing. `state` is what the thing itself forbids. */
 export function useBlocked(needs: Role, state?: string | false): string | undefined {
@@ -36,10 +45,23 @@ interface Props extends ButtonProps {
 }
 
 /** A button that stays where it is when it cannot be used, can be reached, and says why. */
-export function ActButton({ needs = 'viewer', blocked, onClick, children, type = 'button', ...props }: Props) {
+export function ActButton({
+  needs = 'viewer',
+  blocked,
+  onClick,
+  children,
+  type = 'button',
+  ...props
+}: Props) {
   const why = useBlocked(needs, blocked);
   const button = (
-    <Button {...props} type={why ? 'button' : type} data-disabled={why ? true : undefined} aria-disabled={why ? true : undefined} onClick={why ? undefined : onClick}>
+    <Button
+      {...props}
+      type={why ? 'button' : type}
+      data-disabled={why ? true : undefined}
+      aria-disabled={why ? true : undefined}
+      onClick={why ? undefined : onClick}
+    >
       {children}
       {why ? <span className="ms-visually-hidden"> ({why})</span> : null}
     </Button>

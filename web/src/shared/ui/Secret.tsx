@@ -46,7 +46,12 @@ export function Secret({ what, load, onShown }: Props) {
   if (value === undefined) {
     return (
       <Group gap="sm">
-        <ActButton variant="default" loading={busy} leftSection={<IconEye size={16} stroke={1.75} />} onClick={() => void show()}>
+        <ActButton
+          variant="default"
+          loading={busy}
+          leftSection={<IconEye size={16} stroke={1.75} />}
+          onClick={() => void show()}
+        >
           Show {what}
         </ActButton>
         {failed ? (
@@ -63,7 +68,11 @@ export function Secret({ what, load, onShown }: Props) {
         <div style={{ flex: 1, minWidth: 0 }}>
           <CopyField value={value} what={what} />
         </div>
-        <Button variant="default" leftSection={<IconEyeOff size={16} stroke={1.75} />} onClick={() => change(undefined)}>
+        <Button
+          variant="default"
+          leftSection={<IconEyeOff size={16} stroke={1.75} />}
+          onClick={() => change(undefined)}
+        >
           Hide {what}
         </Button>
       </Group>

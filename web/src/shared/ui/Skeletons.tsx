@@ -37,7 +37,15 @@ export function RowsSkeleton({ rows = 6, height = 40 }: { rows?: number; height?
 
 export function CardsSkeleton({ cards = 4 }: { cards?: number }) {
   return (
-    <div style={{ display: 'grid', gap: 16, gridTemplateColumns: 'repeat(auto-fit, minmax(min(420px, 100%), 1fr))' }} aria-label="Loading" role="img">
+    <div
+      style={{
+        display: 'grid',
+        gap: 16,
+        gridTemplateColumns: 'repeat(auto-fit, minmax(min(420px, 100%), 1fr))',
+      }}
+      aria-label="Loading"
+      role="img"
+    >
       {Array.from({ length: cards }, (_, n) => (
         <Skeleton key={n} height={160} radius="md" />
       ))}

@@ -33,7 +33,13 @@ export function StatusBadge({ noun, status, observedAt, stale, look }: Props) {
 export function Badge({ look }: { look: Look }) {
   const Icon = look.icon;
   return (
-    <span role="status" aria-live="off" aria-label={look.word} className={classes.badge} data-tone={look.tone}>
+    <span
+      role="status"
+      aria-live="off"
+      aria-label={look.word}
+      className={classes.badge}
+      data-tone={look.tone}
+    >
       <Icon size={16} stroke={1.75} aria-hidden className={classes.icon} />
       <span>{look.word}</span>
     </span>
@@ -41,10 +47,26 @@ export function Badge({ look }: { look: Look }) {
 }
 
 /** The icon alone where the row says the rest; its word is its name. */
-export function StatusIcon({ noun, status, name, look = lookOf(noun, status) }: { noun: Noun; status: string; name?: string; look?: Look }) {
+export function StatusIcon({
+  noun,
+  status,
+  name,
+  look = lookOf(noun, status),
+}: {
+  noun: Noun;
+  status: string;
+  name?: string;
+  look?: Look;
+}) {
   const Icon = look.icon;
   return (
-    <span role="img" aria-label={name ?? look.word} title={name ?? look.word} className={classes.alone} data-tone={look.tone}>
+    <span
+      role="img"
+      aria-label={name ?? look.word}
+      title={name ?? look.word}
+      className={classes.alone}
+      data-tone={look.tone}
+    >
       <Icon size={16} stroke={1.75} aria-hidden className={classes.icon} />
     </span>
   );

@@ -1,4 +1,12 @@
-import { IconCircle, IconCircleCheck, IconCircleX, IconArrowBackUp, IconHelpCircle, IconLoader2, IconBan } from '@tabler/icons-react';
+import {
+  IconCircle,
+  IconCircleCheck,
+  IconCircleX,
+  IconArrowBackUp,
+  IconHelpCircle,
+  IconLoader2,
+  IconBan,
+} from '@tabler/icons-react';
 import { entryOf, valueName } from '~/api/enums';
 import type { Step } from '~/api/schema';
 import { Elapsed } from './Duration';
@@ -21,7 +29,11 @@ export function StepList({ steps, cluster }: { steps: readonly Step[]; cluster?:
   return (
     <ol className={classes.steps}>
       {steps.map((step) => {
-        const look = entryOf(looks, step.status) ?? { icon: IconHelpCircle, word: valueName(step.status), tone: 'unknown' };
+        const look = entryOf(looks, step.status) ?? {
+          icon: IconHelpCircle,
+          word: valueName(step.status),
+          tone: 'unknown',
+        };
         const Icon = look.icon;
         return (
           <li key={step.name} className={classes.step} data-tone={look.tone}>
@@ -30,7 +42,11 @@ export function StepList({ steps, cluster }: { steps: readonly Step[]; cluster?:
             <span className={classes.title}>
               {step.title || step.name}
               {look.tone === 'unknown' ? <span aria-hidden> ({look.word})</span> : null}
-              {step.error ? <span className={classes.error}><Message text={step.error} actions={step.error_actions} cluster={cluster} /></span> : null}
+              {step.error ? (
+                <span className={classes.error}>
+                  <Message text={step.error} actions={step.error_actions} cluster={cluster} />
+                </span>
+              ) : null}
             </span>
             {step.started_at && (step.finished_at || look.tone === 'busy') ? (
               <span className={classes.took}>
@@ -45,13 +61,22 @@ export function StepList({ steps, cluster }: { steps: readonly Step[]; cluster?:
 }
 
 /** The same before anything runs. */
-export function PlannedSteps({ steps }: { steps: readonly { title: string; point_of_no_return?: boolean }[] }) {
+export function PlannedSteps({
+  steps,
+}: {
+  steps: readonly { title: string; point_of_no_return?: boolean }[];
+}) {
   return (
     <ol className={classes.planned}>
       {steps.map((step) => (
         <li key={step.title}>
           {step.title}
-          {step.point_of_no_return ? <span className={classes.point}> (the operation cannot be cancelled from this step on)</span> : null}
+          {step.point_of_no_return ? (
+            <span className={classes.point}>
+              {' '}
+              (the operation cannot be cancelled from this step on)
+            </span>
+          ) : null}
         </li>
       ))}
     </ol>

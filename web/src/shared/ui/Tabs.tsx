@@ -18,7 +18,14 @@ export function PageTabs({ label, tabs }: { label: string; tabs: readonly PageTa
   return (
     <nav ref={row} aria-label={label} className={classes.row}>
       {tabs.map((tab) => (
-        <Link key={tab.label} to={tab.to} search={tab.search as never} className={classes.tab} activeOptions={{ exact: true, includeSearch: tab.search !== undefined }} aria-current={tab.isCurrent || undefined}>
+        <Link
+          key={tab.label}
+          to={tab.to}
+          search={tab.search as never}
+          className={classes.tab}
+          activeOptions={{ exact: true, includeSearch: tab.search !== undefined }}
+          aria-current={tab.isCurrent || undefined}
+        >
           {tab.label}
           {tab.count === undefined ? null : <span className={classes.count}>{tab.count}</span>}
         </Link>
@@ -35,12 +42,23 @@ interface ViewProps<T> {
 }
 
 /** Tabs that change what one page or card shows. */
-export function ViewTabs<T extends string | undefined>({ label, views, value, onChange }: ViewProps<T>) {
+export function ViewTabs<T extends string | undefined>({
+  label,
+  views,
+  value,
+  onChange,
+}: ViewProps<T>) {
   const row = useCurrentInView<HTMLDivElement>(value);
   return (
     <div ref={row} role="group" aria-label={label} className={classes.row}>
       {views.map(([view, text]) => (
-        <button key={String(view)} type="button" className={classes.tab} aria-pressed={view === value} onClick={() => onChange(view)}>
+        <button
+          key={String(view)}
+          type="button"
+          className={classes.tab}
+          aria-pressed={view === value}
+          onClick={() => onChange(view)}
+        >
           {text}
         </button>
       ))}
@@ -54,8 +72,11 @@ function useCurrentInView<E extends HTMLElement>(current: string | undefined) {
   const isNarrow = useMediaQuery('(max-width: 767px)');
   useEffect(() => {
     const whole = row.current?.getBoundingClientRect();
-    const tab = row.current?.querySelector('[aria-current], [aria-pressed="true"]')?.getBoundingClientRect();
-    if (whole && tab) row.current?.scrollBy({ left: tab.left + tab.width / 2 - (whole.left + whole.width / 2) });
+    const tab = row.current
+      ?.querySelector('[aria-current], [aria-pressed="true"]')
+      ?.getBoundingClientRect();
+    if (whole && tab)
+      row.current?.scrollBy({ left: tab.left + tab.width / 2 - (whole.left + whole.width / 2) });
   }, [current, isNarrow]);
   return row;
 }

@@ -22,7 +22,11 @@ export interface Piece<T> {
 /** Splits a list into pieces. A short list is a single piece. */
 export function pieces<T>(rows: readonly T[]): Piece<T>[] {
   if (rows.length <= MAX_UNSPLIT_ROWS) return [{ rows, start: 0, first: true }];
-  return Array.from({ length: Math.ceil(rows.length / CHUNK) }, (_, n) => ({ rows: rows.slice(n * CHUNK, (n + 1) * CHUNK), start: n * CHUNK, first: n < INITIAL_PIECES }));
+  return Array.from({ length: Math.ceil(rows.length / CHUNK) }, (_, n) => ({
+    rows: rows.slice(n * CHUNK, (n + 1) * CHUNK),
+    start: n * CHUNK,
+    first: n < INITIAL_PIECES,
+  }));
 }
 
 /** The callback of each observed element. All pieces of all lists share one observer. */

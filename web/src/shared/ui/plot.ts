@@ -38,16 +38,23 @@ export interface Drawing {
 
 export const HEIGHT = 180;
 
-const colour = (name: string) => getComputedStyle(document.documentElement).getPropertyValue(`--ms-${name}`).trim();
+const colour = (name: string) =>
+  getComputedStyle(document.documentElement).getPropertyValue(`--ms-${name}`).trim();
 
-const clock = (seconds: number, exact: boolean) => new Date(seconds * 1000).toLocaleTimeString('en-GB', exact ? {} : { hour: '2-digit', minute: '2-digit' });
+const clock = (seconds: number, exact: boolean) =>
+  new Date(seconds * 1000).toLocaleTimeString(
+    'en-GB',
+    exact ? {} : { hour: '2-digit', minute: '2-digit' },
+  );
 
-const day = (seconds: number) => new Date(seconds * 1000).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' });
+const day = (seconds: number) =>
+  new Date(seconds * 1000).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' });
 
 const DAY = 86_400;
 
 /** Labels a tick of the time axis, whose ticks are `step` seconds apart. Midnight and daily ticks get the date. */
-const tick = (seconds: number, step: number) => (step >= DAY || clock(seconds, true) === '00:00:00' ? day(seconds) : clock(seconds, step < 60));
+const tick = (seconds: number, step: number) =>
+  step >= DAY || clock(seconds, true) === '00:00:00' ? day(seconds) : clock(seconds, step < 60);
 
 /** Formats a time, with its date if the data spans more than half a day. Otherwise `exact` adds the seconds. */
 function moment(u: uPlot, seconds: number, exact: boolean): string {
@@ -164,48 +171,98 @@ const withLimit = (top: number, limit = 0) => (top * 50 >= limit ? Math.max(top,
 const seriesColour = (line: Line) => colour(`series-${(line.index % 4) + 1}`);
 
 /** Draws a dot for a value between two gaps, which would otherwise be invisible. */
-const isolatedPoints: uPlot.Series.Points = { show: false, size: 4, filter: (u, series) => alone(u.data[series] ?? []) };
+const isolatedPoints: uPlot.Series.Points = {
+  show: false,
+  size: 4,
+  filter: (u, series) => alone(u.data[series] ?? []),
+};
 
 /**
  * Builds the options of a uPlot chart. `onCursor` gets the values under the cursor as a line of text, or an empty text when the cursor
  * leaves. In the plot's data, series 0 is the time; then come the lines, and then their peaks.
  */
-export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks }: Drawing, width: number, onCursor: (text: string) => void, marks: () => readonly Mark[]): uPlot.Options {
-  const axis = { stroke: colour('dim'), grid: { stroke: colour('line'), width: 1 }, ticks: { stroke: colour('control'), size: 4 }, font: '12px system-ui' };
+export function plotOptions(
+  { lines, format, max, limit, least = 1, sync, peaks }: Drawing,
+  width: number,
+  onCursor: (text: string) => void,
+  marks: () => readonly Mark[],
+): uPlot.Options {
+  const axis = {
+    stroke: colour('dim'),
+    grid: { stroke: colour('line'), width: 1 },
+    ticks: { stroke: colour('control'), size: 4 },
+    font: '12px system-ui',
+  };
   return {
     width,
     height: HEIGHT,
     legend: { show: false },
     cursor: { sync: { key: sync }, drag: { x: true, y: false }, points: { size: 6 } },
-    scales: { y: { range: (_, __, top) => [0, max ?? withLimit(Math.max(top ?? 0, least), limit) * 1.1] } },
+    scales: {
+      y: { range: (_, __, top) => [0, max ?? withLimit(Math.max(top ?? 0, least), limit) * 1.1] },
+    },
     axes: [
-      { ...axis, space: 80, values: (_, ticks, __, ___, step) => ticks.map((t) => tick(t, step)), size: 28 },
-      { ...axis, space: 36, size: 80, ...(format === engineBytes && { incrs: POWERS_OF_TWO }), values: (_, ticks) => ticks.map((t) => format(t)) },
+      {
+        ...axis,
+        space: 80,
+        values: (_, ticks, __, ___, step) => ticks.map((t) => tick(t, step)),
+        size: 28,
+      },
+      {
+        ...axis,
+        space: 36,
+        size: 80,
+        ...(format === engineBytes && { incrs: POWERS_OF_TWO }),
+        values: (_, ticks) => ticks.map((t) => format(t)),
+      },
     ],
     series: [
       {},
       ...lines.map((line): uPlot.Series => {
         const n = line.index % 4;
-        return { label: line.label, stroke: seriesColour(line), width: 1.75, dash: DASH[n], spanGaps: false, points: isolatedPoints };
+        return {
+          label: line.label,
+          stroke: seriesColour(line),
+          width: 1.75,
+          dash: DASH[n],
+          spanGaps: false,
+          points: isolatedPoints,
+        };
       }),
-      ...(peaks ? lines : []).map((line): uPlot.Series => ({ label: `${line.label}, highest`, stroke: 'transparent', spanGaps: false, points: { show: false } })),
+      ...(peaks ? lines : []).map((line): uPlot.Series => ({
+        label: `${line.label}, highest`,
+        stroke: 'transparent',
+        spanGaps: false,
+        points: { show: false },
+      })),
     ],
-    bands: (peaks ? lines : []).map((line, n) => ({ series: [lines.length + n + 1, n + 1], fill: `${seriesColour(line)}33` })),
+    bands: (peaks ? lines : []).map((line, n) => ({
+      series: [lines.length + n + 1, n + 1],
+      fill: `${seriesColour(line)}33`,
+    })),
     hooks: {
       drawClear: [hatch],
-      draw: [(u) => drawMarks(u, marks()), (u) => (limit === undefined ? undefined : drawLimit(u, limit, 'Limit'))],
+      draw: [
+        (u) => drawMarks(u, marks()),
+        (u) => (limit === undefined ? undefined : drawLimit(u, limit, 'Limit')),
+      ],
       setCursor: [
         (u) => {
           const i = u.cursor.idx;
           if (i === null || i === undefined) return onCursor('');
           const time = u.data[0][i];
           const values = lines.map((line, n) => {
-            const shown = (v: number | null | undefined) => (v === null || v === undefined ? '–' : format(v));
+            const shown = (v: number | null | undefined) =>
+              v === null || v === undefined ? '–' : format(v);
             const highest = peaks ? `, highest ${shown(u.data[lines.length + n + 1]?.[i])}` : '';
             return `${line.label} ${shown(u.data[n + 1]?.[i])}${highest}`;
           });
           // The labels of the marks within 5 px of the cursor.
-          const near = new Set(marks().flatMap((mark) => (Math.abs(markPosition(u, mark) - (u.cursor.left ?? -99)) < 5 ? mark.label : [])));
+          const near = new Set(
+            marks().flatMap((mark) =>
+              Math.abs(markPosition(u, mark) - (u.cursor.left ?? -99)) < 5 ? mark.label : [],
+            ),
+          );
           onCursor(`${moment(u, time ?? 0, true)}  ${[...near, ...values].join('   ')}`);
         },
       ],
@@ -231,7 +288,10 @@ export function plotKey(u: uPlot, key: string, shift: boolean): boolean {
     const span = (max - min) * (key === 'ArrowRight' ? 0.5 : 2);
     const middle = times[at] as number;
     const from = Math.max(times[0] as number, middle - span / 2);
-    u.setScale('x', { min: from, max: Math.min(times.at(-1) as number, Math.max(from + 1, middle + span / 2)) });
+    u.setScale('x', {
+      min: from,
+      max: Math.min(times.at(-1) as number, Math.max(from + 1, middle + span / 2)),
+    });
     return true;
   }
   const next = Math.min(times.length - 1, Math.max(0, at + (key === 'ArrowRight' ? 1 : -1)));

@@ -4,14 +4,26 @@ const FIELD = '.mantine-InputWrapper-root';
 /** A long error counts as in view if this much of its beginning is. */
 const READABLE_PX = 60;
 
-const errorsAbove = (footer: HTMLElement): Element[] => [...(footer.closest(DIALOG)?.querySelectorAll(ERRORS) ?? [])].filter((error) => !footer.contains(error) && error.textContent);
+const errorsAbove = (footer: HTMLElement): Element[] =>
+  [...(footer.closest(DIALOG)?.querySelectorAll(ERRORS) ?? [])].filter(
+    (error) => !footer.contains(error) && error.textContent,
+  );
 
 /** Whether the first `height` px of an element are visible between the dialog's header and its footer. */
-function isInView(element: Element, footer: HTMLElement, height = Number.POSITIVE_INFINITY): boolean {
+function isInView(
+  element: Element,
+  footer: HTMLElement,
+  height = Number.POSITIVE_INFINITY,
+): boolean {
   if (element.closest('details:not([open])')) return false;
-  const top = footer.closest(DIALOG)?.querySelector('.mantine-Modal-header')?.getBoundingClientRect().bottom ?? 0;
+  const top =
+    footer.closest(DIALOG)?.querySelector('.mantine-Modal-header')?.getBoundingClientRect()
+      .bottom ?? 0;
   const box = element.getBoundingClientRect();
-  return box.top >= top - 1 && Math.min(box.bottom, box.top + height) <= footer.getBoundingClientRect().top + 1;
+  return (
+    box.top >= top - 1 &&
+    Math.min(box.bottom, box.top + height) <= footer.getBoundingClientRect().top + 1
+  );
 }
 
 /** The first error of a dialog, if none of its errors can be seen. */
@@ -23,7 +35,10 @@ export function hiddenError(footer: HTMLElement | null): Element | undefined {
 
 /** Returns the visible text of an error, preceded by the label of its field. */
 export function errorText(error: Element): string {
-  const label = error.closest(FIELD)?.querySelector('.mantine-InputWrapper-label')?.textContent?.replace(/\s*\*$/, '');
+  const label = error
+    .closest(FIELD)
+    ?.querySelector('.mantine-InputWrapper-label')
+    ?.textContent?.replace(/\s*\*$/, '');
   const words = error.cloneNode(true) as Element;
   for (const part of words.querySelectorAll('.ms-visually-hidden, details, button')) part.remove();
   return label ? `${label}: ${words.textContent}` : (words.textContent ?? '');

@@ -18,7 +18,10 @@ interface RowActions {
  * Adds keyboard navigation to the table in `place`: `j`, `k` and the arrows move between rows, Enter opens a row, `x` selects it, and `.`
  * opens its menu. `actionsOf` returns the actions of a row by its ID. Returns the handler for `onKeyDown`.
  */
-export function useRowKeys(place: RefObject<HTMLElement | null>, actionsOf: (id: string) => RowActions | undefined) {
+export function useRowKeys(
+  place: RefObject<HTMLElement | null>,
+  actionsOf: (id: string) => RowActions | undefined,
+) {
   const rows = () => [...(place.current?.querySelectorAll<HTMLElement>('tr[data-row]') ?? [])];
   const focusedRow = () => rows().find((row) => row.contains(document.activeElement));
   /** The row that the keys have reached, until it is drawn and has the focus. */
@@ -34,7 +37,10 @@ export function useRowKeys(place: RefObject<HTMLElement | null>, actionsOf: (id:
       return;
     }
     // Rows are drawn when they come near what is seen.
-    const nearest = rows().reduce((a, b) => (Math.abs(indexOf(b) - goal) < Math.abs(indexOf(a) - goal) ? b : a), from);
+    const nearest = rows().reduce(
+      (a, b) => (Math.abs(indexOf(b) - goal) < Math.abs(indexOf(a) - goal) ? b : a),
+      from,
+    );
     nearest.focus();
     nearest.scrollIntoView({ block: 'center' });
     requestAnimationFrame(() => approach(nearest === from ? frames - 1 : MAX_WAIT_FRAMES));
@@ -48,7 +54,10 @@ export function useRowKeys(place: RefObject<HTMLElement | null>, actionsOf: (id:
       return;
     }
     const isUnderWay = targetIndex.current !== undefined;
-    targetIndex.current = Math.min(Math.max((targetIndex.current ?? indexOf(from)) + by, FIRST_ROW), count);
+    targetIndex.current = Math.min(
+      Math.max((targetIndex.current ?? indexOf(from)) + by, FIRST_ROW),
+      count,
+    );
     if (!isUnderWay) approach(MAX_WAIT_FRAMES);
   };
   const latestActionsOf = useRef(actionsOf);
@@ -70,7 +79,8 @@ export function useRowKeys(place: RefObject<HTMLElement | null>, actionsOf: (id:
     if (row.tagName !== 'TR') return;
     if (event.key === 'ArrowDown') go(1);
     else if (event.key === 'ArrowUp') go(-1);
-    else if (event.key === 'Enter' && row.dataset['row']) latestActionsOf.current(row.dataset['row'])?.open();
+    else if (event.key === 'Enter' && row.dataset['row'])
+      latestActionsOf.current(row.dataset['row'])?.open();
     else return;
     event.preventDefault();
   };

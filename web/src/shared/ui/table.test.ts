@@ -17,7 +17,12 @@ it('sorts what is not known last, both ways', () => {
 
 it('sorts and filters by cells that are plain text, but never sorts formatted numbers as text', () => {
   const name = { id: 'name', head: 'Name', cell: (r: (typeof rows)[number]) => `Host ${r.id}` };
-  const size = { id: 'size', head: 'Size', number: true, cell: (r: (typeof rows)[number]) => `${r.n} MB` };
+  const size = {
+    id: 'size',
+    head: 'Size',
+    number: true,
+    cell: (r: (typeof rows)[number]) => `${r.n} MB`,
+  };
   expect([name, size].map((field) => isSortable(field, rows))).toEqual([true, false]);
   expect(ids(sorted(rows, [name], { by: 'name' }))).toBe('abc');
   expect(matching(rows, [name, size], ' 10 HOST')).toEqual([rows[2]]);

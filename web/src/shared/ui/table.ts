@@ -35,11 +35,18 @@ export function isSortable<T>(field: Field<T>, rows: readonly T[]): boolean {
 }
 
 /** Returns the rows that have every typed word in one of their fields, in upper or lower case. */
-export function matching<T>(rows: readonly T[], fields: readonly Field<T>[], typed: string): readonly T[] {
+export function matching<T>(
+  rows: readonly T[],
+  fields: readonly Field<T>[],
+  typed: string,
+): readonly T[] {
   const words = typed.toLowerCase().match(/\S+/g);
   if (!words) return rows;
   return rows.filter((row) => {
-    const text = fields.map((field) => textOf(field, row)).join(' ').toLowerCase();
+    const text = fields
+      .map((field) => textOf(field, row))
+      .join(' ')
+      .toLowerCase();
     return words.every((word) => text.includes(word));
   });
 }
@@ -47,15 +54,24 @@ export function matching<T>(rows: readonly T[], fields: readonly Field<T>[], typ
 const collator = new Intl.Collator('en', { numeric: true });
 
 /** Sorts rows by the field that `sort` names, or else by `order`. Missing values come last in both directions. */
-export function sorted<T>(rows: readonly T[], columns: readonly Field<T>[], sort?: Sort, order?: (a: T, b: T) => number): T[] {
+export function sorted<T>(
+  rows: readonly T[],
+  columns: readonly Field<T>[],
+  sort?: Sort,
+  order?: (a: T, b: T) => number,
+): T[] {
   const field = columns.find((c) => c.id === sort?.by);
   if (!field) return order ? rows.toSorted(order) : [...rows];
   const by = field.sort ?? ((row: T) => textOf(field, row));
   return rows.toSorted((a, b) => {
     const [x, y] = [by(a), by(b)];
     const missing = Number(x === null || x === undefined) - Number(y === null || y === undefined);
-    if (missing !== 0 || x === null || x === undefined || y === null || y === undefined) return missing;
-    const comparison = typeof x === 'number' && typeof y === 'number' ? x - y : collator.compare(String(x), String(y));
+    if (missing !== 0 || x === null || x === undefined || y === null || y === undefined)
+      return missing;
+    const comparison =
+      typeof x === 'number' && typeof y === 'number'
+        ? x - y
+        : collator.compare(String(x), String(y));
     return sort?.down ? -comparison : comparison;
   });
 }
@@ -64,7 +80,11 @@ export function sorted<T>(rows: readonly T[], columns: readonly Field<T>[], sort
  * Keeps the rows in the order of the IDs `before`, so that they do not move under the user's pointer. New rows that sort after all of them
  * are appended. Other new rows are held back, and `waiting` counts them.
  */
-export function steady<T>(before: readonly string[], wanted: readonly T[], id: (row: T) => string): { shown: T[]; waiting: number } {
+export function steady<T>(
+  before: readonly string[],
+  wanted: readonly T[],
+  id: (row: T) => string,
+): { shown: T[]; waiting: number } {
   const now = new Map(wanted.map((row) => [id(row), row]));
   const shown = before.map((key) => now.get(key)).filter((row) => row !== undefined);
   const held = new Set(before);
@@ -79,15 +99,25 @@ export function steady<T>(before: readonly string[], wanted: readonly T[], id: (
 export function useSteady<T>(wanted: T[], id: (row: T) => string, viewKey: string) {
   const [held, setHeld] = useState<{ ids: string[]; viewKey: string }>();
   // `id` may be a new function in each render, but it returns the same IDs.
-  // oxlint-disable-next-line react/exhaustive-deps
-  const { shown, waiting } = useMemo(() => (held?.viewKey === viewKey ? steady(held.ids, wanted, id) : { shown: wanted, waiting: 0 }), [held, wanted, viewKey]);
-  const hold = () => setHeld((before) => (before?.viewKey === viewKey ? before : { ids: wanted.map(id), viewKey }));
+  const { shown, waiting } = useMemo(
+    () =>
+      held?.viewKey === viewKey ? steady(held.ids, wanted, id) : { shown: wanted, waiting: 0 },
+    // oxlint-disable-next-line react/exhaustive-deps
+    [held, wanted, viewKey],
+  );
+  const hold = () =>
+    setHeld((before) => (before?.viewKey === viewKey ? before : { ids: wanted.map(id), viewKey }));
   const release = () => setHeld(undefined);
   return { shown, waiting, hold, release };
 }
 
 /** Returns the IDs of the rows whose value `stateOf` differs from that in `before`. New rows do not count. */
-export function changed<T>(before: ReadonlyMap<string, T>, rows: readonly T[], id: (row: T) => string, stateOf: (row: T) => string): Set<string> {
+export function changed<T>(
+  before: ReadonlyMap<string, T>,
+  rows: readonly T[],
+  id: (row: T) => string,
+  stateOf: (row: T) => string,
+): Set<string> {
   const ids = new Set<string>();
   for (const row of rows) {
     const was = before.get(id(row));
@@ -99,7 +129,11 @@ export function changed<T>(before: ReadonlyMap<string, T>, rows: readonly T[], i
 const NONE: ReadonlySet<string> = new Set();
 
 /** Returns the IDs of the rows whose value `stateOf` changed within the last second. */
-export function useFlash<T>(rows: readonly T[], id: (row: T) => string, stateOf?: (row: T) => string): ReadonlySet<string> {
+export function useFlash<T>(
+  rows: readonly T[],
+  id: (row: T) => string,
+  stateOf?: (row: T) => string,
+): ReadonlySet<string> {
   const before = useRef<ReadonlyMap<string, T>>(new Map());
   const [flashing, setFlashing] = useState(NONE);
   const latest = useRef({ id, stateOf });

@@ -3,7 +3,8 @@ import { useBlocker } from '@tanstack/react-router';
 import { count } from '~/shared/lib/bytes';
 
 /** Asks before changes are left behind; what it answers is drawn by the page. */
-export const useLeaveGuard = (changed: number) => useLeaveQuestion(() => changed > 0, `Leave without saving the ${count(changed, 'change')}?`);
+export const useLeaveGuard = (changed: number) =>
+  useLeaveQuestion(() => changed > 0, `Leave without saving the ${count(changed, 'change')}?`);
 
 export function useLeaveQuestion(isNeeded: () => boolean, question: string) {
   const { status, proceed, reset } = useBlocker({
@@ -12,7 +13,12 @@ export function useLeaveQuestion(isNeeded: () => boolean, question: string) {
     withResolver: true,
   });
   return (
-    <Modal opened={status === 'blocked'} onClose={() => reset?.()} title="Leave this page" closeButtonProps={{ 'aria-label': 'Close' }}>
+    <Modal
+      opened={status === 'blocked'}
+      onClose={() => reset?.()}
+      title="Leave this page"
+      closeButtonProps={{ 'aria-label': 'Close' }}
+    >
       <Text mb="md">{question}</Text>
       <Group justify="flex-end" gap="sm">
         <Button variant="default" onClick={() => reset?.()} data-autofocus>

@@ -39,8 +39,20 @@ export function AccessPage() {
 function AllowList({ project, cluster }: { project: string; cluster: string }) {
   const query = useQuery(allowListQuery(project, cluster));
   if (query.isPending) return <Waiting />;
-  if (!query.data) return <ErrorCard error={query.error} things="the allow-list" retry={() => void query.refetch()} />;
-  return <Editor key={query.data.tag} project={project} cluster={cluster} saved={query.data.allow_list} tag={query.data.tag} reload={() => void query.refetch()} />;
+  if (!query.data)
+    return (
+      <ErrorCard error={query.error} things="the allow-list" retry={() => void query.refetch()} />
+    );
+  return (
+    <Editor
+      key={query.data.tag}
+      project={project}
+      cluster={cluster}
+      saved={query.data.allow_list}
+      tag={query.data.tag}
+      reload={() => void query.refetch()}
+    />
+  );
 }
 
 interface EditorProps {
@@ -68,20 +80,24 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
   const remove = (cidr: string) => setList(list.filter((e) => e.cidr !== cidr));
   return (
     <Stack gap="md">
-      {list.length === 0 ? (
-        <EmptyListNotice endpoint={c?.endpoints.read_write} />
-      ) : null}
+      {list.length === 0 ? <EmptyListNotice endpoint={c?.endpoints.read_write} /> : null}
       {address ? (
         <Group gap="sm">
           <Text size="sm">
             Your current address: <code>{address}</code>
           </Text>
           {admin && !list.some((e) => e.cidr === address) ? (
-            <Button variant="default" size="compact-sm" onClick={() => setList([...list, { cidr: address, note: 'mine' }])}>
+            <Button
+              variant="default"
+              size="compact-sm"
+              onClick={() => setList([...list, { cidr: address, note: 'mine' }])}
+            >
               Add
             </Button>
           ) : null}
-          {list.length > 0 && !allows(list, address) ? <Sentence tone="warn">This list does not allow your address to connect.</Sentence> : null}
+          {list.length > 0 && !allows(list, address) ? (
+            <Sentence tone="warn">This list does not allow your address to connect.</Sentence>
+          ) : null}
         </Group>
       ) : null}
       <div className={classes.table}>
@@ -99,12 +115,21 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
             {list.map((e) => (
               <Table.Tr key={e.cidr}>
                 <Table.Td>
-                  <code>{e.cidr}</code> {changed.added.includes(e) ? <span className={classes.added}>not applied yet</span> : null}
+                  <code>{e.cidr}</code>{' '}
+                  {changed.added.includes(e) ? (
+                    <span className={classes.added}>not applied yet</span>
+                  ) : null}
                 </Table.Td>
                 <Table.Td>{e.note}</Table.Td>
                 <Table.Td>
                   {admin ? (
-                    <ActionIcon variant="subtle" color="gray" size={28} aria-label={`Remove ${e.cidr}`} onClick={() => remove(e.cidr)}>
+                    <ActionIcon
+                      variant="subtle"
+                      color="gray"
+                      size={28}
+                      aria-label={`Remove ${e.cidr}`}
+                      onClick={() => remove(e.cidr)}
+                    >
                       <IconTrash size={16} stroke={1.75} />
                     </ActionIcon>
                   ) : null}
@@ -128,12 +153,19 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
             Discard
           </Button>
         ) : null}
-        <ActButton needs="admin" blocked={changeCount === 0 && 'No changes to apply.'} onClick={() => setReviewing(true)}>
-          {changeCount === 0 ? 'Review and apply' : `Review and apply (${count(changeCount, 'change')})`}
+        <ActButton
+          needs="admin"
+          blocked={changeCount === 0 && 'No changes to apply.'}
+          onClick={() => setReviewing(true)}
+        >
+          {changeCount === 0
+            ? 'Review and apply'
+            : `Review and apply (${count(changeCount, 'change')})`}
         </ActButton>
       </Group>
       <Text size="sm" c="dimmed">
-        If Mainstay does not run as root, processes on the same machine can still connect directly to a node&apos;s port. They must still log in.
+        If Mainstay does not run as root, processes on the same machine can still connect directly
+        to a node&apos;s port. They must still log in.
       </Text>
       {reviewing ? (
         <ApplyDialog
@@ -169,7 +201,13 @@ function EmptyListNotice({ endpoint }: { endpoint?: Cluster['endpoints']['read_w
   );
 }
 
-function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (entries: AllowEntry[]) => void }) {
+function AddEntry({
+  list,
+  add,
+}: {
+  list: readonly AllowEntry[];
+  add: (entries: AllowEntry[]) => void;
+}) {
   const [cidr, setCidr] = useState('');
   const [note, setNote] = useState('');
   const [checked, setChecked] = useState(false);
@@ -186,8 +224,25 @@ function AddEntry({ list, add }: { list: readonly AllowEntry[]; add: (entries: A
   return (
     <form onSubmit={submit} noValidate>
       <Group gap="sm" align="flex-start">
-        <TextInput label="Address or range" placeholder="203.0.113.0/24, 198.51.100.7" value={cidr} onChange={(e) => setCidr(e.currentTarget.value)} onBlur={() => setChecked(cidr !== '')} error={fault} w={290} autoComplete="off" spellCheck={false} />
-        <TextInput label="Note" placeholder="office" value={note} onChange={(e) => setNote(e.currentTarget.value)} maxLength={100} w={200} />
+        <TextInput
+          label="Address or range"
+          placeholder="203.0.113.0/24, 198.51.100.7"
+          value={cidr}
+          onChange={(e) => setCidr(e.currentTarget.value)}
+          onBlur={() => setChecked(cidr !== '')}
+          error={fault}
+          w={290}
+          autoComplete="off"
+          spellCheck={false}
+        />
+        <TextInput
+          label="Note"
+          placeholder="office"
+          value={note}
+          onChange={(e) => setNote(e.currentTarget.value)}
+          maxLength={100}
+          w={200}
+        />
         <Button type="submit" variant="default" mt={20}>
           Add
         </Button>

@@ -28,7 +28,18 @@ interface Props {
 }
 
 /** Shows the changes to the allow-list and applies them together. A user has to confirm being locked out, or opening the cluster. */
-export function ApplyDialog({ project, cluster, list, changed, tag, address, local, onAdd, onClose, onStale }: Props) {
+export function ApplyDialog({
+  project,
+  cluster,
+  list,
+  changed,
+  tag,
+  address,
+  local,
+  onAdd,
+  onClose,
+  onStale,
+}: Props) {
   const [sure, setSure] = useState(false);
   const { data: plan, error } = useQuery(allowPlanQuery(project, cluster, list));
   const act = useSetAllowList(project, cluster);
@@ -47,7 +58,11 @@ export function ApplyDialog({ project, cluster, list, changed, tag, address, loc
       </div>
     ) : null;
   const opens = list.length === 0 && !local;
-  const risk = opens ? 'An empty list lets any IP address connect.' : lockedOut ? 'The allow-list does not include your own IP address.' : undefined;
+  const risk = opens
+    ? 'An empty list lets any IP address connect.'
+    : lockedOut
+      ? 'The allow-list does not include your own IP address.'
+      : undefined;
   const blocked = error ? error.message : sure ? undefined : risk;
   return (
     <ConfirmDialog
@@ -58,18 +73,35 @@ export function ApplyDialog({ project, cluster, list, changed, tag, address, loc
       busy={act.isPending}
       error={act.error ?? error}
       blocked={blocked}
-      onConfirm={() => act.mutate({ list, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
+      onConfirm={() =>
+        act.mutate(
+          { list, tag },
+          { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() },
+        )
+      }
     >
       {line('Added', changed.added)}
       {line('Removed', changed.removed)}
       {line('Note changed', changed.noted)}
       {list.length === 0 ? (
         <Sentence tone={local ? 'idle' : 'bad'} banner>
-          The list will be empty. {local ? 'Only this server can connect' : `Any IP address can connect to ${cluster}`}.
+          The list will be empty.{' '}
+          {local ? 'Only this server can connect' : `Any IP address can connect to ${cluster}`}.
         </Sentence>
       ) : null}
-      {opens ? <Checkbox label="Allow any IP address, including the removed ones" checked={sure} onChange={(e) => setSure(e.currentTarget.checked)} /> : null}
-      {plan ? <PlanText plan={{ ...plan, warnings: list.length === 0 ? [] : plan.warnings }} steps={false} /> : null}
+      {opens ? (
+        <Checkbox
+          label="Allow any IP address, including the removed ones"
+          checked={sure}
+          onChange={(e) => setSure(e.currentTarget.checked)}
+        />
+      ) : null}
+      {plan ? (
+        <PlanText
+          plan={{ ...plan, warnings: list.length === 0 ? [] : plan.warnings }}
+          steps={false}
+        />
+      ) : null}
       {lockedOut ? (
         <>
           <Sentence
@@ -83,7 +115,11 @@ export function ApplyDialog({ project, cluster, list, changed, tag, address, loc
           >
             Your own address {address} is not in the list: you would lock yourself out.
           </Sentence>
-          <Checkbox label="I understand" checked={sure} onChange={(e) => setSure(e.currentTarget.checked)} />
+          <Checkbox
+            label="I understand"
+            checked={sure}
+            onChange={(e) => setSure(e.currentTarget.checked)}
+          />
         </>
       ) : null}
     </ConfirmDialog>

@@ -16,7 +16,13 @@ export function ExtraEndpointCard({ project, cluster }: { project: string; clust
   const { data: c } = useQuery(clusterQuery(project, cluster));
   const client = useQueryClient();
   const set = useMutation({
-    mutationFn: (enabled: boolean) => ask(api.PUT('/api/v1/clusters/{id}/extra-endpoint', { params: { path: { id: cluster }, query: { project } }, body: { enabled } })),
+    mutationFn: (enabled: boolean) =>
+      ask(
+        api.PUT('/api/v1/clusters/{id}/extra-endpoint', {
+          params: { path: { id: cluster }, query: { project } },
+          body: { enabled },
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
   const extra = c?.endpoints.extra;
@@ -25,7 +31,10 @@ export function ExtraEndpointCard({ project, cluster }: { project: string; clust
     <Card withBorder padding="md" radius="md" component="section" aria-label="Extra endpoint">
       <Stack gap="sm" align="flex-start">
         <h2 className={classes.title}>Extra endpoint</h2>
-        <Text>A further port for the {extra.title}, with the same allow-list and TLS setting as the other endpoints.</Text>
+        <Text>
+          A further port for the {extra.title}, with the same allow-list and TLS setting as the
+          other endpoints.
+        </Text>
         {extra.endpoint ? (
           <Box w="100%" maw={480}>
             <CopyField what={`the URL of the ${extra.title}`} value={extra.endpoint.url} />
@@ -35,7 +44,12 @@ export function ExtraEndpointCard({ project, cluster }: { project: string; clust
           <Sentence tone="idle">The endpoint is off.</Sentence>
         )}
         <ActError error={set.error} />
-        <ActButton needs="admin" variant="default" loading={set.isPending} onClick={() => set.mutate(!extra.endpoint)}>
+        <ActButton
+          needs="admin"
+          variant="default"
+          loading={set.isPending}
+          onClick={() => set.mutate(!extra.endpoint)}
+        >
           {extra.endpoint ? 'Turn off' : 'Turn on'}
         </ActButton>
       </Stack>

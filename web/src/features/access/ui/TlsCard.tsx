@@ -29,7 +29,13 @@ export function TlsCard({ project, cluster }: { project: string; cluster: string
         <Loaded query={query} things="the TLS setting">
           {(tls) => (
             <>
-              {query.error ? <Sentence tone="unknown">The current state is unknown. <ErrorMessage error={query.error} /></Sentence> : <State tls={tls} />}
+              {query.error ? (
+                <Sentence tone="unknown">
+                  The current state is unknown. <ErrorMessage error={query.error} />
+                </Sentence>
+              ) : (
+                <State tls={tls} />
+              )}
               {withActions(tls.warnings, tls.warning_messages).map((warning) => (
                 <Sentence key={warning.text} tone="warn">
                   <Message {...warning} />
@@ -52,26 +58,43 @@ export function TlsCard({ project, cluster }: { project: string; cluster: string
           )}
         </Loaded>
       </Stack>
-      {wanted === undefined ? null : <TlsDialog project={project} cluster={cluster} requireTls={wanted} onClose={() => setWanted(undefined)} />}
+      {wanted === undefined ? null : (
+        <TlsDialog
+          project={project}
+          cluster={cluster}
+          requireTls={wanted}
+          onClose={() => setWanted(undefined)}
+        />
+      )}
     </Card>
   );
 }
 
 function State({ tls }: { tls: ClusterTls }) {
-  if (tls.enforced) return <Sentence tone="good">TLS is required. Every endpoint refuses clients without it.</Sentence>;
-  if (tls.require_tls) return <Sentence tone="warn">TLS is required, but not every host confirms that it refuses clients without it.</Sentence>;
+  if (tls.enforced)
+    return (
+      <Sentence tone="good">TLS is required. Every endpoint refuses clients without it.</Sentence>
+    );
+  if (tls.require_tls)
+    return (
+      <Sentence tone="warn">
+        TLS is required, but not every host confirms that it refuses clients without it.
+      </Sentence>
+    );
   return <Sentence tone="idle">TLS is optional. Clients can connect without it.</Sentence>;
 }
 
 function PlainTextClients({ clients }: { clients: ClusterTls['plain_text_clients'] }) {
-  if (clients.length === 0) return <Text c="dimmed">No client without TLS is known, now or in the last 7 days.</Text>;
+  if (clients.length === 0)
+    return <Text c="dimmed">No client without TLS is known, now or in the last 7 days.</Text>;
   return (
     <div>
       <Text>Clients without TLS, now or in the last 7 days:</Text>
       <ul aria-label="Clients without TLS" style={{ margin: 0, paddingLeft: 20 }}>
         {clients.slice(0, SHOWN).map((client) => (
           <li key={client.address}>
-            <code>{client.address}</code>: {client.open > 0 ? count(client.open, 'open connection') : <Time at={client.last_at} />}
+            <code>{client.address}</code>:{' '}
+            {client.open > 0 ? count(client.open, 'open connection') : <Time at={client.last_at} />}
           </li>
         ))}
         {clients.length > SHOWN ? <li>and {clients.length - SHOWN} more</li> : null}
@@ -81,7 +104,17 @@ function PlainTextClients({ clients }: { clients: ClusterTls['plain_text_clients
 }
 
 /** The plan names the clients that will be refused, so it must be there before the setting can be confirmed. */
-function TlsDialog({ project, cluster, requireTls, onClose }: { project: string; cluster: string; requireTls: boolean; onClose: () => void }) {
+function TlsDialog({
+  project,
+  cluster,
+  requireTls,
+  onClose,
+}: {
+  project: string;
+  cluster: string;
+  requireTls: boolean;
+  onClose: () => void;
+}) {
   const { data: plan, error } = useQuery(tlsPlanQuery(project, cluster, requireTls));
   const act = useSetTls(project, cluster);
   const action = requireTls ? 'Require TLS' : 'Allow plain text';

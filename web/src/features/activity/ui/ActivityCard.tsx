@@ -8,11 +8,26 @@ import { activityQuery } from '../queries';
 import classes from './Activity.module.css';
 
 /** The last things that happened to a cluster, by people and by itself. */
-export function ActivityCard({ project, cluster, order }: { project: string; cluster: string; order: number }) {
+export function ActivityCard({
+  project,
+  cluster,
+  order,
+}: {
+  project: string;
+  cluster: string;
+  order: number;
+}) {
   const { data } = useQuery(activityQuery(project, cluster));
   if (!data) return null;
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label="Recent events" style={{ '--order': order }}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label="Recent events"
+      style={{ '--order': order }}
+    >
       <h2 className={classes.title}>Recent events</h2>
       {data.events.length === 0 ? <Sentence tone="idle">Nothing has happened yet.</Sentence> : null}
       <ul className={classes.list}>
@@ -21,7 +36,9 @@ export function ActivityCard({ project, cluster, order }: { project: string; clu
           return (
             <li key={`${e.at} ${e.noun} ${e.kind} ${e.sentence}`} className={classes.row}>
               <span className={classes.text}>
-                <Sentence tone={tone}><Message {...message} /></Sentence>
+                <Sentence tone={tone}>
+                  <Message {...message} />
+                </Sentence>
               </span>
               <span className={classes.when}>
                 <Time at={e.at} as="age" />

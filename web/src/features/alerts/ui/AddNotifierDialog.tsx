@@ -5,7 +5,16 @@ import { isProblem } from '~/api/problem';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Sentence } from '~/shared/ui/Sentence';
-import { channels, emptyNotifier, generateSecret, HEARTBEAT, notifierBody, notifierFaults, PROBLEMS, type NotifierDraft } from '../model';
+import {
+  channels,
+  emptyNotifier,
+  generateSecret,
+  HEARTBEAT,
+  notifierBody,
+  notifierFaults,
+  PROBLEMS,
+  type NotifierDraft,
+} from '../model';
 import { useAddNotifier } from '../queries';
 import { EventsField } from './EventsField';
 
@@ -24,46 +33,109 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   const problem = isProblem(add.error) ? add.error : undefined;
   const faults = tried ? notifierFaults(draft) : {};
   // The field at which the server's error is shown. The type and the events have no place for one, so the footer shows theirs.
-  const refusedField = problem?.field && problem.field in draft && !['kind', 'events'].includes(problem.field) ? (problem.field as keyof NotifierDraft) : undefined;
-  const faultOf = (name: keyof NotifierDraft) => faults[name] ?? (refusedField === name ? problem?.detail : undefined);
+  const refusedField =
+    problem?.field && problem.field in draft && !['kind', 'events'].includes(problem.field)
+      ? (problem.field as keyof NotifierDraft)
+      : undefined;
+  const faultOf = (name: keyof NotifierDraft) =>
+    faults[name] ?? (refusedField === name ? problem?.detail : undefined);
   // A changed draft is another request, so it needs a new idempotency key.
   const change = (part: Partial<NotifierDraft>) => {
     setDraft((before) => ({ ...before, ...part }));
     setKey(newKey());
   };
   // A secret means something else for each kind, and only webhooks have a heartbeat, so a change of the kind resets both.
-  const changeKind = (kind: NotifierDraft['kind']) => change({ kind, secret: '', events: draft.events.includes(HEARTBEAT) ? [PROBLEMS] : draft.events });
+  const changeKind = (kind: NotifierDraft['kind']) =>
+    change({
+      kind,
+      secret: '',
+      events: draft.events.includes(HEARTBEAT) ? [PROBLEMS] : draft.events,
+    });
   const send = () => {
     if (secretToShow) return onClose();
     setTried(true);
     if (Object.keys(notifierFaults(draft)).length > 0) return undefined;
-    return add.mutate({ key, body: notifierBody(usesGenerated ? { ...draft, secret: generated } : draft) }, { onSuccess: () => usesGenerated || onClose() });
+    return add.mutate(
+      { key, body: notifierBody(usesGenerated ? { ...draft, secret: generated } : draft) },
+      { onSuccess: () => usesGenerated || onClose() },
+    );
   };
-  const input = (name: keyof NotifierDraft & ('name' | 'url' | 'smtp' | 'from' | 'to' | 'username'), label: string, placeholder: string, description?: string) => (
-    <TextInput label={label} placeholder={placeholder} description={description} value={draft[name]} onChange={(e) => change({ [name]: e.currentTarget.value })} error={faultOf(name)} autoComplete="off" spellCheck={false} />
+  const input = (
+    name: keyof NotifierDraft & ('name' | 'url' | 'smtp' | 'from' | 'to' | 'username'),
+    label: string,
+    placeholder: string,
+    description?: string,
+  ) => (
+    <TextInput
+      label={label}
+      placeholder={placeholder}
+      description={description}
+      value={draft[name]}
+      onChange={(e) => change({ [name]: e.currentTarget.value })}
+      error={faultOf(name)}
+      autoComplete="off"
+      spellCheck={false}
+    />
   );
   const secret = (label: string, description: string) => (
-    <PasswordInput label={label} description={description} value={draft.secret} onChange={(e) => change({ secret: e.currentTarget.value })} error={faultOf('secret')} autoComplete="off" visibilityToggleButtonProps={visibilityToggle} />
+    <PasswordInput
+      label={label}
+      description={description}
+      value={draft.secret}
+      onChange={(e) => change({ secret: e.currentTarget.value })}
+      error={faultOf('secret')}
+      autoComplete="off"
+      visibilityToggleButtonProps={visibilityToggle}
+    />
   );
   const { example, hint } = channels[draft.kind];
   if (secretToShow) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Secret of ${draft.name}`} action="I have copied it" onConfirm={onClose} result>
-        <Sentence tone="warn">Copy the secret now; it is not shown again. Your webhook needs it to check the signature of messages.</Sentence>
+      <ConfirmDialog
+        opened
+        onClose={onClose}
+        title={`Secret of ${draft.name}`}
+        action="I have copied it"
+        onConfirm={onClose}
+        result
+      >
+        <Sentence tone="warn">
+          Copy the secret now; it is not shown again. Your webhook needs it to check the signature
+          of messages.
+        </Sentence>
         <CopyField value={secretToShow} what="the secret" />
       </ConfirmDialog>
     );
   }
   return (
-    <ConfirmDialog opened onClose={onClose} title="Add a notification channel" action="Add channel" size={600} busy={add.isPending} error={refusedField ? undefined : add.error} focus="action" onConfirm={send}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Add a notification channel"
+      action="Add channel"
+      size={600}
+      busy={add.isPending}
+      error={refusedField ? undefined : add.error}
+      focus="action"
+      onConfirm={send}
+    >
       <Stack gap="md">
-        <NativeSelect label="Channel type" value={draft.kind} onChange={(e) => changeKind(e.currentTarget.value as NotifierDraft['kind'])} data={Object.entries(channels).map(([value, { label }]) => ({ value, label }))} />
+        <NativeSelect
+          label="Channel type"
+          value={draft.kind}
+          onChange={(e) => changeKind(e.currentTarget.value as NotifierDraft['kind'])}
+          data={Object.entries(channels).map(([value, { label }]) => ({ value, label }))}
+        />
         {input('name', 'Name', 'ops')}
         {draft.kind !== 'email' ? (
           <>
             {input('url', 'Address', example, hint)}
-            {draft.kind === 'webhook' ? secret('Secret', 'Used to sign messages. Leave empty to generate one') : null}
-            {draft.kind === 'ntfy' ? secret('Access token', 'Only for a protected topic. Stored encrypted') : null}
+            {draft.kind === 'webhook'
+              ? secret('Secret', 'Used to sign messages. Leave empty to generate one')
+              : null}
+            {draft.kind === 'ntfy'
+              ? secret('Access token', 'Only for a protected topic. Stored encrypted')
+              : null}
           </>
         ) : (
           <>
@@ -71,10 +143,22 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
             {input('from', 'Sender', 'mainstay@example.org')}
             {input('to', 'Recipients', 'ops@example.org, ann@example.org')}
             {input('username', 'User name', 'mainstay')}
-            <PasswordInput label="Password" description="Stored encrypted" value={draft.password} onChange={(e) => change({ password: e.currentTarget.value })} error={faultOf('password')} autoComplete="off" visibilityToggleButtonProps={visibilityToggle} />
+            <PasswordInput
+              label="Password"
+              description="Stored encrypted"
+              value={draft.password}
+              onChange={(e) => change({ password: e.currentTarget.value })}
+              error={faultOf('password')}
+              autoComplete="off"
+              visibilityToggleButtonProps={visibilityToggle}
+            />
           </>
         )}
-        <EventsField value={draft.events} webhook={draft.kind === 'webhook'} onChange={(events) => change({ events })} />
+        <EventsField
+          value={draft.events}
+          webhook={draft.kind === 'webhook'}
+          onChange={(events) => change({ events })}
+        />
       </Stack>
     </ConfirmDialog>
   );

@@ -47,7 +47,9 @@ export function AlertsPage() {
           Thresholds…
         </ActButton>
       </PageHead>
-      {editsThresholds ? <ThresholdsDialog project={project} onClose={() => setEditsThresholds(false)} /> : null}
+      {editsThresholds ? (
+        <ThresholdsDialog project={project} onClose={() => setEditsThresholds(false)} />
+      ) : null}
       <Stack gap="md">
         <Loaded query={query} things="the alerts">
           {({ items }) => {
@@ -64,7 +66,11 @@ export function AlertsPage() {
         {showsResolved ? (
           <Cleared project={project} />
         ) : (
-          <Button variant="default" onClick={() => setShowsResolved(true)} style={{ alignSelf: 'flex-start' }}>
+          <Button
+            variant="default"
+            onClick={() => setShowsResolved(true)}
+            style={{ alignSelf: 'flex-start' }}
+          >
             Show resolved
           </Button>
         )}
@@ -82,11 +88,25 @@ function Cleared({ project }: { project: string }) {
       <Loaded query={query} things="the resolved alerts">
         {({ pages }) => {
           const alerts = pages.flatMap((page) => page.items);
-          return alerts.length === 0 ? <Sentence tone="idle">No resolved alerts.</Sentence> : <List project={project} alerts={alerts} partial={query.hasNextPage} label="Resolved alerts" />;
+          return alerts.length === 0 ? (
+            <Sentence tone="idle">No resolved alerts.</Sentence>
+          ) : (
+            <List
+              project={project}
+              alerts={alerts}
+              partial={query.hasNextPage}
+              label="Resolved alerts"
+            />
+          );
         }}
       </Loaded>
       {query.hasNextPage ? (
-        <Button variant="default" mt="sm" loading={query.isFetchingNextPage} onClick={() => void query.fetchNextPage()}>
+        <Button
+          variant="default"
+          mt="sm"
+          loading={query.isFetchingNextPage}
+          onClick={() => void query.fetchNextPage()}
+        >
           Load more
         </Button>
       ) : null}
@@ -94,7 +114,17 @@ function Cleared({ project }: { project: string }) {
   );
 }
 
-function List({ project, alerts, partial, label }: { project: string; alerts: readonly Alert[]; partial?: boolean; label: string }) {
+function List({
+  project,
+  alerts,
+  partial,
+  label,
+}: {
+  project: string;
+  alerts: readonly Alert[];
+  partial?: boolean;
+  label: string;
+}) {
   return (
     <ListView rows={alerts} fields={fields} partial={partial}>
       {(shown) => (
@@ -133,7 +163,10 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
   }
   if (['storage', 'host', 'coordination', 'provider'].includes(a.object_kind)) {
     return (
-      <Link to={a.object_kind === 'storage' ? '/p/$project/storages' : '/p/$project/hosts'} params={{ project }}>
+      <Link
+        to={a.object_kind === 'storage' ? '/p/$project/storages' : '/p/$project/hosts'}
+        params={{ project }}
+      >
         {a.object_name}
       </Link>
     );
@@ -147,7 +180,13 @@ function NextSteps({ project, cluster }: { project: string; cluster: string }) {
   return (
     <div className={classes.steps}>
       <Loaded query={query} things="the next steps">
-        {(remedies) => (remedies.length === 0 ? <Sentence tone="idle">Mainstay has no next step for this cluster.</Sentence> : <Remedies project={project} cluster={cluster} remedies={remedies} />)}
+        {(remedies) =>
+          remedies.length === 0 ? (
+            <Sentence tone="idle">Mainstay has no next step for this cluster.</Sentence>
+          ) : (
+            <Remedies project={project} cluster={cluster} remedies={remedies} />
+          )
+        }
       </Loaded>
     </div>
   );
@@ -156,7 +195,8 @@ function NextSteps({ project, cluster }: { project: string; cluster: string }) {
 function Row({ project, alert: a }: { project: string; alert: Alert }) {
   const acknowledge = useAcknowledge(project);
   const [expanded, setExpanded] = useState(false);
-  const clusterToRepair = a.state !== 'cleared' && REPAIRABLE.includes(a.kind) ? a.cluster : undefined;
+  const clusterToRepair =
+    a.state !== 'cleared' && REPAIRABLE.includes(a.kind) ? a.cluster : undefined;
   // The later sentences about an outage say what was lost, which nobody should have to ask for.
   const Text = OUTAGES.includes(a.kind) ? Message : BriefMessage;
   return (
@@ -187,16 +227,30 @@ function Row({ project, alert: a }: { project: string; alert: Alert }) {
         <ActError error={acknowledge.error} />
       </div>
       {clusterToRepair ? (
-        <Button variant="default" size="compact-sm" aria-expanded={expanded} onClick={() => setExpanded(!expanded)}>
+        <Button
+          variant="default"
+          size="compact-sm"
+          aria-expanded={expanded}
+          onClick={() => setExpanded(!expanded)}
+        >
           Next steps
         </Button>
       ) : null}
       {a.state === 'cleared' || a.acknowledged_at ? null : (
-        <ActButton needs="operator" variant="default" size="compact-sm" loading={acknowledge.isPending} onClick={() => acknowledge.mutate(a.id)} aria-label={`Mark as seen: ${asSentence(a.sentence, a.actions)}`}>
+        <ActButton
+          needs="operator"
+          variant="default"
+          size="compact-sm"
+          loading={acknowledge.isPending}
+          onClick={() => acknowledge.mutate(a.id)}
+          aria-label={`Mark as seen: ${asSentence(a.sentence, a.actions)}`}
+        >
           Mark as seen
         </ActButton>
       )}
-      {clusterToRepair && expanded ? <NextSteps project={project} cluster={clusterToRepair} /> : null}
+      {clusterToRepair && expanded ? (
+        <NextSteps project={project} cluster={clusterToRepair} />
+      ) : null}
     </li>
   );
 }

@@ -4,15 +4,47 @@ import { ALL, events, HEARTBEAT, PROBLEMS } from '../model';
 const SOME = 'some';
 
 /** A set of events that has a name, or a switch for each kind. */
-export function EventsField({ value, webhook, onChange }: { value: string[]; webhook: boolean; onChange: (next: string[]) => void }) {
+export function EventsField({
+  value,
+  webhook,
+  onChange,
+}: {
+  value: string[];
+  webhook: boolean;
+  onChange: (next: string[]) => void;
+}) {
   const set = [PROBLEMS, ALL, HEARTBEAT].find((name) => value.includes(name)) ?? SOME;
   return (
     <Stack gap="sm">
-      <Radio.Group label="Events to send" value={set} onChange={(next) => onChange(next === SOME ? ['backup_failed', 'backup_overdue', 'drill_failed', 'alert_raised'] : [next])}>
+      <Radio.Group
+        label="Events to send"
+        value={set}
+        onChange={(next) =>
+          onChange(
+            next === SOME
+              ? ['backup_failed', 'backup_overdue', 'drill_failed', 'alert_raised']
+              : [next],
+          )
+        }
+      >
         <Stack gap="xs" mt={4}>
-          <Radio value={PROBLEMS} label="Problems and restores" description="Failures and alerts, and a message when an alert is resolved or a restore ends." />
-          <Radio value={ALL} label="All events, including future types" description="Also every successful backup." />
-          {webhook || set === HEARTBEAT ? <Radio value={HEARTBEAT} label="Only a heartbeat" description="A request every minute, for a monitoring service that warns when the requests stop." /> : null}
+          <Radio
+            value={PROBLEMS}
+            label="Problems and restores"
+            description="Failures and alerts, and a message when an alert is resolved or a restore ends."
+          />
+          <Radio
+            value={ALL}
+            label="All events, including future types"
+            description="Also every successful backup."
+          />
+          {webhook || set === HEARTBEAT ? (
+            <Radio
+              value={HEARTBEAT}
+              label="Only a heartbeat"
+              description="A request every minute, for a monitoring service that warns when the requests stop."
+            />
+          ) : null}
           <Radio value={SOME} label="Selected events" />
         </Stack>
       </Radio.Group>
@@ -24,7 +56,9 @@ export function EventsField({ value, webhook, onChange }: { value: string[]; web
               label={e.label}
               checked={value.includes(e.value)}
               onChange={(event) => {
-                const next = event.currentTarget.checked ? [...value, e.value] : value.filter((v) => v !== e.value);
+                const next = event.currentTarget.checked
+                  ? [...value, e.value]
+                  : value.filter((v) => v !== e.value);
                 // The last one stays: a notifier of nothing is switched off, not emptied.
                 if (next.length > 0) onChange(next);
               }}

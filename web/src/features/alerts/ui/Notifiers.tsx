@@ -33,7 +33,12 @@ export function Notifiers({ project }: { project: string }) {
       <div className={classes.head}>
         <h2 className={classes.section}>Notification channels</h2>
         <Group gap="sm">
-          <ActButton needs="owner" variant="default" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
+          <ActButton
+            needs="owner"
+            variant="default"
+            leftSection={<IconPlus size={16} stroke={1.75} />}
+            onClick={() => setAdding(true)}
+          >
             Add channel
           </ActButton>
           <ActButton needs="owner" variant="default" onClick={() => setAddingHeartbeat(true)}>
@@ -45,7 +50,9 @@ export function Notifiers({ project }: { project: string }) {
         <Loaded query={query} things="the notification channels">
           {({ items }) =>
             items.length === 0 ? (
-              <Sentence tone="warn">No one is notified yet. Add an e-mail address, a chat channel or a webhook.</Sentence>
+              <Sentence tone="warn">
+                No one is notified yet. Add an e-mail address, a chat channel or a webhook.
+              </Sentence>
             ) : (
               <ul className={classes.list} aria-label="Notification channels">
                 {items.map((n) => (
@@ -57,7 +64,9 @@ export function Notifiers({ project }: { project: string }) {
         </Loaded>
       </div>
       {adding ? <AddNotifierDialog project={project} onClose={() => setAdding(false)} /> : null}
-      {addingHeartbeat ? <HeartbeatDialog project={project} onClose={() => setAddingHeartbeat(false)} /> : null}
+      {addingHeartbeat ? (
+        <HeartbeatDialog project={project} onClose={() => setAddingHeartbeat(false)} />
+      ) : null}
     </section>
   );
 }
@@ -69,7 +78,9 @@ function Row({ project, notifier: n }: { project: string; notifier: Notifier }) 
   const test = useTestNotifier(project, n.id);
   const items: MenuItem[] = [
     { label: 'Choose events…', onClick: () => setDialog('events') },
-    ...(n.kind === 'email' ? [] : [{ label: 'Change address…', onClick: () => setDialog('address') }]),
+    ...(n.kind === 'email'
+      ? []
+      : [{ label: 'Change address…', onClick: () => setDialog('address') }]),
     { label: 'Remove…', danger: true, divided: true, onClick: () => setDialog('remove') },
   ];
   return (
@@ -101,31 +112,69 @@ function Row({ project, notifier: n }: { project: string; notifier: Notifier }) 
             <Message text={n.error} />
           </span>
         ) : null}
-        {test.data ? <Sentence tone={test.data.ok ? 'good' : 'bad'}>{test.data.said}</Sentence> : null}
+        {test.data ? (
+          <Sentence tone={test.data.ok ? 'good' : 'bad'}>{test.data.said}</Sentence>
+        ) : null}
         <ActError error={test.error ?? patch.error} />
       </div>
-      <ActButton needs="operator" variant="default" size="compact-sm" loading={test.isPending} onClick={() => test.mutate()} aria-label={`Send a test to ${n.name}`}>
+      <ActButton
+        needs="operator"
+        variant="default"
+        size="compact-sm"
+        loading={test.isPending}
+        onClick={() => test.mutate()}
+        aria-label={`Send a test to ${n.name}`}
+      >
         Send a test
       </ActButton>
       {owner ? (
         <>
-          <Switch aria-label={`${n.name} is on`} checked={n.enabled} disabled={patch.isPending} onChange={(e) => patch.mutate({ enabled: e.currentTarget.checked })} />
+          <Switch
+            aria-label={`${n.name} is on`}
+            checked={n.enabled}
+            disabled={patch.isPending}
+            onChange={(e) => patch.mutate({ enabled: e.currentTarget.checked })}
+          />
           <RowMenu name={n.name} items={() => items} />
         </>
       ) : null}
-      {dialog === 'events' ? <EventsDialog project={project} notifier={n} onClose={() => setDialog(undefined)} /> : null}
-      {dialog === 'address' ? <AddressDialog project={project} notifier={n} onClose={() => setDialog(undefined)} /> : null}
-      {dialog === 'remove' ? <RemoveDialog project={project} notifier={n} onClose={() => setDialog(undefined)} /> : null}
+      {dialog === 'events' ? (
+        <EventsDialog project={project} notifier={n} onClose={() => setDialog(undefined)} />
+      ) : null}
+      {dialog === 'address' ? (
+        <AddressDialog project={project} notifier={n} onClose={() => setDialog(undefined)} />
+      ) : null}
+      {dialog === 'remove' ? (
+        <RemoveDialog project={project} notifier={n} onClose={() => setDialog(undefined)} />
+      ) : null}
     </li>
   );
 }
 
-function RemoveDialog({ project, notifier: n, onClose }: { project: string; notifier: Notifier; onClose: () => void }) {
+function RemoveDialog({
+  project,
+  notifier: n,
+  onClose,
+}: {
+  project: string;
+  notifier: Notifier;
+  onClose: () => void;
+}) {
   const remove = useRemoveNotifier(project, n.id);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove ${n.name}`} action="Remove channel" danger busy={remove.isPending} error={remove.error} onConfirm={() => remove.mutate(undefined, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove ${n.name}`}
+      action="Remove channel"
+      danger
+      busy={remove.isPending}
+      error={remove.error}
+      onConfirm={() => remove.mutate(undefined, { onSuccess: onClose })}
+    >
       <p style={{ margin: 0 }}>
-        {n.target} will no longer receive notifications{n.pending > 0 ? `, and ${count(n.pending, 'pending message')} will be dropped` : ''}.
+        {n.target} will no longer receive notifications
+        {n.pending > 0 ? `, and ${count(n.pending, 'pending message')} will be dropped` : ''}.
       </p>
     </ConfirmDialog>
   );

@@ -9,12 +9,18 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { thresholdsQuery, usePatchThresholds } from '../queries';
 
 /** The name of a threshold ends with its unit. */
-const readers: Record<string, (text: string) => number | string> = { bytes: bytesOf, seconds: secondsOf, minutes: minutesOf, days: daysOf };
+const readers: Record<string, (text: string) => number | string> = {
+  bytes: bytesOf,
+  seconds: secondsOf,
+  minutes: minutesOf,
+  days: daysOf,
+};
 
 const readerOf = (t: Threshold) => readers[t.name.split('_').at(-1) ?? ''] ?? percentOf;
 
 /** With a unit, unless that would round the number. */
-const sizeText = (size: number) => (bytesOf(engineBytes(size)) === size ? engineBytes(size) : String(size));
+const sizeText = (size: number) =>
+  bytesOf(engineBytes(size)) === size ? engineBytes(size) : String(size);
 
 /** From where on alerts are raised in the project. An empty field goes back to the default. */
 export function ThresholdsDialog({ project, onClose }: { project: string; onClose: () => void }) {
@@ -24,15 +30,39 @@ export function ThresholdsDialog({ project, onClose }: { project: string; onClos
   const shown = (t: Threshold) => changes[t.name] ?? t.value;
   const faultOf = (t: Threshold) => {
     const value = shown(t);
-    const fits = typeof value === 'number' ? Number.isInteger(value) && value >= t.least && value <= t.most : value === '';
+    const fits =
+      typeof value === 'number'
+        ? Number.isInteger(value) && value >= t.least && value <= t.most
+        : value === '';
     return fits ? undefined : `Use a whole number from ${t.least} to ${t.most}.`;
   };
-  const body = Object.fromEntries(Object.entries(changes).map(([name, value]) => [name, value === '' ? null : Number(value)]));
+  const body = Object.fromEntries(
+    Object.entries(changes).map(([name, value]) => [name, value === '' ? null : Number(value)]),
+  );
   const blocked = data?.thresholds.map(faultOf).find(Boolean);
   return (
-    <ConfirmDialog opened onClose={onClose} title="Alert thresholds" action="Apply" busy={patch.isPending} error={patch.error} blocked={blocked} focus="action" onConfirm={() => patch.mutate(body, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Alert thresholds"
+      action="Apply"
+      busy={patch.isPending}
+      error={patch.error}
+      blocked={blocked}
+      focus="action"
+      onConfirm={() => patch.mutate(body, { onSuccess: onClose })}
+    >
       {data?.thresholds.map((t) => (
-        <AmountInput key={t.name} label={t.meaning} description={t.from === 'default' ? 'Default' : undefined} read={readerOf(t)} format={t.name.endsWith('_bytes') ? sizeText : undefined} value={shown(t)} error={faultOf(t)} onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value }))} />
+        <AmountInput
+          key={t.name}
+          label={t.meaning}
+          description={t.from === 'default' ? 'Default' : undefined}
+          read={readerOf(t)}
+          format={t.name.endsWith('_bytes') ? sizeText : undefined}
+          value={shown(t)}
+          error={faultOf(t)}
+          onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value }))}
+        />
       ))}
     </ConfirmDialog>
   );

@@ -35,7 +35,13 @@ const results = ['done', 'refused', 'failed'];
 /** The table of audit entries with its filters, and a drawer for the entry that the URL names. */
 export function AuditList({ project, search, change, object, isWhole = false }: Props) {
   const { actor, action, result } = search;
-  const query = useInfiniteQuery(auditQuery(project, clean({ actor, action, result, object: object ?? search.object, ...span(search) }), isWhole));
+  const query = useInfiniteQuery(
+    auditQuery(
+      project,
+      clean({ actor, action, result, object: object ?? search.object, ...span(search) }),
+      isWhole,
+    ),
+  );
   const entries = useMemo(() => query.data?.pages.flatMap((p) => p.items) ?? [], [query.data]);
   const show = (e: AuditEntry) => change({ entry: e.id }, false);
   return (
@@ -63,7 +69,8 @@ export function AuditList({ project, search, change, object, isWhole = false }: 
                     <Badge look={resultLook(e.result)} />
                   </Group>
                   <Text size="sm" c="dimmed">
-                    {e.object_name ? localTimes(e.object_name) : objectKindTitle(e.object_kind)} · {actorName(e.actor)} · <Time at={e.at} />
+                    {e.object_name ? localTimes(e.object_name) : objectKindTitle(e.object_kind)} ·{' '}
+                    {actorName(e.actor)} · <Time at={e.at} />
                   </Text>
                 </>
               )}
@@ -72,11 +79,21 @@ export function AuditList({ project, search, change, object, isWhole = false }: 
         }
       </Loaded>
       {query.hasNextPage ? (
-        <Button variant="default" loading={query.isFetchingNextPage} onClick={() => void query.fetchNextPage()} style={{ alignSelf: 'flex-start' }}>
+        <Button
+          variant="default"
+          loading={query.isFetchingNextPage}
+          onClick={() => void query.fetchNextPage()}
+          style={{ alignSelf: 'flex-start' }}
+        >
           Load more
         </Button>
       ) : null}
-      <EntryDrawer project={project} entry={entries.find((e) => e.id === search.entry)} wanted={search.entry} onClose={() => change({ entry: undefined })} />
+      <EntryDrawer
+        project={project}
+        entry={entries.find((e) => e.id === search.entry)}
+        wanted={search.entry}
+        onClose={() => change({ entry: undefined })}
+      />
     </Stack>
   );
 }
@@ -88,14 +105,27 @@ const columns: Column<AuditEntry>[] = [
     width: 130,
     sort: (e) => parse(e.at),
     cell: (e) => (
-      <Anchor fw={500} renderRoot={(props) => <Link to="." search={((before: object) => ({ ...before, entry: e.id })) as never} {...props} />}>
+      <Anchor
+        fw={500}
+        renderRoot={(props) => (
+          <Link
+            to="."
+            search={((before: object) => ({ ...before, entry: e.id })) as never}
+            {...props}
+          />
+        )}
+      >
         <Time at={e.at} />
       </Anchor>
     ),
   },
   { id: 'who', head: 'User', width: 180, cell: (e) => actorName(e.actor) },
   { id: 'action', head: 'Action', width: 150, cell: (e) => actionTitle(e.action) },
-  { id: 'object', head: 'Object', cell: (e) => (e.object_name ? localTimes(e.object_name) : objectKindTitle(e.object_kind)) },
+  {
+    id: 'object',
+    head: 'Object',
+    cell: (e) => (e.object_name ? localTimes(e.object_name) : objectKindTitle(e.object_kind)),
+  },
   { id: 'from', head: 'Source', cell: (e) => e.from ?? <Unknown why="Not recorded" /> },
   {
     id: 'result',
@@ -105,21 +135,42 @@ const columns: Column<AuditEntry>[] = [
     cell: (e) => (
       <>
         <Badge look={resultLook(e.result)} />
-        {e.result === 'done' ? null : <span className={classes.said}>{pieces(e).find((p) => p.name === 'message')?.text}</span>}
+        {e.result === 'done' ? null : (
+          <span className={classes.said}>{pieces(e).find((p) => p.name === 'message')?.text}</span>
+        )}
       </>
     ),
   },
 ];
 
-const withProject: Column<AuditEntry>[] = [...columns.slice(0, 3), { id: 'project', head: 'Project', cell: (e) => e.project_name ?? '' }, ...columns.slice(3)];
+const withProject: Column<AuditEntry>[] = [
+  ...columns.slice(0, 3),
+  { id: 'project', head: 'Project', cell: (e) => e.project_name ?? '' },
+  ...columns.slice(3),
+];
 
 /** The filter bar. Its menus offer the users and actions that occur in the loaded entries. */
-function Filters({ entries, search, change, object }: Omit<Props, 'project'> & { entries: readonly AuditEntry[] }) {
+function Filters({
+  entries,
+  search,
+  change,
+  object,
+}: Omit<Props, 'project'> & { entries: readonly AuditEntry[] }) {
   const unique = (of: (e: AuditEntry) => string) => [...new Set(entries.map(of))].toSorted();
   return (
     <Group gap="sm">
-      <FilterMenu label="User" value={search.actor} options={unique((e) => e.actor).map((value) => ({ value, label: actorName(value) }))} onChange={(actor) => change({ actor })} />
-      <FilterMenu label="Action" value={search.action} options={unique((e) => e.action).map((value) => ({ value, label: actionTitle(value) }))} onChange={(action) => change({ action })} />
+      <FilterMenu
+        label="User"
+        value={search.actor}
+        options={unique((e) => e.actor).map((value) => ({ value, label: actorName(value) }))}
+        onChange={(actor) => change({ actor })}
+      />
+      <FilterMenu
+        label="Action"
+        value={search.action}
+        options={unique((e) => e.action).map((value) => ({ value, label: actionTitle(value) }))}
+        onChange={(action) => change({ action })}
+      />
       <FilterMenu
         label="Result"
         value={search.result}
@@ -127,10 +178,32 @@ function Filters({ entries, search, change, object }: Omit<Props, 'project'> & {
         onChange={(result) => change({ result: result as AuditSearch['result'] })}
       />
       {object ? null : (
-        <TextInput className={classes.text} aria-label="Object name or ID" placeholder="Object name or ID" value={search.object ?? ''} onChange={(e) => change({ object: e.currentTarget.value || undefined })} />
+        <TextInput
+          className={classes.text}
+          aria-label="Object name or ID"
+          placeholder="Object name or ID"
+          value={search.object ?? ''}
+          onChange={(e) => change({ object: e.currentTarget.value || undefined })}
+        />
       )}
-      <TextInput type="date" className={classes.date} leftSection="From" leftSectionWidth={52} aria-label="Start date" value={search.from ?? ''} onChange={(e) => change({ from: e.currentTarget.value || undefined })} />
-      <TextInput type="date" className={classes.date} leftSection="to" leftSectionWidth={32} aria-label="End date" value={search.until ?? ''} onChange={(e) => change({ until: e.currentTarget.value || undefined })} />
+      <TextInput
+        type="date"
+        className={classes.date}
+        leftSection="From"
+        leftSectionWidth={52}
+        aria-label="Start date"
+        value={search.from ?? ''}
+        onChange={(e) => change({ from: e.currentTarget.value || undefined })}
+      />
+      <TextInput
+        type="date"
+        className={classes.date}
+        leftSection="to"
+        leftSectionWidth={32}
+        aria-label="End date"
+        value={search.until ?? ''}
+        onChange={(e) => change({ until: e.currentTarget.value || undefined })}
+      />
     </Group>
   );
 }

@@ -24,7 +24,8 @@ export function AuditPage() {
   const { actor, action, object, result } = search;
   const filters = clean({ actor, action, object, result, ...span(search) });
   const isWhole = administrator && search.scope === 'installation';
-  const change = (part: Partial<AuditSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const change = (part: Partial<AuditSearch>, replace = true) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   return (
     <>
       <PageHead title="Audit">
@@ -33,10 +34,18 @@ export function AuditPage() {
             <Button variant="default">Export</Button>
           </Menu.Target>
           <Menu.Dropdown>
-            <Menu.Item component="a" href={exportAddress(isWhole ? undefined : project, filters, 'csv')} download>
+            <Menu.Item
+              component="a"
+              href={exportAddress(isWhole ? undefined : project, filters, 'csv')}
+              download
+            >
               CSV
             </Menu.Item>
-            <Menu.Item component="a" href={exportAddress(isWhole ? undefined : project, filters, 'json')} download>
+            <Menu.Item
+              component="a"
+              href={exportAddress(isWhole ? undefined : project, filters, 'json')}
+              download
+            >
               JSON
             </Menu.Item>
           </Menu.Dropdown>
@@ -48,14 +57,25 @@ export function AuditPage() {
         ) : null}
       </PageHead>
       <Stack gap="sm">
-        {verify.data ? <Sentence tone="good">{count(verify.data.rows, 'entry', 'entries')} checked. No entry was changed or removed.</Sentence> : null}
+        {verify.data ? (
+          <Sentence tone="good">
+            {count(verify.data.rows, 'entry', 'entries')} checked. No entry was changed or removed.
+          </Sentence>
+        ) : null}
         {verify.error ? (
           <Sentence tone="bad" banner>
             <ErrorMessage error={verify.error} />
           </Sentence>
         ) : null}
         {administrator ? (
-          <Checkbox label="Whole installation" description="All projects, and entries of no project, such as sign-ins" checked={isWhole} onChange={(e) => change({ scope: e.currentTarget.checked ? 'installation' : undefined })} />
+          <Checkbox
+            label="Whole installation"
+            description="All projects, and entries of no project, such as sign-ins"
+            checked={isWhole}
+            onChange={(e) =>
+              change({ scope: e.currentTarget.checked ? 'installation' : undefined })
+            }
+          />
         ) : null}
         <AuditList project={project} search={search} change={change} isWhole={isWhole} />
       </Stack>

@@ -14,13 +14,40 @@ import { actionTitle, objectKindTitle, pieces, resultLook } from '../model';
 import classes from './Audit.module.css';
 
 /** The headings for the parts of an entry's detail. */
-const names: Record<string, string> = { asked: 'Request', made: 'Created', before: 'Before', after: 'After', operation: 'Operation' };
+const names: Record<string, string> = {
+  asked: 'Request',
+  made: 'Created',
+  before: 'Before',
+  after: 'After',
+  operation: 'Operation',
+};
 
 /** Shows all details of the audit entry with the ID `wanted`. `entry` is undefined if that entry is not among the loaded ones. */
-export function EntryDrawer({ project, entry, wanted, onClose }: { project: string; entry?: AuditEntry; wanted?: string; onClose: () => void }) {
+export function EntryDrawer({
+  project,
+  entry,
+  wanted,
+  onClose,
+}: {
+  project: string;
+  entry?: AuditEntry;
+  wanted?: string;
+  onClose: () => void;
+}) {
   return (
-    <Drawer opened={wanted !== undefined} onClose={onClose} title={entry ? actionTitle(entry.action) : 'Audit entry'} wide>
-      {entry ? <Inside project={project} entry={entry} /> : <Sentence tone="warn">This entry is not in the current list. Change the filters to see it.</Sentence>}
+    <Drawer
+      opened={wanted !== undefined}
+      onClose={onClose}
+      title={entry ? actionTitle(entry.action) : 'Audit entry'}
+      wide
+    >
+      {entry ? (
+        <Inside project={project} entry={entry} />
+      ) : (
+        <Sentence tone="warn">
+          This entry is not in the current list. Change the filters to see it.
+        </Sentence>
+      )}
     </Drawer>
   );
 }
@@ -36,8 +63,18 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
           ['User', e.actor_id ? `${actorName(e.actor)}, ${e.actor_id}` : actorName(e.actor)],
           ['Project', e.project_name ?? 'None'],
           ['Source', e.from ?? <Unknown key="f" why="Not recorded" />],
-          ['Object', e.object_name ? `${localTimes(e.object_name)} (${objectKindTitle(e.object_kind)})` : objectKindTitle(e.object_kind)],
-          ['Action', <span key="a" title={e.action}>{actionTitle(e.action)}</span>],
+          [
+            'Object',
+            e.object_name
+              ? `${localTimes(e.object_name)} (${objectKindTitle(e.object_kind)})`
+              : objectKindTitle(e.object_kind),
+          ],
+          [
+            'Action',
+            <span key="a" title={e.action}>
+              {actionTitle(e.action)}
+            </span>,
+          ],
         ]}
       />
       {pieces(e).map((piece) => (
@@ -50,7 +87,11 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
             <>
               <h3 className={classes.head}>{names[piece.name] ?? valueName(piece.name)}</h3>
               {piece.name === 'operation' ? (
-                <Link to="/p/$project/operations" params={{ project }} search={{ op: piece.text, show: 'all' }}>
+                <Link
+                  to="/p/$project/operations"
+                  params={{ project }}
+                  search={{ op: piece.text, show: 'all' }}
+                >
                   View operation
                 </Link>
               ) : (

@@ -13,7 +13,8 @@ import { CodeInput, SetupDetails } from './SecondFactorFields';
  */
 export function words(error: unknown, wait: number): unknown {
   if (isProblem(error, 401)) return new Error('User name or password is wrong.');
-  if (isProblem(error, 429) && wait > 0) return new Error(`Too many attempts. Try again in ${wait} s.`);
+  if (isProblem(error, 429) && wait > 0)
+    return new Error(`Too many attempts. Try again in ${wait} s.`);
   if (isProblem(error, 429)) return undefined;
   return error;
 }
@@ -22,7 +23,9 @@ export function words(error: unknown, wait: number): unknown {
 export function useWait(error: unknown): number {
   const waits = isProblem(error, 429);
   const now = useNow(waits ? 1000 : 3_600_000);
-  return waits ? Math.max(0, Math.ceil((error.at + (error.retryAfter ?? 60) * 1000 - now) / 1000)) : 0;
+  return waits
+    ? Math.max(0, Math.ceil((error.at + (error.retryAfter ?? 60) * 1000 - now) / 1000))
+    : 0;
 }
 
 /** The error codes that are about the second factor. The password was right, so it need not be entered again. */
@@ -71,13 +74,19 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
     <form
       onSubmit={(event) => {
         event.preventDefault();
-        if (!busy && wait === 0) signIn.mutate({ user, password, ...(showsCodeStep ? { code } : {}) }, { onSuccess: onDone, onError: refused });
+        if (!busy && wait === 0)
+          signIn.mutate(
+            { user, password, ...(showsCodeStep ? { code } : {}) },
+            { onSuccess: onDone, onError: refused },
+          );
       }}
     >
       <Stack gap="md">
         {setUp.data ? (
           <>
-            <Sentence tone="idle">An administrator requires a second factor. Set it up to sign in.</Sentence>
+            <Sentence tone="idle">
+              An administrator requires a second factor. Set it up to sign in.
+            </Sentence>
             <SetupDetails setup={setUp.data} />
           </>
         ) : null}
@@ -85,7 +94,16 @@ export function SignInForm({ onDone }: { onDone: () => void }) {
           <CodeInput value={code} onChange={setCode} first={!asksCode} autoFocus={asksCode} />
         ) : (
           <>
-            <TextInput label="E-mail or user name" name="username" autoComplete="username" value={user} onChange={(e) => setUser(e.currentTarget.value)} required withAsterisk={false} autoFocus />
+            <TextInput
+              label="E-mail or user name"
+              name="username"
+              autoComplete="username"
+              value={user}
+              onChange={(e) => setUser(e.currentTarget.value)}
+              required
+              withAsterisk={false}
+              autoFocus
+            />
             <PasswordInput
               label="Password"
               name="password"

@@ -36,13 +36,26 @@ export function AllBackups() {
   const strip = useQuery(recentBackupsQuery(project, DAYS));
   const { data: clusters } = useQuery(clustersQuery(project));
   const names = useMemo(() => clusters?.items.map((c) => c.name).toSorted() ?? [], [clusters]);
-  const change = (part: Partial<BackupsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const change = (part: Partial<BackupsSearch>, replace = true) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   // The API does not apply these filters, so older pages are loaded while they may have matches.
-  const filtersInBrowser = Boolean(search.q || search.storage || search.from || search.until || status === 'failed');
+  const filtersInBrowser = Boolean(
+    search.q || search.storage || search.from || search.until || status === 'failed',
+  );
   const all = useOlderBackups(query, (loaded) => filtersInBrowser && olderMayMatch(loaded, search));
   // A long list takes several requests. Meanwhile the strip holds its place with unknown days.
   const hasStrip = names.length > 0 && (!strip.isPending || query.hasNextPage);
-  const stripLanes = useMemo(() => lanes(names, strip.data?.items ?? [], minute, small ? 7 : DAYS, strip.data?.loadedAfter ?? Infinity), [names, strip.data, minute, small]);
+  const stripLanes = useMemo(
+    () =>
+      lanes(
+        names,
+        strip.data?.items ?? [],
+        minute,
+        small ? 7 : DAYS,
+        strip.data?.loadedAfter ?? Infinity,
+      ),
+    [names, strip.data, minute, small],
+  );
   const filterByDay = (name: string, at: number) => {
     const d = new Date(at);
     const text = `${d.getFullYear()}-${String(d.getMonth() + 1).padStart(2, '0')}-${String(d.getDate()).padStart(2, '0')}`;
@@ -54,17 +67,31 @@ export function AllBackups() {
       <Loaded query={query} things="the backups">
         {() => (
           <Stack gap="md">
-            {hasStrip ? <DayStrip project={project} lanes={stripLanes} onDay={filterByDay} /> : null}
+            {hasStrip ? (
+              <DayStrip project={project} lanes={stripLanes} onDay={filterByDay} />
+            ) : null}
             <BackupTable
               project={project}
               backups={all}
               search={search}
               change={change}
               clusters={names}
-              onRestore={(b) => void navigate({ to: '/p/$project/clusters/$cluster/backups', params: { project, cluster: b.cluster }, search: { restore: b.id } })}
-              more={{ has: query.hasNextPage, busy: query.isFetchingNextPage, load: () => void query.fetchNextPage() }}
+              onRestore={(b) =>
+                void navigate({
+                  to: '/p/$project/clusters/$cluster/backups',
+                  params: { project, cluster: b.cluster },
+                  search: { restore: b.id },
+                })
+              }
+              more={{
+                has: query.hasNextPage,
+                busy: query.isFetchingNextPage,
+                load: () => void query.fetchNextPage(),
+              }}
               empty={
-                <EmptyState action={<LinkButton to={`/p/${project}/clusters/new`}>Create cluster</LinkButton>}>
+                <EmptyState
+                  action={<LinkButton to={`/p/${project}/clusters/new`}>Create cluster</LinkButton>}
+                >
                   No backups in {project} yet. Each new cluster gets a daily schedule.
                 </EmptyState>
               }

@@ -15,7 +15,13 @@ import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { copiesGoing, placesOf, whatIsLeft } from '../model';
-import { backupPlanQuery, backupsOfQuery, downloadAddress, useBackupAct, type BackupVerb } from '../queries';
+import {
+  backupPlanQuery,
+  backupsOfQuery,
+  downloadAddress,
+  useBackupAct,
+  type BackupVerb,
+} from '../queries';
 import { BrowseBackup } from './BrowseBackup';
 import { RestoreSteps, StepsDialog } from './StepsDialog';
 
@@ -40,36 +46,85 @@ export function BackupDialog({ asked, ...rest }: Props) {
       </StepsDialog>
     );
   }
-  if (asked.verb === 'browse') return <BrowseBackup project={rest.project} backup={{ cluster: asked.backup.cluster, engine: asked.backup.engine, when: { backup: asked.backup.id } }} onClose={rest.onClose} />;
-  return asked.verb === 'download' ? <DownloadDialog {...rest} backup={asked.backup} /> : <VerbDialog {...rest} backup={asked.backup} verb={asked.verb} />;
+  if (asked.verb === 'browse')
+    return (
+      <BrowseBackup
+        project={rest.project}
+        backup={{
+          cluster: asked.backup.cluster,
+          engine: asked.backup.engine,
+          when: { backup: asked.backup.id },
+        }}
+        onClose={rest.onClose}
+      />
+    );
+  return asked.verb === 'download' ? (
+    <DownloadDialog {...rest} backup={asked.backup} />
+  ) : (
+    <VerbDialog {...rest} backup={asked.backup} verb={asked.verb} />
+  );
 }
 
 const words: Record<BackupVerb, { title: string; action: string; says: (b: Backup) => string }> = {
   drill: {
     title: 'Test a restore of the backup of',
     action: 'Test restore',
-    says: () => 'The backup will be restored to a temporary instance, started, checked and removed. The cluster is not affected.',
+    says: () =>
+      'The backup will be restored to a temporary instance, started, checked and removed. The cluster is not affected.',
   },
-  verify: { title: 'Verify the backup of', action: 'Verify again', says: () => 'Every copy will be read again and compared with what was written.' },
-  copy: { title: 'Copy the backup of', action: 'Copy', says: () => 'The copy is made from a good copy, read back and checked. The cluster is not affected.' },
-  delete: { title: 'Delete the backup of', action: 'Delete backup', says: (b) => `The backup will be deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.` },
+  verify: {
+    title: 'Verify the backup of',
+    action: 'Verify again',
+    says: () => 'Every copy will be read again and compared with what was written.',
+  },
+  copy: {
+    title: 'Copy the backup of',
+    action: 'Copy',
+    says: () =>
+      'The copy is made from a good copy, read back and checked. The cluster is not affected.',
+  },
+  delete: {
+    title: 'Delete the backup of',
+    action: 'Delete backup',
+    says: (b) =>
+      `The backup will be deleted from ${placesOf(b).length === 1 ? 'its storage' : `all ${placesOf(b).length} storages`}.`,
+  },
 };
 
 /** Shows the plan of an operation on a backup, and starts it. If the backup has changed since the plan (412), it loads the plan again. */
-function VerbDialog({ project, backup, verb, onClose }: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {
+function VerbDialog({
+  project,
+  backup,
+  verb,
+  onClose,
+}: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {
   const [storage, setStorage] = useState('');
   const act = { project, id: backup.id, verb, storage };
   const { data, error, isFetching, refetch } = useQuery(backupPlanQuery(act));
   const { data: storages } = useQuery(storageNamesQuery(project));
   // The table behind the dialog may be filtered, or hold few backups of this cluster.
-  const others = useInfiniteQuery({ ...backupsOfQuery(project, backup.cluster_id ?? backup.cluster), enabled: verb === 'delete' });
-  const remainingText = others.isPending ? '' : whatIsLeft(backup, others.data?.pages.flatMap((p) => p.items) ?? [], !others.data || others.hasNextPage);
+  const others = useInfiniteQuery({
+    ...backupsOfQuery(project, backup.cluster_id ?? backup.cluster),
+    enabled: verb === 'delete',
+  });
+  const remainingText = others.isPending
+    ? ''
+    : whatIsLeft(
+        backup,
+        others.data?.pages.flatMap((p) => p.items) ?? [],
+        !others.data || others.hasNextPage,
+      );
   const run = useBackupAct(act);
   const [key] = useState(newKey);
   const clock = useClock();
   const at = parse(backup.created_at);
   const { title, action, says } = words[verb];
-  const storagesWithoutCopy = (storages ?? []).filter((s) => !backup.copies.some((c) => c.storage === s && (c.status === 'completed' || c.status === 'deleting')));
+  const storagesWithoutCopy = (storages ?? []).filter(
+    (s) =>
+      !backup.copies.some(
+        (c) => c.storage === s && (c.status === 'completed' || c.status === 'deleting'),
+      ),
+  );
   const needsStorage = verb === 'copy' && !storage;
   const hasNoTarget = verb === 'copy' && storages && storagesWithoutCopy.length === 0;
   const whyBlocked = () => {
@@ -90,36 +145,71 @@ function VerbDialog({ project, backup, verb, onClose }: Omit<Props, 'asked'> & {
       error={run.error}
       blocked={whyBlocked()}
       focus={verb === 'delete' ? 'cancel' : 'action'}
-      onConfirm={() => run.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        run.mutate(
+          { key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       <p style={{ margin: 0 }}>
         {says(backup)} {verb === 'delete' ? remainingText : ''}
       </p>
       {hasNoTarget ? (
-        <Sentence tone="idle">Every storage already has a copy of this backup. {copiesGoing(backup) ? 'To keep a copy that is being removed, choose “Keep copies” in the backup’s menu.' : 'To make another copy, add a storage.'}</Sentence>
+        <Sentence tone="idle">
+          Every storage already has a copy of this backup.{' '}
+          {copiesGoing(backup)
+            ? 'To keep a copy that is being removed, choose “Keep copies” in the backup’s menu.'
+            : 'To make another copy, add a storage.'}
+        </Sentence>
       ) : verb === 'copy' ? (
-        <Select label="Storage" placeholder="Choose a storage" data={storagesWithoutCopy} value={storage || null} onChange={(next) => setStorage(next ?? '')} allowDeselect={false} />
+        <Select
+          label="Storage"
+          placeholder="Choose a storage"
+          data={storagesWithoutCopy}
+          value={storage || null}
+          onChange={(next) => setStorage(next ?? '')}
+          allowDeselect={false}
+        />
       ) : null}
-      {needsStorage ? null : isFetching && !data ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      {needsStorage ? null : isFetching && !data ? (
+        <Waiting />
+      ) : data ? (
+        <PlanText plan={data.plan} summary={false} />
+      ) : (
+        <ActError error={error} />
+      )}
     </ConfirmDialog>
   );
 }
 
 /** Warns that the file is not encrypted, and then starts the download. */
-function DownloadDialog({ project, backup: b, onClose }: Omit<Props, 'asked'> & { backup: Backup }) {
+function DownloadDialog({
+  project,
+  backup: b,
+  onClose,
+}: Omit<Props, 'asked'> & { backup: Backup }) {
   const what = useEngine(project, b)?.download ?? 'one file';
   const download = () => {
     location.assign(downloadAddress(project, b.id));
     onClose();
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Download a backup of ${b.cluster}`} action="Download unencrypted file" danger onConfirm={download}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Download a backup of ${b.cluster}`}
+      action="Download unencrypted file"
+      danger
+      onConfirm={download}
+    >
       <Sentence tone="warn" banner>
         This file is not encrypted: anyone who has it can read the data.
       </Sentence>
       <p style={{ margin: 0 }}>
         You get {what}
-        {b.data_bytes ? ` (${bytes(b.data_bytes)} of data)` : ''}. The download is recorded in the audit log.
+        {b.data_bytes ? ` (${bytes(b.data_bytes)} of data)` : ''}. The download is recorded in the
+        audit log.
       </p>
     </ConfirmDialog>
   );

@@ -16,7 +16,16 @@ import { ActButton, RoleGate } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { addedBytes, kindOf, checkTitle, isGoing, isLetGo, stayOf, tookSeconds, unusable } from '../model';
+import {
+  addedBytes,
+  kindOf,
+  checkTitle,
+  isGoing,
+  isLetGo,
+  stayOf,
+  tookSeconds,
+  unusable,
+} from '../model';
 import { backupQuery } from '../queries';
 import { Kept } from './backupColumns';
 import type { BackupAsk } from './BackupDialog';
@@ -55,30 +64,51 @@ function Inside({ project, id, onRestore, onAct }: Omit<Props, 'onClose' | 'id'>
           ) : null}
           {isGoing(b) ? (
             <Sentence tone="warn" banner>
-              This backup will be deleted <Time at={b.deleting_until} as="age" />. To cancel this, choose “Keep backup” in the backup’s menu.
+              This backup will be deleted <Time at={b.deleting_until} as="age" />. To cancel this,
+              choose “Keep backup” in the backup’s menu.
             </Sentence>
           ) : null}
           {b.proof === 'suspicious' ? (
             <Sentence tone="warn" banner>
-              This backup is suspicious, for example because it has much less data than the previous one. Older backups are kept until a restore test passes.
+              This backup is suspicious, for example because it has much less data than the previous
+              one. Older backups are kept until a restore test passes.
             </Sentence>
           ) : null}
           <About backup={b} />
           <Group gap="sm">
-            <ActButton needs="operator" blocked={unusable(b)} onClick={() => (attached(b) ? onAct({ verb: 'steps', backup: b }) : onRestore(b))}>
+            <ActButton
+              needs="operator"
+              blocked={unusable(b)}
+              onClick={() => (attached(b) ? onAct({ verb: 'steps', backup: b }) : onRestore(b))}
+            >
               Restore…
             </ActButton>
             {attached(b) ? null : (
-              <ActButton needs="operator" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'drill', backup: b })}>
+              <ActButton
+                needs="operator"
+                variant="default"
+                blocked={unusable(b)}
+                onClick={() => onAct({ verb: 'drill', backup: b })}
+              >
                 Test restore
               </ActButton>
             )}
-            <ActButton needs="operator" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'verify', backup: b })}>
+            <ActButton
+              needs="operator"
+              variant="default"
+              blocked={unusable(b)}
+              onClick={() => onAct({ verb: 'verify', backup: b })}
+            >
               Verify again
             </ActButton>
             {attached(b) ? null : (
               <RoleGate needs="admin">
-                <ActButton needs="admin" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'browse', backup: b })}>
+                <ActButton
+                  needs="admin"
+                  variant="default"
+                  blocked={unusable(b)}
+                  onClick={() => onAct({ verb: 'browse', backup: b })}
+                >
                   Browse this backup
                 </ActButton>
               </RoleGate>
@@ -101,7 +131,14 @@ function About({ backup: b }: { backup: Backup }) {
       facts={[
         ['Cluster', b.cluster],
         ['Taken', <Time key="t" at={b.created_at} />],
-        ['Data as of', b.data_as_of ? <Time key="d" at={b.data_as_of} /> : <Unknown key="d" why="The data has not been read yet" />],
+        [
+          'Data as of',
+          b.data_as_of ? (
+            <Time key="d" at={b.data_as_of} />
+          ) : (
+            <Unknown key="d" why="The data has not been read yet" />
+          ),
+        ],
         ['Status', <StatusBadge key="s" noun="backup" status={statusOf(b)} />],
         ['Verification', <StatusBadge key="p" noun="proof" status={b.proof} />],
         ['Kind', kindOf(b)],
@@ -110,10 +147,16 @@ function About({ backup: b }: { backup: Backup }) {
         ...(b.shards ? ([['Shards', b.shards]] as const) : []),
         ...(b.contents ? ([['Contains', b.contents]] as const) : []),
         ...(b.left_out ? ([['Left out', b.left_out]] as const) : []),
-        ['Position', b.position ? <code key="o">{b.position}</code> : <Unknown key="o" why="Not recorded" />],
+        [
+          'Position',
+          b.position ? <code key="o">{b.position}</code> : <Unknown key="o" why="Not recorded" />,
+        ],
         ['Data', <Bytes key="d" value={b.data_bytes} none="No data was read" />],
         ['New data', <Bytes key="a" value={addedBytes(b)} none="Nothing was stored" />],
-        ['Duration', <Duration key="k" seconds={tookSeconds(b)} none="The backup is still running" />],
+        [
+          'Duration',
+          <Duration key="k" seconds={tookSeconds(b)} none="The backup is still running" />,
+        ],
         ['Expires', <Kept key="u" backup={b} />],
         ...(b.description ? ([['Description', b.description]] as const) : []),
       ]}
@@ -134,7 +177,14 @@ function CopyStay({ copy, pinned }: { copy: BackupCopy; pinned: boolean }) {
         </>
       ) : stay.is === 'going' ? (
         <>
-          This copy has expired and is being removed.{stay.until ? <> Until <Time at={stay.until} />, you can cancel this with “Keep copies” in the backup’s menu.</> : null}
+          This copy has expired and is being removed.
+          {stay.until ? (
+            <>
+              {' '}
+              Until <Time at={stay.until} />, you can cancel this with “Keep copies” in the backup’s
+              menu.
+            </>
+          ) : null}
         </>
       ) : (
         <Message text={stay.why} actions={copy.keep_reason_actions} />
@@ -163,14 +213,23 @@ function CopiesPart({ backup: b, onAct }: { backup: Backup; onAct: (ask: BackupA
                 , <Bytes value={c.added_bytes} none="nothing added" /> added
               </span>
               {b.status === 'deleting' ? null : <CopyStay copy={c} pinned={b.pinned} />}
-              {c.error && !b.cancelled && !isLetGo(c) ? <span className={classes.error}><Message text={c.error} actions={c.error_actions} /></span> : null}
+              {c.error && !b.cancelled && !isLetGo(c) ? (
+                <span className={classes.error}>
+                  <Message text={c.error} actions={c.error_actions} />
+                </span>
+              ) : null}
             </div>
             <StatusBadge noun="copy" status={statusOf({ ...c, cancelled: b.cancelled })} />
           </li>
         ))}
       </ul>
       <RoleGate needs="operator">
-        <Button variant="default" mt="sm" onClick={() => onAct({ verb: 'copy', backup: b })} disabled={unusable(b) !== undefined}>
+        <Button
+          variant="default"
+          mt="sm"
+          onClick={() => onAct({ verb: 'copy', backup: b })}
+          disabled={unusable(b) !== undefined}
+        >
           Add a copy
         </Button>
       </RoleGate>
@@ -183,10 +242,19 @@ function CheckRow({ check }: { check: Check }) {
   const ink = check.ok ? 'good' : check.optional ? 'warn' : 'bad-text';
   return (
     <li className={classes.item}>
-      <Icon size={16} stroke={1.75} role="img" aria-label={check.ok ? 'Passed' : 'Failed'} color={`var(--ms-${ink}-ink)`} style={{ flex: 'none', marginTop: 2 }} />
+      <Icon
+        size={16}
+        stroke={1.75}
+        role="img"
+        aria-label={check.ok ? 'Passed' : 'Failed'}
+        color={`var(--ms-${ink}-ink)`}
+        style={{ flex: 'none', marginTop: 2 }}
+      />
       <div className={classes.grow}>
         {checkTitle(check.name)}
-        <span className={classes.detail}><WithCommands text={check.detail} actions={check.actions} /></span>
+        <span className={classes.detail}>
+          <WithCommands text={check.detail} actions={check.actions} />
+        </span>
       </div>
     </li>
   );
@@ -205,10 +273,15 @@ function ChecksPart({ backup: b, attached }: { backup: Backup; attached: boolean
           <div className={classes.grow}>
             {b.drill ? (
               <Sentence tone={b.drill.ok ? 'good' : 'bad'}>
-                Restore {b.drill.ok ? `tested in ${duration(b.drill.seconds)}` : 'test failed'}, <Time at={b.drill.at} />
+                Restore {b.drill.ok ? `tested in ${duration(b.drill.seconds)}` : 'test failed'},{' '}
+                <Time at={b.drill.at} />
               </Sentence>
             ) : (
-              <Sentence tone="idle">{attached ? 'Restore tests are not available for attached clusters.' : 'No test restore yet.'}</Sentence>
+              <Sentence tone="idle">
+                {attached
+                  ? 'Restore tests are not available for attached clusters.'
+                  : 'No test restore yet.'}
+              </Sentence>
             )}
           </div>
         </li>

@@ -29,7 +29,12 @@ export function BackupFilters({ backups, search, change, clusters, children }: P
   // On a phone, the filters would push the first backup off the screen.
   if (small && !opened && !hasFilters(search)) {
     return (
-      <Button variant="default" size="compact-sm" style={{ alignSelf: 'flex-start' }} onClick={() => setOpened(true)}>
+      <Button
+        variant="default"
+        size="compact-sm"
+        style={{ alignSelf: 'flex-start' }}
+        onClick={() => setOpened(true)}
+      >
         Show filters
       </Button>
     );
@@ -45,13 +50,51 @@ export function BackupFilters({ backups, search, change, clusters, children }: P
         onChange={(event) => change({ q: event.currentTarget.value || undefined })}
       />
       {clusters ? (
-        <FilterMenu label="Cluster" value={search.cluster} options={clusters.map((c) => ({ value: c, label: c }))} onChange={(cluster) => change({ cluster })} />
+        <FilterMenu
+          label="Cluster"
+          value={search.cluster}
+          options={clusters.map((c) => ({ value: c, label: c }))}
+          onChange={(cluster) => change({ cluster })}
+        />
       ) : null}
-      <FilterMenu label="Status" value={search.status} options={statuses.map((s) => ({ value: s, label: lookOf('backup', s).word }))} onChange={(status) => change({ status })} />
-      <FilterMenu label="Kind" value={search.kind} options={backupKinds.map((k) => ({ value: k, label: backupKind(k) }))} onChange={(kind) => change({ kind })} />
-      <FilterMenu label="Storage" value={search.storage} options={storages.map((s) => ({ value: s, label: s }))} onChange={(storage) => change({ storage })} />
-      <TextInput type="date" size="sm" className={classes.date} leftSection="From" leftSectionWidth={52} aria-label="Start date" value={search.from ?? ''} onChange={(e) => change({ from: e.currentTarget.value || undefined })} />
-      <TextInput type="date" size="sm" className={classes.date} leftSection="to" leftSectionWidth={32} aria-label="End date" value={search.until ?? ''} onChange={(e) => change({ until: e.currentTarget.value || undefined })} />
+      <FilterMenu
+        label="Status"
+        value={search.status}
+        options={statuses.map((s) => ({ value: s, label: lookOf('backup', s).word }))}
+        onChange={(status) => change({ status })}
+      />
+      <FilterMenu
+        label="Kind"
+        value={search.kind}
+        options={backupKinds.map((k) => ({ value: k, label: backupKind(k) }))}
+        onChange={(kind) => change({ kind })}
+      />
+      <FilterMenu
+        label="Storage"
+        value={search.storage}
+        options={storages.map((s) => ({ value: s, label: s }))}
+        onChange={(storage) => change({ storage })}
+      />
+      <TextInput
+        type="date"
+        size="sm"
+        className={classes.date}
+        leftSection="From"
+        leftSectionWidth={52}
+        aria-label="Start date"
+        value={search.from ?? ''}
+        onChange={(e) => change({ from: e.currentTarget.value || undefined })}
+      />
+      <TextInput
+        type="date"
+        size="sm"
+        className={classes.date}
+        leftSection="to"
+        leftSectionWidth={32}
+        aria-label="End date"
+        value={search.until ?? ''}
+        onChange={(e) => change({ until: e.currentTarget.value || undefined })}
+      />
       {children}
     </Group>
   );

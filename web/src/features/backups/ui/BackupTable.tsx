@@ -32,30 +32,73 @@ interface Props {
 }
 
 /** Sorts newest first. It compares the timestamps as text, which saves parsing thousands of dates. */
-const newest = (a: Backup, b: Backup) => (a.created_at === b.created_at ? 0 : a.created_at < b.created_at ? 1 : -1);
+const newest = (a: Backup, b: Backup) =>
+  a.created_at === b.created_at ? 0 : a.created_at < b.created_at ? 1 : -1;
 
 const link = (b: Backup) => (
-  <Anchor fw={500} renderRoot={(props) => <Link to="." search={((before: object) => ({ ...before, backup: b.id })) as never} {...props} />}>
+  <Anchor
+    fw={500}
+    renderRoot={(props) => (
+      <Link
+        to="."
+        search={((before: object) => ({ ...before, backup: b.id })) as never}
+        {...props}
+      />
+    )}
+  >
     <Time at={asOf(b)} />
   </Anchor>
 );
 
 function noMatch(backups: readonly Backup[], search: BackupsSearch, more: Props['more']): string {
   if (!more?.has || !olderMayMatch(backups, search)) return 'No backups match these filters.';
-  return more.busy ? 'Searching older backups…' : 'No match among the loaded backups. Load more to search older backups.';
+  return more.busy
+    ? 'Searching older backups…'
+    : 'No match among the loaded backups. Load more to search older backups.';
 }
 
 /** The loaded backups with their filters and menus, and the drawer of the backup that the URL names. */
-export function BackupTable({ project, backups, search, change, onRestore, clusters, more, empty }: Props) {
+export function BackupTable({
+  project,
+  backups,
+  search,
+  change,
+  onRestore,
+  clusters,
+  more,
+  empty,
+}: Props) {
   const rows = useMemo(() => filteredBackups(backups, search), [backups, search]);
   const show = (b: Backup) => change({ backup: b.id }, false);
   const { menu, dialogs, ask } = useBackupMenu({ project, show, restore: onRestore });
   const hasClusterColumn = clusters !== undefined;
   const columns = useMemo(() => {
-    const cluster = (b: Backup) => <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster" params={{ project, cluster: b.cluster }} {...props} />}>{b.cluster}</Anchor>;
+    const cluster = (b: Backup) => (
+      <Anchor
+        size="sm"
+        renderRoot={(props) => (
+          <Link
+            to="/p/$project/clusters/$cluster"
+            params={{ project, cluster: b.cluster }}
+            {...props}
+          />
+        )}
+      >
+        {b.cluster}
+      </Anchor>
+    );
     return backupColumns(link, hasClusterColumn ? cluster : undefined);
   }, [project, hasClusterColumn]);
-  const clear = () => change({ q: undefined, status: undefined, kind: undefined, storage: undefined, cluster: undefined, from: undefined, until: undefined });
+  const clear = () =>
+    change({
+      q: undefined,
+      status: undefined,
+      kind: undefined,
+      storage: undefined,
+      cluster: undefined,
+      from: undefined,
+      until: undefined,
+    });
   const table = clusters ? 'all-backups' : 'backups';
   return (
     <Stack gap="sm">
@@ -66,7 +109,15 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
       ) : null}
       {rows.length === 0 ? (
         hasFilters(search) ? (
-          <EmptyState action={<Button variant="default" onClick={clear}>Clear filters</Button>}>{noMatch(backups, search, more)}</EmptyState>
+          <EmptyState
+            action={
+              <Button variant="default" onClick={clear}>
+                Clear filters
+              </Button>
+            }
+          >
+            {noMatch(backups, search, more)}
+          </EmptyState>
         ) : (
           empty
         )
@@ -106,11 +157,18 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
             Load more
           </Button>
           <Text size="sm" c="dimmed">
-            The latest {backups.length} backups are loaded. The text, date and storage filters apply only to these.
+            The latest {backups.length} backups are loaded. The text, date and storage filters apply
+            only to these.
           </Text>
         </Group>
       ) : null}
-      <BackupDrawer project={project} id={search.backup} onClose={() => change({ backup: undefined })} onRestore={onRestore} onAct={ask} />
+      <BackupDrawer
+        project={project}
+        id={search.backup}
+        onClose={() => change({ backup: undefined })}
+        onRestore={onRestore}
+        onAct={ask}
+      />
       {dialogs}
     </Stack>
   );

@@ -22,7 +22,9 @@ import classes from './Backups.module.css';
 
 /** One cluster's backups: how far it can be recovered, its schedules, the table of backups and its safeguards. */
 export function BackupsPage() {
-  const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster/backups' });
+  const { project, cluster: name } = useParams({
+    from: '/shell/p/$project/clusters/$cluster/backups',
+  });
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/backups' });
   const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/backups' });
   const clock = useClock();
@@ -32,9 +34,13 @@ export function BackupsPage() {
   useTitle(cluster?.name ?? name, 'Backups');
   const query = useInfiniteQuery(backupsOfQuery(project, name));
   const open = useDialog();
-  const all = useOlderBackups(query, (loaded) => hasFilters(search) && olderMayMatch(loaded, search));
+  const all = useOlderBackups(
+    query,
+    (loaded) => hasFilters(search) && olderMayMatch(loaded, search),
+  );
   if (!cluster) return null;
-  const change = (part: Partial<BackupsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const change = (part: Partial<BackupsSearch>, replace = true) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const recoverability = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
   const mayHaveRestorable = query.hasNextPage || all.some(restorable);
@@ -46,20 +52,33 @@ export function BackupsPage() {
           {recoverability.text}
         </Sentence>
         {deleted ? null : (
-          <ActButton needs="operator" variant="default" blocked={query.data && !mayHaveRestorable && `No backup of ${name} is complete.`} onClick={() => open({ what: 'restore', backup: 'newest' })}>
+          <ActButton
+            needs="operator"
+            variant="default"
+            blocked={query.data && !mayHaveRestorable && `No backup of ${name} is complete.`}
+            onClick={() => open({ what: 'restore', backup: 'newest' })}
+          >
             Restore…
           </ActButton>
         )}
       </Group>
       {deleted ? null : (
         <Card withBorder padding="sm" radius="md" className={classes.care}>
-          <Schedules project={project} cluster={name} opened={search.schedule} onOpen={(schedule) => change({ schedule }, false)} />
+          <Schedules
+            project={project}
+            cluster={name}
+            opened={search.schedule}
+            onOpen={(schedule) => change({ schedule }, false)}
+          />
           {cluster.attached ? null : <PointInTimeLine project={project} cluster={cluster} />}
         </Card>
       )}
       <section aria-label={`Backups of ${cluster.name}`}>
         <h2 className={classes.section}>
-          Backups <span className={classes.count}>{query.hasNextPage ? `${all.length}+` : all.filter((b) => !isGoing(b)).length}</span>
+          Backups{' '}
+          <span className={classes.count}>
+            {query.hasNextPage ? `${all.length}+` : all.filter((b) => !isGoing(b)).length}
+          </span>
         </h2>
         <Loaded query={query} things="the backups">
           {() => (
@@ -69,8 +88,23 @@ export function BackupsPage() {
               search={search}
               change={change}
               onRestore={(b) => open({ what: 'restore', backup: b.id })}
-              more={{ has: query.hasNextPage, busy: query.isFetchingNextPage, load: () => void query.fetchNextPage() }}
-              empty={deleted ? <EmptyState>This cluster has no remaining backups.</EmptyState> : <NoBackups project={project} cluster={name} backUp={backUp} addSchedule={() => change({ schedule: '+' }, false)} />}
+              more={{
+                has: query.hasNextPage,
+                busy: query.isFetchingNextPage,
+                load: () => void query.fetchNextPage(),
+              }}
+              empty={
+                deleted ? (
+                  <EmptyState>This cluster has no remaining backups.</EmptyState>
+                ) : (
+                  <NoBackups
+                    project={project}
+                    cluster={name}
+                    backUp={backUp}
+                    addSchedule={() => change({ schedule: '+' }, false)}
+                  />
+                )
+              }
             />
           )}
         </Loaded>
@@ -81,7 +115,17 @@ export function BackupsPage() {
 }
 
 /** Stands in for the empty table: it says when the first backup runs, or offers to add a schedule. */
-function NoBackups({ project, cluster, backUp, addSchedule }: { project: string; cluster: string; backUp: () => void; addSchedule: () => void }) {
+function NoBackups({
+  project,
+  cluster,
+  backUp,
+  addSchedule,
+}: {
+  project: string;
+  cluster: string;
+  backUp: () => void;
+  addSchedule: () => void;
+}) {
   const schedules = useQuery(schedulesQuery(project, cluster));
   const next = schedules.data?.items.flatMap((s) => s.next_runs).toSorted()[0];
   const now = (
@@ -107,7 +151,8 @@ function NoBackups({ project, cluster, backUp, addSchedule }: { project: string;
         </>
       }
     >
-      {schedules.data ? 'No backups and no schedule' : 'No backups'}: this cluster cannot be recovered.
+      {schedules.data ? 'No backups and no schedule' : 'No backups'}: this cluster cannot be
+      recovered.
     </EmptyState>
   );
 }

@@ -16,7 +16,13 @@ import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { pageOf } from '../model';
-import { contentsQuery, exportAddress, useOpenBackup, useQueryBackup, type Browsed } from '../queries';
+import {
+  contentsQuery,
+  exportAddress,
+  useOpenBackup,
+  useQueryBackup,
+  type Browsed,
+} from '../queries';
 import { CopyResult } from './CopyResult';
 import { CopyTable } from './CopyTable';
 import { MissingRows } from './MissingRows';
@@ -44,7 +50,9 @@ export function BrowseBackup({ project, backup, onClose }: Props) {
       ) : (
         <Stack gap="md">
           <Text>
-            The backup is started as a temporary instance, without network access. The instance stops when you close this panel, or after 30 minutes. Opening a backup is recorded in the audit log.
+            The backup is started as a temporary instance, without network access. The instance
+            stops when you close this panel, or after 30 minutes. Opening a backup is recorded in
+            the audit log.
           </Text>
           <ActError error={open.error} />
           <Group>
@@ -66,7 +74,8 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
   const contents = useQuery(contentsQuery(project, id, database, isOpen));
   const [itemToCopy, setItemToCopy] = useState<BackupItem>();
   const [copyOperation, setCopyOperation] = useState<string>();
-  const canAddRows = useEngine(project, { engine: backup.engine })?.capabilities.includes('missing_rows') ?? false;
+  const canAddRows =
+    useEngine(project, { engine: backup.engine })?.capabilities.includes('missing_rows') ?? false;
   const hasKeys = useHasKeys(project, backup);
   const [isAddingRows, setAddingRows] = useState(false);
   const onCopyBegun = (copy: string) => {
@@ -82,15 +91,32 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
   if (operation && !isOpen) {
     const ended = operation.status !== 'running' && operation.status !== 'queued';
     const failure = failureOf(operation);
-    return <Sentence tone={failure ? 'bad' : 'idle'}>{failure ? <Message {...failure} /> : ended ? 'The temporary instance of this backup has stopped.' : `Restoring the backup: ${plainText(operation.sentence, operation.actions)}`}</Sentence>;
+    return (
+      <Sentence tone={failure ? 'bad' : 'idle'}>
+        {failure ? (
+          <Message {...failure} />
+        ) : ended ? (
+          'The temporary instance of this backup has stopped.'
+        ) : (
+          `Restoring the backup: ${plainText(operation.sentence, operation.actions)}`
+        )}
+      </Sentence>
+    );
   }
   return (
     <Loaded query={contents} things={`the ${hasKeys ? 'keys' : 'tables'} of this backup`}>
       {({ databases, items }) => (
         <Stack gap="lg">
-          {copyOperation ? <CopyResult project={project} id={copyOperation} hasKeys={hasKeys} /> : null}
+          {copyOperation ? (
+            <CopyResult project={project} id={copyOperation} hasKeys={hasKeys} />
+          ) : null}
           {databases.length > 1 ? (
-            <NativeSelect label="Database" data={['', ...databases]} value={database ?? ''} onChange={(event) => setDatabase(event.currentTarget.value || undefined)} />
+            <NativeSelect
+              label="Database"
+              data={['', ...databases]}
+              value={database ?? ''}
+              onChange={(event) => setDatabase(event.currentTarget.value || undefined)}
+            />
           ) : null}
           {canAddRows && items.length > 0 ? (
             <Group>
@@ -112,11 +138,22 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
               actions={(item) => (
                 <>
                   {item.exportable ? (
-                    <Button size="xs" variant="default" component="a" href={exportAddress(project, id, item.name, database)} aria-label={`Download ${item.name} as CSV`}>
+                    <Button
+                      size="xs"
+                      variant="default"
+                      component="a"
+                      href={exportAddress(project, id, item.name, database)}
+                      aria-label={`Download ${item.name} as CSV`}
+                    >
                       CSV
                     </Button>
                   ) : null}
-                  <ActButton size="xs" needs="admin" onClick={() => setItemToCopy(item)} aria-label={`Copy ${item.name} to a cluster`}>
+                  <ActButton
+                    size="xs"
+                    needs="admin"
+                    onClick={() => setItemToCopy(item)}
+                    aria-label={`Copy ${item.name} to a cluster`}
+                  >
                     Copy to…
                   </ActButton>
                 </>
@@ -125,9 +162,29 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
           )}
           <QueryForm query={query} setQuery={setQuery} run={run} busy={ask.isPending} />
           <ActError error={ask.error} />
-          {ask.data ? <Answer query={ask.variables} text={ask.data.text} hasKeys={hasKeys} /> : null}
-          {isAddingRows ? <MissingRows project={project} backup={backup} opened={id} names={items.map((item) => item.name)} database={database} onClose={() => setAddingRows(false)} /> : null}
-          {itemToCopy ? <CopyTable project={project} backup={backup} item={itemToCopy} database={database} onBegun={onCopyBegun} onClose={() => setItemToCopy(undefined)} /> : null}
+          {ask.data ? (
+            <Answer query={ask.variables} text={ask.data.text} hasKeys={hasKeys} />
+          ) : null}
+          {isAddingRows ? (
+            <MissingRows
+              project={project}
+              backup={backup}
+              opened={id}
+              names={items.map((item) => item.name)}
+              database={database}
+              onClose={() => setAddingRows(false)}
+            />
+          ) : null}
+          {itemToCopy ? (
+            <CopyTable
+              project={project}
+              backup={backup}
+              item={itemToCopy}
+              database={database}
+              onBegun={onCopyBegun}
+              onClose={() => setItemToCopy(undefined)}
+            />
+          ) : null}
         </Stack>
       )}
     </Loaded>
@@ -135,11 +192,22 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
 }
 
 /** The keys of a backup. The server lists them as one item, for database 0, and as none if that is empty. */
-function Keys({ item, onList, onCopy }: { item?: BackupItem; onList: (query: string) => void; onCopy: (item: BackupItem) => void }) {
+function Keys({
+  item,
+  onList,
+  onCopy,
+}: {
+  item?: BackupItem;
+  onList: (query: string) => void;
+  onCopy: (item: BackupItem) => void;
+}) {
   if (!item) return <Text c="dimmed">The backup has no keys in database 0.</Text>;
   return (
     <Group gap="sm">
-      <Text mr="auto">The backup has {typeof item.rows === 'number' ? count(item.rows, 'key') : 'keys'} in database 0.</Text>
+      <Text mr="auto">
+        The backup has {typeof item.rows === 'number' ? count(item.rows, 'key') : 'keys'} in
+        database 0.
+      </Text>
       <Button variant="default" onClick={() => onList(item.query)}>
         List keys
       </Button>
@@ -164,14 +232,32 @@ function Answer({ query, text, hasKeys }: { query: string; text: string; hasKeys
   );
 }
 
-function QueryForm({ query, setQuery, run, busy }: { query: string; setQuery: (text: string) => void; run: (text: string) => void; busy: boolean }) {
+function QueryForm({
+  query,
+  setQuery,
+  run,
+  busy,
+}: {
+  query: string;
+  setQuery: (text: string) => void;
+  run: (text: string) => void;
+  busy: boolean;
+}) {
   const submit = (event: FormEvent) => {
     event.preventDefault();
     if (query.trim()) run(query);
   };
   return (
     <form onSubmit={submit}>
-      <Textarea label="Query" description="One read-only query" value={query} onChange={(event) => setQuery(event.currentTarget.value)} autosize minRows={2} spellCheck={false} />
+      <Textarea
+        label="Query"
+        description="One read-only query"
+        value={query}
+        onChange={(event) => setQuery(event.currentTarget.value)}
+        autosize
+        minRows={2}
+        spellCheck={false}
+      />
       <Button type="submit" mt="sm" variant="default" loading={busy}>
         Run
       </Button>

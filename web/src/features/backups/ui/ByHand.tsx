@@ -22,7 +22,8 @@ export function ByHand({ project, backup }: { project: string; backup: Backup })
         <Link to="/p/$project/recovery" params={{ project }} search={{ open: true }}>
           export the key
         </Link>{' '}
-        without storage addresses and credentials. Run them on a machine with access to the storage. Lines that start with # are comments.
+        without storage addresses and credentials. Run them on a machine with access to the storage.
+        Lines that start with # are comments.
       </Text>
       <Loaded query={query} things="the commands">
         {(copies) => (
@@ -35,9 +36,15 @@ export function ByHand({ project, backup }: { project: string; backup: Backup })
                   </Text>
                 ) : null}
                 {copy.error ? (
-                  <Sentence tone="warn"><Message text={copy.error} /></Sentence>
+                  <Sentence tone="warn">
+                    <Message text={copy.error} />
+                  </Sentence>
                 ) : (
-                  <CopyField value={copy.commands.join('\n')} what={`the commands${copy.storage ? ` for ${copy.storage}` : ''}`} multiline />
+                  <CopyField
+                    value={copy.commands.join('\n')}
+                    what={`the commands${copy.storage ? ` for ${copy.storage}` : ''}`}
+                    multiline
+                  />
                 )}
               </div>
             ))}

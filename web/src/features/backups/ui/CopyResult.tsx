@@ -13,21 +13,47 @@ interface Output {
 }
 
 /** How the copy of a table or of keys goes, and what did not come with it. */
-export function CopyResult({ project, id, hasKeys }: { project: string; id: string; hasKeys: boolean }) {
+export function CopyResult({
+  project,
+  id,
+  hasKeys,
+}: {
+  project: string;
+  id: string;
+  hasKeys: boolean;
+}) {
   const { data: operation } = useQuery(operationQuery(project, id));
   if (!operation) return null;
   const failure = failureOf(operation);
-  if (failure) return <Sentence tone="bad"><Message {...failure} /></Sentence>;
-  if (operation.status !== 'succeeded') return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The copy was cancelled.' : `Copying: ${plainText(operation.sentence, operation.actions)}`}</Sentence>;
+  if (failure)
+    return (
+      <Sentence tone="bad">
+        <Message {...failure} />
+      </Sentence>
+    );
+  if (operation.status !== 'succeeded')
+    return (
+      <Sentence tone="idle">
+        {operation.status === 'cancelled'
+          ? 'The copy was cancelled.'
+          : `Copying: ${plainText(operation.sentence, operation.actions)}`}
+      </Sentence>
+    );
   const { copied, restored } = operation.output as Output;
   const { name, rows, left_out: leftOut, notes = [] } = copied;
-  const amount = hasKeys ? `${count(rows, 'key')} matching ${name}` : `${name} with ${count(rows, 'row')}`;
+  const amount = hasKeys
+    ? `${count(rows, 'key')} matching ${name}`
+    : `${name} with ${count(rows, 'row')}`;
   return (
     <Stack gap="xs" role="status">
       <Sentence tone="good">
         Copied {amount} to {operation.cluster}.
       </Sentence>
-      {restored?.method === 'full' && !hasKeys ? <Sentence tone="idle">The temporary instance had to read the whole backup: {restored.reason}.</Sentence> : null}
+      {restored?.method === 'full' && !hasKeys ? (
+        <Sentence tone="idle">
+          The temporary instance had to read the whole backup: {restored.reason}.
+        </Sentence>
+      ) : null}
       {notes.map((note) => (
         <Sentence key={note} tone="idle">
           Note: {note}

@@ -39,8 +39,16 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   const [replace, setReplace] = useState(false);
   const [key] = useState(newKey);
   const act = useExtract(project);
-  const part = isKeys ? { name: pattern, missing_keys: !replace } : { name: item.name, ...(rename ? { rename } : {}) };
-  const body: ExtractRequest = { ...backup.when, ...part, to, replace, ...(database ? { database } : {}) };
+  const part = isKeys
+    ? { name: pattern, missing_keys: !replace }
+    : { name: item.name, ...(rename ? { rename } : {}) };
+  const body: ExtractRequest = {
+    ...backup.when,
+    ...part,
+    to,
+    replace,
+    ...(database ? { database } : {}),
+  };
   const { data: plan, error } = useQuery(extractPlanQuery(project, body, to !== ''));
   const names = sameEngine.filter((c) => !isSharded(c)).map((c) => c.name);
   return (
@@ -55,18 +63,67 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
       error={act.error}
       blocked={error ? error.message : plan ? undefined : 'Checking what will change…'}
       focus={replace ? 'cancel' : 'action'}
-      onConfirm={() => act.mutate({ key, body: replace ? { ...body, confirm: to } : body }, { onSuccess: (begun) => onBegun((begun as Operation).id) })}
+      onConfirm={() =>
+        act.mutate(
+          { key, body: replace ? { ...body, confirm: to } : body },
+          { onSuccess: (begun) => onBegun((begun as Operation).id) },
+        )
+      }
     >
-      <Select label="Cluster" description={sharded.length > 0 ? 'Keys can be copied only to a cluster without shards.' : undefined} placeholder="Choose a cluster" data={names} value={to || null} onChange={(next) => setChosen(next ?? '')} allowDeselect={false} />
+      <Select
+        label="Cluster"
+        description={
+          sharded.length > 0 ? 'Keys can be copied only to a cluster without shards.' : undefined
+        }
+        placeholder="Choose a cluster"
+        data={names}
+        value={to || null}
+        onChange={(next) => setChosen(next ?? '')}
+        allowDeselect={false}
+      />
       {isKeys ? (
-        <TextInput label="Keys" description="A pattern, such as session:*" value={pattern} onChange={(event) => setPattern(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
+        <TextInput
+          label="Keys"
+          description="A pattern, such as session:*"
+          value={pattern}
+          onChange={(event) => setPattern(event.currentTarget.value)}
+          autoComplete="off"
+          spellCheck={false}
+        />
       ) : (
-        <TextInput label="Name of the copy" placeholder="Same as in the backup" value={rename} onChange={(event) => setRename(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
+        <TextInput
+          label="Name of the copy"
+          placeholder="Same as in the backup"
+          value={rename}
+          onChange={(event) => setRename(event.currentTarget.value)}
+          autoComplete="off"
+          spellCheck={false}
+        />
       )}
-      <Checkbox label={isKeys ? 'Replace existing keys; their values are lost' : 'Replace an existing table; its data is lost'} checked={replace} onChange={(event) => setReplace(event.currentTarget.checked)} />
-      {plan?.numbers?.rows ? <p style={{ margin: 0 }}>The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.</p> : null}
-      {plan?.numbers?.seconds ? <p style={{ margin: 0 }}>The last restore test took {duration(plan.numbers.seconds)}.</p> : null}
-      {plan ? <PlanText plan={plan} /> : error ? <PlanError error={error} /> : to ? <Waiting /> : null}
+      <Checkbox
+        label={
+          isKeys
+            ? 'Replace existing keys; their values are lost'
+            : 'Replace an existing table; its data is lost'
+        }
+        checked={replace}
+        onChange={(event) => setReplace(event.currentTarget.checked)}
+      />
+      {plan?.numbers?.rows ? (
+        <p style={{ margin: 0 }}>
+          The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.
+        </p>
+      ) : null}
+      {plan?.numbers?.seconds ? (
+        <p style={{ margin: 0 }}>The last restore test took {duration(plan.numbers.seconds)}.</p>
+      ) : null}
+      {plan ? (
+        <PlanText plan={plan} />
+      ) : error ? (
+        <PlanError error={error} />
+      ) : to ? (
+        <Waiting />
+      ) : null}
     </ConfirmDialog>
   );
 }

@@ -1,14 +1,39 @@
 import { memo, useEffect, useRef, useState } from 'react';
 import { Anchor, Button, Tooltip, UnstyledButton } from '@mantine/core';
-import { IconCheck, IconCircleHalf2, IconLoader2, IconMinus, IconQuestionMark, IconX, type TablerIcon } from '@tabler/icons-react';
+import {
+  IconCheck,
+  IconCircleHalf2,
+  IconLoader2,
+  IconMinus,
+  IconQuestionMark,
+  IconX,
+  type TablerIcon,
+} from '@tabler/icons-react';
 import { Link } from '@tanstack/react-router';
 import { cellSentence, type Cell, type DayState, type Lane } from '../model';
 import classes from './Backups.module.css';
 
-const icons: Record<DayState, TablerIcon> = { good: IconCheck, partial: IconCircleHalf2, failed: IconX, running: IconLoader2, none: IconMinus, unknown: IconQuestionMark };
-const words: Record<DayState, string> = { good: 'good', partial: 'partial or suspicious', failed: 'failed', running: 'in progress', none: 'none', unknown: 'not loaded or unknown' };
+const icons: Record<DayState, TablerIcon> = {
+  good: IconCheck,
+  partial: IconCircleHalf2,
+  failed: IconX,
+  running: IconLoader2,
+  none: IconMinus,
+  unknown: IconQuestionMark,
+};
+const words: Record<DayState, string> = {
+  good: 'good',
+  partial: 'partial or suspicious',
+  failed: 'failed',
+  running: 'in progress',
+  none: 'none',
+  unknown: 'not loaded or unknown',
+};
 
-const dayText = (day: number) => new Intl.DateTimeFormat('en-GB', { weekday: 'short', day: 'numeric', month: 'short' }).format(day);
+const dayText = (day: number) =>
+  new Intl.DateTimeFormat('en-GB', { weekday: 'short', day: 'numeric', month: 'short' }).format(
+    day,
+  );
 const dayNumber = (day: number) => new Intl.DateTimeFormat('en-GB', { day: 'numeric' }).format(day);
 
 interface Props {
@@ -31,7 +56,9 @@ export function DayStrip({ project, lanes, onDay }: Props) {
   const shown = showsAll ? lanes : lanes.slice(0, INITIAL_LANES);
   const days = lanes[0]?.cells.map((c) => c.day) ?? [];
   const hasUnknown = shown.some((lane) => lane.cells.some((c) => c.state === 'unknown'));
-  const legend = (Object.keys(icons) as DayState[]).filter((state) => state !== 'unknown' || hasUnknown);
+  const legend = (Object.keys(icons) as DayState[]).filter(
+    (state) => state !== 'unknown' || hasUnknown,
+  );
   const label = `Backups of the last ${days.length} days`;
   return (
     <div className={classes.strip}>
@@ -41,7 +68,9 @@ export function DayStrip({ project, lanes, onDay }: Props) {
           <caption className="ms-visually-hidden">{label}, by cluster and day</caption>
           <thead>
             <tr>
-              <th scope="col"><span className="ms-visually-hidden">Cluster</span></th>
+              <th scope="col">
+                <span className="ms-visually-hidden">Cluster</span>
+              </th>
               {days.map((day, n) => (
                 <th key={day} scope="col">
                   {n === days.length - 1 ? 'today' : dayNumber(day)}
@@ -57,7 +86,13 @@ export function DayStrip({ project, lanes, onDay }: Props) {
         </table>
       </div>
       {lanes.length > INITIAL_LANES ? (
-        <Button variant="default" size="compact-sm" mt={8} onClick={() => setShowsAll(!showsAll)} aria-expanded={showsAll}>
+        <Button
+          variant="default"
+          size="compact-sm"
+          mt={8}
+          onClick={() => setShowsAll(!showsAll)}
+          aria-expanded={showsAll}
+        >
           {showsAll ? 'Show fewer' : `Show all ${lanes.length} clusters`}
         </Button>
       ) : null}
@@ -80,14 +115,25 @@ interface RowProps extends Pick<Props, 'project' | 'onDay'> {
 }
 
 /** Returns all that a lane displays as one text. A row is rendered again only if this text changes. */
-const fingerprint = ({ cluster, cells }: Lane) => [cluster, ...cells.map((c) => `${c.day} ${c.state} ${cellSentence(c)}`)].join('\n');
+const fingerprint = ({ cluster, cells }: Lane) =>
+  [cluster, ...cells.map((c) => `${c.day} ${c.state} ${cellSentence(c)}`)].join('\n');
 
 const LaneRow = memo(
   function LaneRow({ project, lane, onDay }: RowProps) {
     return (
       <tr>
         <th scope="row" title={lane.cluster}>
-          <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/backups" params={{ project, cluster: lane.cluster }} search={{}} {...props} />}>
+          <Anchor
+            size="sm"
+            renderRoot={(props) => (
+              <Link
+                to="/p/$project/clusters/$cluster/backups"
+                params={{ project, cluster: lane.cluster }}
+                search={{}}
+                {...props}
+              />
+            )}
+          >
             {lane.cluster}
           </Anchor>
         </th>
@@ -99,7 +145,8 @@ const LaneRow = memo(
       </tr>
     );
   },
-  (before, now) => before.project === now.project && fingerprint(before.lane) === fingerprint(now.lane),
+  (before, now) =>
+    before.project === now.project && fingerprint(before.lane) === fingerprint(now.lane),
 );
 
 function Day({ cell, onOpen }: { cell: Cell; onOpen: () => void }) {
@@ -114,7 +161,12 @@ function Day({ cell, onOpen }: { cell: Cell; onOpen: () => void }) {
   }
   return (
     <Tooltip label={name}>
-      <UnstyledButton className={classes.cell} data-state={cell.state} aria-label={name} onClick={onOpen}>
+      <UnstyledButton
+        className={classes.cell}
+        data-state={cell.state}
+        aria-label={name}
+        onClick={onOpen}
+      >
         <Icon size={16} stroke={2} aria-hidden />
       </UnstyledButton>
     </Tooltip>

@@ -34,18 +34,34 @@ const rowsText = (count: number) => `${count.toLocaleString('en')} ${count === 1
 /** Adds the rows of a backup that live tables lack. The user sees the counts before the confirmation, and a change of the form discards them. */
 export function MissingRows({ project, backup, opened, names, database, onClose }: Props) {
   const { data: clusters } = useQuery(clustersQuery(project));
-  const targets = (clusters?.items ?? []).filter((c) => c.engine === backup.engine).map((c) => c.name);
+  const targets = (clusters?.items ?? [])
+    .filter((c) => c.engine === backup.engine)
+    .map((c) => c.name);
   const [to, setTo] = useState(backup.cluster);
   const [tables, setTables] = useState<string[]>([]);
   const [allowsChangedParents, setAllowsChangedParents] = useState(false);
   const start = useMissingRows(project);
   const id = start.data?.id;
-  const { data: operation } = useQuery({ ...operationQuery(project, id ?? ''), enabled: id !== undefined });
+  const { data: operation } = useQuery({
+    ...operationQuery(project, id ?? ''),
+    enabled: id !== undefined,
+  });
   const output = operation?.status === 'succeeded' ? (operation.output as Output) : undefined;
   const isRunning = start.isPending || (id !== undefined && !operation?.finished_at);
   const isDone = output?.added === true;
   const toAdd = output && !isDone ? totalOf(output) : 0;
-  const confirm = () => start.mutate({ key: newKey(), body: { opened, to, tables, count_only: toAdd === 0, ...(allowsChangedParents ? { allow_changed_parents: true } : {}), ...(database ? { database } : {}) } });
+  const confirm = () =>
+    start.mutate({
+      key: newKey(),
+      body: {
+        opened,
+        to,
+        tables,
+        count_only: toAdd === 0,
+        ...(allowsChangedParents ? { allow_changed_parents: true } : {}),
+        ...(database ? { database } : {}),
+      },
+    });
   const choose = (nextTo: string, nextTables: string[]) => {
     start.reset();
     setTo(nextTo);
@@ -65,12 +81,36 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
       result={isDone}
       busy={start.isPending}
       error={start.error}
-      blocked={tables.length === 0 ? 'Choose at least one table.' : isRunning ? 'The operation is still running.' : undefined}
+      blocked={
+        tables.length === 0
+          ? 'Choose at least one table.'
+          : isRunning
+            ? 'The operation is still running.'
+            : undefined
+      }
       onConfirm={isDone ? onClose : confirm}
     >
-      <Text size="sm">The live tables get the rows of this backup whose primary keys they lack, in one transaction. No live row is changed or deleted.</Text>
-      <Select label="Cluster" data={targets} value={to} onChange={(next) => choose(next ?? to, tables)} allowDeselect={false} disabled={isRunning || isDone} />
-      <MultiSelect label="Tables" description="Choose related tables together." data={names} value={tables} onChange={(next) => choose(to, next)} searchable disabled={isRunning || isDone} />
+      <Text size="sm">
+        The live tables get the rows of this backup whose primary keys they lack, in one
+        transaction. No live row is changed or deleted.
+      </Text>
+      <Select
+        label="Cluster"
+        data={targets}
+        value={to}
+        onChange={(next) => choose(next ?? to, tables)}
+        allowDeselect={false}
+        disabled={isRunning || isDone}
+      />
+      <MultiSelect
+        label="Tables"
+        description="Choose related tables together."
+        data={names}
+        value={tables}
+        onChange={(next) => choose(to, next)}
+        searchable
+        disabled={isRunning || isDone}
+      />
       <Checkbox
         label="Allow changed parents"
         description="Only if the rows that the deleted rows refer to were updated, and no new row has taken one of their keys."
@@ -78,15 +118,32 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
         onChange={(event) => allowChangedParents(event.currentTarget.checked)}
         disabled={isRunning || isDone}
       />
-      <div role="status">{output ? <Counts output={output} /> : operation ? <Progress operation={operation} /> : null}</div>
+      <div role="status">
+        {output ? (
+          <Counts output={output} />
+        ) : operation ? (
+          <Progress operation={operation} />
+        ) : null}
+      </div>
     </ConfirmDialog>
   );
 }
 
 function Progress({ operation }: { operation: Operation }) {
   const failure = failureOf(operation);
-  if (failure) return <Sentence tone="bad"><Message {...failure} /></Sentence>;
-  return <Sentence tone="idle">{operation.status === 'cancelled' ? 'The operation was cancelled. No row was added.' : plainText(operation.sentence, operation.actions)}</Sentence>;
+  if (failure)
+    return (
+      <Sentence tone="bad">
+        <Message {...failure} />
+      </Sentence>
+    );
+  return (
+    <Sentence tone="idle">
+      {operation.status === 'cancelled'
+        ? 'The operation was cancelled. No row was added.'
+        : plainText(operation.sentence, operation.actions)}
+    </Sentence>
+  );
 }
 
 function Counts({ output }: { output: Output }) {
@@ -111,7 +168,11 @@ function Counts({ output }: { output: Output }) {
           ))}
         </Table.Tbody>
       </Table>
-      {total === 0 ? <Sentence tone="idle">No row is missing. If the rows were deleted before this backup, open an earlier one.</Sentence> : null}
+      {total === 0 ? (
+        <Sentence tone="idle">
+          No row is missing. If the rows were deleted before this backup, open an earlier one.
+        </Sentence>
+      ) : null}
       {total > 0 && output.added ? <Sentence tone="good">Added {rowsText(total)}.</Sentence> : null}
       {output.notes.map((note) => (
         <Sentence key={note} tone="warn">

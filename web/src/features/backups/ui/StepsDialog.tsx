@@ -11,17 +11,42 @@ import { asOf } from '../model';
 import { stepsQuery } from '../queries';
 import classes from './Backups.module.css';
 
-export function StepsDialog({ cluster, onClose, children }: { cluster: string; onClose: () => void; children: ReactNode }) {
+export function StepsDialog({
+  cluster,
+  onClose,
+  children,
+}: {
+  cluster: string;
+  onClose: () => void;
+  children: ReactNode;
+}) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   return (
-    <Modal opened onClose={onClose} title={`Restore ${cluster}`} size={760} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
+    <Modal
+      opened
+      onClose={onClose}
+      title={`Restore ${cluster}`}
+      size={760}
+      fullScreen={small}
+      closeOnClickOutside={false}
+      closeButtonProps={{ 'aria-label': 'Close' }}
+      data-modal-content
+    >
       {children}
     </Modal>
   );
 }
 
 /** Mainstay does not run an attached cluster: a person restores it, one step at a time. */
-export function RestoreSteps({ project, backup, onDone }: { project: string; backup: Backup; onDone: () => void }) {
+export function RestoreSteps({
+  project,
+  backup,
+  onDone,
+}: {
+  project: string;
+  backup: Backup;
+  onDone: () => void;
+}) {
   const query = useQuery(stepsQuery(project, backup.id));
   const [at, setAt] = useState(0);
   return (
@@ -41,14 +66,33 @@ export function RestoreSteps({ project, backup, onDone }: { project: string; bac
                 </Text>
               </Group>
               <h3 className={classes.head}>{step?.title}</h3>
-              <Text style={{ overflowWrap: 'anywhere' }}>{step?.text.split('`').map((part, n) => (n % 2 ? <code key={n}>{part}</code> : part))}</Text>
+              <Text style={{ overflowWrap: 'anywhere' }}>
+                {step?.text
+                  .split('`')
+                  .map((part, n) => (n % 2 ? <code key={n}>{part}</code> : part))}
+              </Text>
             </div>
-            {step?.commands.length ? <CopyField key={at} value={step.commands.join('\n')} what="the commands" multiline wraps /> : null}
+            {step?.commands.length ? (
+              <CopyField
+                key={at}
+                value={step.commands.join('\n')}
+                what="the commands"
+                multiline
+                wraps
+              />
+            ) : null}
             <DialogFooter>
-              <Button variant="default" data-disabled={at === 0 || undefined} aria-disabled={at === 0} onClick={() => setAt(Math.max(0, at - 1))}>
+              <Button
+                variant="default"
+                data-disabled={at === 0 || undefined}
+                aria-disabled={at === 0}
+                onClick={() => setAt(Math.max(0, at - 1))}
+              >
                 Back
               </Button>
-              <Button onClick={last ? onDone : () => setAt(at + 1)}>{last ? 'Done' : 'Next'}</Button>
+              <Button onClick={last ? onDone : () => setAt(at + 1)}>
+                {last ? 'Done' : 'Next'}
+              </Button>
             </DialogFooter>
           </Stack>
         );

@@ -17,7 +17,11 @@ interface Of {
 }
 
 /** What can be done with a backup, from a row and from its drawer. */
-export function useBackupMenu({ project, show, restore }: Of): { menu: (b: Backup) => MenuItem[]; dialogs: ReactNode; ask: (ask: BackupAsk) => void } {
+export function useBackupMenu({ project, show, restore }: Of): {
+  menu: (b: Backup) => MenuItem[];
+  dialogs: ReactNode;
+  ask: (ask: BackupAsk) => void;
+} {
   const [asked, setAsked] = useState<BackupAsk>();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   const offline = useOffline();
@@ -26,30 +30,89 @@ export function useBackupMenu({ project, show, restore }: Of): { menu: (b: Backu
   const marked = (b: Backup, how: 'pin' | 'unpin' | 'undelete') =>
     mark.mutate(
       { id: b.id, mark: how },
-      { onError: (e) => void notifications.show({ title: 'Nothing was changed', message: asSentence(e.message), color: 'danger', autoClose: false, role: 'alert' }) },
+      {
+        onError: (e) =>
+          void notifications.show({
+            title: 'Nothing was changed',
+            message: asSentence(e.message),
+            color: 'danger',
+            autoClose: false,
+            role: 'alert',
+          }),
+      },
     );
   const menu = (b: Backup): MenuItem[] => {
     const blocked = unusable(b);
     const items: (MenuItem | false)[] = [
       { label: 'Open', onClick: () => show(b) },
-      operator && { label: 'Restore…', blocked, onClick: () => (attached(b) ? setAsked({ verb: 'steps', backup: b }) : restore(b)) },
-      operator && !attached(b) && { label: 'Test restore', blocked, divided: true, onClick: () => setAsked({ verb: 'drill', backup: b }) },
-      operator && { label: 'Verify again', blocked, onClick: () => setAsked({ verb: 'verify', backup: b }) },
-      operator && { label: 'Copy to storage…', blocked, onClick: () => setAsked({ verb: 'copy', backup: b }) },
-      admin && !attached(b) && { label: 'Browse…', blocked, onClick: () => setAsked({ verb: 'browse', backup: b }) },
-      admin && { label: 'Download…', blocked, onClick: () => setAsked({ verb: 'download', backup: b }) },
-      operator && { label: b.pinned ? 'Unpin' : 'Pin', divided: true, blocked: offline ?? (isGoing(b) ? 'The backup is being deleted.' : undefined), onClick: () => marked(b, b.pinned ? 'unpin' : 'pin') },
-      operator && isGoing(b) && { label: 'Keep backup', blocked: offline, onClick: () => marked(b, 'undelete') },
-      operator && copiesGoing(b) && { label: 'Keep copies', blocked: offline, onClick: () => marked(b, 'undelete') },
+      operator && {
+        label: 'Restore…',
+        blocked,
+        onClick: () => (attached(b) ? setAsked({ verb: 'steps', backup: b }) : restore(b)),
+      },
+      operator &&
+        !attached(b) && {
+          label: 'Test restore',
+          blocked,
+          divided: true,
+          onClick: () => setAsked({ verb: 'drill', backup: b }),
+        },
+      operator && {
+        label: 'Verify again',
+        blocked,
+        onClick: () => setAsked({ verb: 'verify', backup: b }),
+      },
+      operator && {
+        label: 'Copy to storage…',
+        blocked,
+        onClick: () => setAsked({ verb: 'copy', backup: b }),
+      },
+      admin &&
+        !attached(b) && {
+          label: 'Browse…',
+          blocked,
+          onClick: () => setAsked({ verb: 'browse', backup: b }),
+        },
+      admin && {
+        label: 'Download…',
+        blocked,
+        onClick: () => setAsked({ verb: 'download', backup: b }),
+      },
+      operator && {
+        label: b.pinned ? 'Unpin' : 'Pin',
+        divided: true,
+        blocked: offline ?? (isGoing(b) ? 'The backup is being deleted.' : undefined),
+        onClick: () => marked(b, b.pinned ? 'unpin' : 'pin'),
+      },
+      operator &&
+        isGoing(b) && {
+          label: 'Keep backup',
+          blocked: offline,
+          onClick: () => marked(b, 'undelete'),
+        },
+      operator &&
+        copiesGoing(b) && {
+          label: 'Keep copies',
+          blocked: offline,
+          onClick: () => marked(b, 'undelete'),
+        },
       admin && {
         label: 'Delete…',
         danger: true,
-        blocked: b.pinned ? 'The backup is pinned. Unpin it first.' : b.status === 'running' ? 'The backup is still running.' : isGoing(b) ? 'The backup is being deleted.' : undefined,
+        blocked: b.pinned
+          ? 'The backup is pinned. Unpin it first.'
+          : b.status === 'running'
+            ? 'The backup is still running.'
+            : isGoing(b)
+              ? 'The backup is being deleted.'
+              : undefined,
         onClick: () => setAsked({ verb: 'delete', backup: b }),
       },
     ];
     return items.filter((i) => i !== false);
   };
-  const dialogs = asked ? <BackupDialog project={project} asked={asked} onClose={() => setAsked(undefined)} /> : null;
+  const dialogs = asked ? (
+    <BackupDialog project={project} asked={asked} onClose={() => setAsked(undefined)} />
+  ) : null;
   return { menu, dialogs, ask: setAsked };
 }

@@ -35,7 +35,10 @@ export function BinPage() {
   useNow(60_000);
   const query = useQuery(deletedClustersQuery(project));
   const deletingBackups = useQuery(goingBackupsQuery(project));
-  const { data: backups } = useQuery({ ...recentBackupsQuery(project), enabled: inBin(query.data?.items ?? []).length > 0 });
+  const { data: backups } = useQuery({
+    ...recentBackupsQuery(project),
+    enabled: inBin(query.data?.items ?? []).length > 0,
+  });
   const loadedBackups = backups?.items ?? [];
   const hasAllBackups = backups?.next === null;
   const [dialog, setDialog] = useState<OpenDialog>();
@@ -47,11 +50,24 @@ export function BinPage() {
           View backups
         </LinkButton>
       ) : (
-        <ActButton needs="owner" variant="default" size="compact-sm" onClick={() => setDialog({ what: 'back', cluster: c })} aria-label={`Restore cluster…, ${c.name}`}>
+        <ActButton
+          needs="owner"
+          variant="default"
+          size="compact-sm"
+          onClick={() => setDialog({ what: 'back', cluster: c })}
+          aria-label={`Restore cluster…, ${c.name}`}
+        >
           Restore cluster…
         </ActButton>
       )}
-      <ActButton needs="owner" variant="subtle" color="danger" size="compact-sm" onClick={() => setDialog({ what: 'purge', cluster: c })} aria-label={`Delete permanently…, ${c.name}`}>
+      <ActButton
+        needs="owner"
+        variant="subtle"
+        color="danger"
+        size="compact-sm"
+        onClick={() => setDialog({ what: 'purge', cluster: c })}
+        aria-label={`Delete permanently…, ${c.name}`}
+      >
         Delete permanently…
       </ActButton>
     </Group>
@@ -64,7 +80,11 @@ export function BinPage() {
           const deleted = inBin(items);
           return deleted.length === 0 && keepable.length === 0 ? (
             <Loaded query={deletingBackups} things="the deleted backups">
-              {() => <EmptyState>The recycle bin is empty. Deleted clusters stay here for 15 days.</EmptyState>}
+              {() => (
+                <EmptyState>
+                  The recycle bin is empty. Deleted clusters stay here for 15 days.
+                </EmptyState>
+              )}
             </Loaded>
           ) : (
             <Stack gap="lg">
@@ -73,14 +93,18 @@ export function BinPage() {
                   caption="Deleted clusters"
                   table="bin"
                   rows={deleted}
-                  columns={[...clusterColumns(loadedBackups, hasAllBackups, engineTitle), { id: 'acts', head: 'Actions', cell: acts }]}
+                  columns={[
+                    ...clusterColumns(loadedBackups, hasAllBackups, engineTitle),
+                    { id: 'acts', head: 'Actions', cell: acts },
+                  ]}
                   id={(c) => c.id}
                   name={(c) => c.name}
                   card={(c) => (
                     <Stack gap={4}>
                       <Text fw={500}>{c.name}</Text>
                       <Text size="sm" c="dimmed" component="div">
-                        {engineTitle(c.engine, c.version)} · {c.deleted_until ? 'deleted permanently ' : null}
+                        {engineTitle(c.engine, c.version)} ·{' '}
+                        {c.deleted_until ? 'deleted permanently ' : null}
                         <TimeLeft until={c.deleted_until} />
                       </Text>
                       {acts(c)}
@@ -89,14 +113,29 @@ export function BinPage() {
                 />
               ) : null}
               <Loaded query={deletingBackups} things="the deleted backups">
-                {() => (keepable.length > 0 ? <Backups project={project} backups={keepable} /> : null)}
+                {() =>
+                  keepable.length > 0 ? <Backups project={project} backups={keepable} /> : null
+                }
               </Loaded>
             </Stack>
           );
         }}
       </Loaded>
-      {dialog?.what === 'back' ? <UndeleteDialog project={project} cluster={dialog.cluster} backups={hasAllBackups ? backupsOf(dialog.cluster, loadedBackups) : []} onClose={() => setDialog(undefined)} /> : null}
-      {dialog?.what === 'purge' ? <PurgeDialog project={project} cluster={dialog.cluster} onClose={() => setDialog(undefined)} /> : null}
+      {dialog?.what === 'back' ? (
+        <UndeleteDialog
+          project={project}
+          cluster={dialog.cluster}
+          backups={hasAllBackups ? backupsOf(dialog.cluster, loadedBackups) : []}
+          onClose={() => setDialog(undefined)}
+        />
+      ) : null}
+      {dialog?.what === 'purge' ? (
+        <PurgeDialog
+          project={project}
+          cluster={dialog.cluster}
+          onClose={() => setDialog(undefined)}
+        />
+      ) : null}
     </>
   );
 }
@@ -107,10 +146,21 @@ function TimeLeft({ until }: { until: string | null | undefined }) {
   return tone === 'idle' ? <>{text}</> : <Sentence tone={tone}>{text}</Sentence>;
 }
 
-function clusterColumns(loadedBackups: readonly Backup[], hasAllBackups: boolean, engineTitle: EngineTitle): Column<Cluster>[] {
+function clusterColumns(
+  loadedBackups: readonly Backup[],
+  hasAllBackups: boolean,
+  engineTitle: EngineTitle,
+): Column<Cluster>[] {
   const kept = (c: Cluster) => {
     const { length } = backupsOf(c, loadedBackups);
-    if (length === 0) return <Unknown why={hasAllBackups ? 'No backups found' : 'Not loaded. Open the cluster to see its backups.'} />;
+    if (length === 0)
+      return (
+        <Unknown
+          why={
+            hasAllBackups ? 'No backups found' : 'Not loaded. Open the cluster to see its backups.'
+          }
+        />
+      );
     return hasAllBackups ? length : `${length}+`;
   };
   return [
@@ -126,11 +176,38 @@ function clusterColumns(loadedBackups: readonly Backup[], hasAllBackups: boolean
       ),
     },
     { id: 'engine', head: 'Engine', cell: (c) => engineTitle(c.engine, c.version) },
-    { id: 'deleted', head: 'Deleted', sort: (c) => parse(c.deleted_at), cell: (c) => <Time at={c.deleted_at} /> },
-    { id: 'to', head: 'Newest backup', sort: (c) => parse(c.recoverability.to), cell: (c) => <Time at={c.recoverability.to} none="No good backup is left" /> },
-    { id: 'data', head: 'Data', number: true, sort: (c) => backupsOf(c, loadedBackups)[0]?.data_bytes, cell: (c) => <Bytes value={backupsOf(c, loadedBackups)[0]?.data_bytes} /> },
-    { id: 'kept', head: 'Backups kept', number: true, sort: (c) => backupsOf(c, loadedBackups).length, cell: kept },
-    { id: 'gone', head: 'Deleted permanently', sort: (c) => parse(c.deleted_until), cell: (c) => <TimeLeft until={c.deleted_until} /> },
+    {
+      id: 'deleted',
+      head: 'Deleted',
+      sort: (c) => parse(c.deleted_at),
+      cell: (c) => <Time at={c.deleted_at} />,
+    },
+    {
+      id: 'to',
+      head: 'Newest backup',
+      sort: (c) => parse(c.recoverability.to),
+      cell: (c) => <Time at={c.recoverability.to} none="No good backup is left" />,
+    },
+    {
+      id: 'data',
+      head: 'Data',
+      number: true,
+      sort: (c) => backupsOf(c, loadedBackups)[0]?.data_bytes,
+      cell: (c) => <Bytes value={backupsOf(c, loadedBackups)[0]?.data_bytes} />,
+    },
+    {
+      id: 'kept',
+      head: 'Backups kept',
+      number: true,
+      sort: (c) => backupsOf(c, loadedBackups).length,
+      cell: kept,
+    },
+    {
+      id: 'gone',
+      head: 'Deleted permanently',
+      sort: (c) => parse(c.deleted_until),
+      cell: (c) => <TimeLeft until={c.deleted_until} />,
+    },
   ];
 }
 
@@ -138,7 +215,14 @@ function Backups({ project, backups }: { project: string; backups: readonly Back
   const keep = useKeep(project);
   const nameOf = (b: Backup) => localTimes(`${b.cluster}, ${b.created_at}`);
   const act = (b: Backup) => (
-    <ActButton needs="operator" variant="default" size="compact-sm" loading={keep.isPending && keep.variables === b.id} onClick={() => keep.mutate(b.id)} aria-label={`Keep backup, ${nameOf(b)}`}>
+    <ActButton
+      needs="operator"
+      variant="default"
+      size="compact-sm"
+      loading={keep.isPending && keep.variables === b.id}
+      onClick={() => keep.mutate(b.id)}
+      aria-label={`Keep backup, ${nameOf(b)}`}
+    >
       Keep backup
     </ActButton>
   );
@@ -154,10 +238,26 @@ function Backups({ project, backups }: { project: string; backups: readonly Back
         rows={backups}
         columns={[
           { id: 'cluster', head: 'Cluster', name: true, cell: (b) => b.cluster },
-          { id: 'taken', head: 'Taken', sort: (b) => parse(b.created_at), cell: (b) => <Time at={b.created_at} /> },
+          {
+            id: 'taken',
+            head: 'Taken',
+            sort: (b) => parse(b.created_at),
+            cell: (b) => <Time at={b.created_at} />,
+          },
           { id: 'kind', head: 'Kind', cell: (b) => kindOf(b) },
-          { id: 'data', head: 'Data', number: true, sort: (b) => b.data_bytes, cell: (b) => <Bytes value={b.data_bytes} /> },
-          { id: 'gone', head: 'Deleted permanently', sort: (b) => parse(b.deleting_until), cell: (b) => <TimeLeft until={b.deleting_until} /> },
+          {
+            id: 'data',
+            head: 'Data',
+            number: true,
+            sort: (b) => b.data_bytes,
+            cell: (b) => <Bytes value={b.data_bytes} />,
+          },
+          {
+            id: 'gone',
+            head: 'Deleted permanently',
+            sort: (b) => parse(b.deleting_until),
+            cell: (b) => <TimeLeft until={b.deleting_until} />,
+          },
           { id: 'keep', head: 'Actions', cell: act },
         ]}
         id={(b) => b.id}

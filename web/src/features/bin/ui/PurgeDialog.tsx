@@ -10,7 +10,15 @@ import { Time } from '~/shared/ui/Time';
 import { purgePlanQuery, usePurge } from '../queries';
 
 /** After this nothing can restore the cluster. */
-export function PurgeDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function PurgeDialog({
+  project,
+  cluster,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const { data, error, isPending, refetch } = useQuery(purgePlanQuery(project, cluster.id));
   const act = usePurge(project, cluster);
   return (
@@ -24,7 +32,12 @@ export function PurgeDialog({ project, cluster, onClose }: { project: string; cl
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       <Sentence tone="bad" banner>
         This cannot be undone. All backups of {cluster.name} will be deleted.
@@ -35,7 +48,13 @@ export function PurgeDialog({ project, cluster, onClose }: { project: string; cl
           </>
         ) : null}
       </Sentence>
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      {isPending ? (
+        <Waiting />
+      ) : data ? (
+        <PlanText plan={data.plan} summary={false} />
+      ) : (
+        <ActError error={error} />
+      )}
     </ConfirmDialog>
   );
 }

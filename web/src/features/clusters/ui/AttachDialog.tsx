@@ -15,7 +15,10 @@ const plain = { autoComplete: 'off', autoCapitalize: 'off', spellCheck: false };
 
 /** `data_dir` reads "Data directory". */
 function labelOf(parameter: string): string {
-  const words = parameter.replaceAll('_', ' ').replace(/\bdir\b/, 'directory').replace(/\burl\b/, 'URL');
+  const words = parameter
+    .replaceAll('_', ' ')
+    .replace(/\bdir\b/, 'directory')
+    .replace(/\burl\b/, 'URL');
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
@@ -23,7 +26,15 @@ function labelOf(parameter: string): string {
  * Asks for the address of a cluster that runs without Mainstay, so that Mainstay can back it up. The server tests the connection before it
  * saves anything.
  */
-export function AttachDialog({ project, engine, onClose }: { project: string; engine: EngineEntry; onClose: () => void }) {
+export function AttachDialog({
+  project,
+  engine,
+  onClose,
+}: {
+  project: string;
+  engine: EngineEntry;
+  onClose: () => void;
+}) {
   const [name, setName] = useState('');
   const [settings, setSettings] = useState<Record<string, string>>({});
   const [user, setUser] = useState('');
@@ -39,9 +50,14 @@ export function AttachDialog({ project, engine, onClose }: { project: string; en
   const fault = nameFault(name, namesake && !isReattaching ? [name] : [], project);
   const parameters = engine.parameters ?? [];
   const hasLogin = engine.name === 'camunda';
-  const fields = ['name', ...parameters.map((p) => `settings.${p.name}`), ...(hasLogin ? ['user', 'password'] : [])];
+  const fields = [
+    'name',
+    ...parameters.map((p) => `settings.${p.name}`),
+    ...(hasLogin ? ['user', 'password'] : []),
+  ];
   // The server's error is shown at the field that it names, and otherwise below the form.
-  const refused = (field: string) => (isProblem(act.error) && act.error.field === field ? act.error.detail : undefined);
+  const refused = (field: string) =>
+    isProblem(act.error) && act.error.field === field ? act.error.detail : undefined;
   const blocked = administrator ? undefined : 'Requires an administrator of the installation.';
   const confirm = () => {
     setSubmitted(true);
@@ -49,17 +65,49 @@ export function AttachDialog({ project, engine, onClose }: { project: string; en
     return act.mutate(
       { key, body: attachmentOf(engine.name, name, settings, user, password) },
       {
-        onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }),
+        onSuccess: () =>
+          void navigate({
+            to: '/p/$project/clusters/$cluster',
+            params: { project, cluster: name },
+          }),
         // The form may be longer than the screen.
         onError: (e) => isProblem(e) && document.getElementById(`attach-${e.field}`)?.focus(),
       },
     );
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Attach ${engine.title}`} action="Attach cluster" busy={act.isPending} error={fields.some(refused) ? undefined : act.error} blocked={blocked} onConfirm={confirm}>
-      {blocked ? <Sentence tone="warn">{blocked}</Sentence> : <p style={{ margin: 0 }}>Mainstay only backs up this cluster. The connection is tested before saving.</p>}
-      <TextInput {...plain} id="attach-name" label="Name" description="The name cannot be changed later." value={name} onChange={(e) => setName(e.currentTarget.value)} error={(submitted && fault) || refused('name')} data-autofocus />
-      {isReattaching && !act.isPending && !act.isSuccess ? <Sentence tone="warn">{name} is already attached. The fields that you fill in replace its current settings.</Sentence> : null}
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Attach ${engine.title}`}
+      action="Attach cluster"
+      busy={act.isPending}
+      error={fields.some(refused) ? undefined : act.error}
+      blocked={blocked}
+      onConfirm={confirm}
+    >
+      {blocked ? (
+        <Sentence tone="warn">{blocked}</Sentence>
+      ) : (
+        <p style={{ margin: 0 }}>
+          Mainstay only backs up this cluster. The connection is tested before saving.
+        </p>
+      )}
+      <TextInput
+        {...plain}
+        id="attach-name"
+        label="Name"
+        description="The name cannot be changed later."
+        value={name}
+        onChange={(e) => setName(e.currentTarget.value)}
+        error={(submitted && fault) || refused('name')}
+        data-autofocus
+      />
+      {isReattaching && !act.isPending && !act.isSuccess ? (
+        <Sentence tone="warn">
+          {name} is already attached. The fields that you fill in replace its current settings.
+        </Sentence>
+      ) : null}
       {parameters.map((p) => (
         <TextInput
           {...plain}
@@ -75,8 +123,25 @@ export function AttachDialog({ project, engine, onClose }: { project: string; en
       ))}
       {hasLogin ? (
         <>
-          <TextInput {...plain} id="attach-user" label="User name" description="Optional. For the search server." value={user} onChange={(e) => setUser(e.currentTarget.value)} error={refused('user')} />
-          <TextInput id="attach-password" type="password" autoComplete="new-password" label="Password" description="Stored encrypted." value={password} onChange={(e) => setPassword(e.currentTarget.value)} error={refused('password')} />
+          <TextInput
+            {...plain}
+            id="attach-user"
+            label="User name"
+            description="Optional. For the search server."
+            value={user}
+            onChange={(e) => setUser(e.currentTarget.value)}
+            error={refused('user')}
+          />
+          <TextInput
+            id="attach-password"
+            type="password"
+            autoComplete="new-password"
+            label="Password"
+            description="Stored encrypted."
+            value={password}
+            onChange={(e) => setPassword(e.currentTarget.value)}
+            error={refused('password')}
+          />
         </>
       ) : null}
     </ConfirmDialog>

@@ -15,7 +15,15 @@ import { snapshotStoragesQuery, stopPlanQuery, storageNamesQuery, useBackUp } fr
 import { useEngine } from './useEngine';
 
 /** Starts a manual backup. Every field has a default, so the Enter key alone starts it. */
-export function BackUpDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function BackUpDialog({
+  project,
+  cluster,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const [description, setDescription] = useState('');
   const [days, setDays] = useState<number | string>(7);
   const [keep, setKeep] = useState(false);
@@ -36,8 +44,16 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
   const [key] = useState(newKey);
   const act = useBackUp(project, cluster.name);
   const hasInvalidDays = !keep && (typeof days !== 'number' || days < 1);
-  const copyErrors = copyFaults({ places: storages, days: copyDays, snapshots, most: keep || hasInvalidDays ? undefined : Number(days) });
-  const retentionRefusal = storages.length > 1 && isProblem(act.error, 422) && act.error.field === 'copy_retention' ? act.error.detail : undefined;
+  const copyErrors = copyFaults({
+    places: storages,
+    days: copyDays,
+    snapshots,
+    most: keep || hasInvalidDays ? undefined : Number(days),
+  });
+  const retentionRefusal =
+    storages.length > 1 && isProblem(act.error, 422) && act.error.field === 'copy_retention'
+      ? act.error.detail
+      : undefined;
   const copyRetention = copyBodyOf({ places: storages, days: copyDays });
   const confirm = () =>
     act.mutate(
@@ -54,17 +70,81 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
       { onSuccess: onClose },
     );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={retentionRefusal ? undefined : act.error} blocked={hasInvalidDays ? 'Enter the number of days to keep the backup.' : hasFaults(copyErrors) ? 'Enter a valid number of days for each storage, or leave its field empty.' : noStorage} onConfirm={confirm} focus="action">
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Back up ${cluster.name}`}
+      action="Back up now"
+      busy={act.isPending}
+      error={retentionRefusal ? undefined : act.error}
+      blocked={
+        hasInvalidDays
+          ? 'Enter the number of days to keep the backup.'
+          : hasFaults(copyErrors)
+            ? 'Enter a valid number of days for each storage, or leave its field empty.'
+            : noStorage
+      }
+      onConfirm={confirm}
+      focus="action"
+    >
       <Stack gap="md">
-        {note && !stopNodes ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}><Message text={note} actions={engine?.backup_note_actions} /></Sentence> : null}
-        {mayStop ? <Checkbox label="Stop all nodes to back up messages" description={stopNodes ? (stop.error?.message ?? withActions(stop.data?.warnings, stop.data?.warning_messages).map((warning) => asSentence(warning.text, warning.actions)).join(' ')) : undefined} checked={stopNodes} onChange={(e) => setStopNodes(e.currentTarget.checked)} /> : null}
-        <TextInput label="Description" placeholder="before the migration" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
-        <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={hasInvalidDays ? 'Enter at least 1 day.' : undefined} />
-        <Checkbox label="Keep until deleted" checked={keep} onChange={(e) => setKeep(e.currentTarget.checked)} />
-        {storageNames && storageNames.length > 1 ? (
-          <MultiSelect label="Storages" data={storageNames} value={storages} onChange={setChosen} error={noStorage} comboboxProps={{ withinPortal: true }} />
+        {note && !stopNodes ? (
+          <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}>
+            <Message text={note} actions={engine?.backup_note_actions} />
+          </Sentence>
         ) : null}
-        <CopyDays places={storages} days={copyDays} onChange={setCopyDays} faults={copyErrors} refused={retentionRefusal} />
+        {mayStop ? (
+          <Checkbox
+            label="Stop all nodes to back up messages"
+            description={
+              stopNodes
+                ? (stop.error?.message ??
+                  withActions(stop.data?.warnings, stop.data?.warning_messages)
+                    .map((warning) => asSentence(warning.text, warning.actions))
+                    .join(' '))
+                : undefined
+            }
+            checked={stopNodes}
+            onChange={(e) => setStopNodes(e.currentTarget.checked)}
+          />
+        ) : null}
+        <TextInput
+          label="Description"
+          placeholder="before the migration"
+          value={description}
+          onChange={(e) => setDescription(e.currentTarget.value)}
+          maxLength={200}
+        />
+        <DaysInput
+          label="Keep for"
+          description="In days. The last good backup is never deleted automatically"
+          value={days}
+          onChange={setDays}
+          disabled={keep}
+          error={hasInvalidDays ? 'Enter at least 1 day.' : undefined}
+        />
+        <Checkbox
+          label="Keep until deleted"
+          checked={keep}
+          onChange={(e) => setKeep(e.currentTarget.checked)}
+        />
+        {storageNames && storageNames.length > 1 ? (
+          <MultiSelect
+            label="Storages"
+            data={storageNames}
+            value={storages}
+            onChange={setChosen}
+            error={noStorage}
+            comboboxProps={{ withinPortal: true }}
+          />
+        ) : null}
+        <CopyDays
+          places={storages}
+          days={copyDays}
+          onChange={setCopyDays}
+          faults={copyErrors}
+          refused={retentionRefusal}
+        />
       </Stack>
     </ConfirmDialog>
   );

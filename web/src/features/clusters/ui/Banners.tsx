@@ -3,7 +3,15 @@ import { Group } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Operation } from '~/api/schema';
 import { UndeleteDialog } from '~/features/bin';
-import { clusterOperationsQuery, clusterRemediesQuery, doneText, ObjectBar, onlyWaitsForOperation, Remedies, type Banner } from '~/features/operations';
+import {
+  clusterOperationsQuery,
+  clusterRemediesQuery,
+  doneText,
+  ObjectBar,
+  onlyWaitsForOperation,
+  Remedies,
+  type Banner,
+} from '~/features/operations';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { ManualLink } from '~/shared/ui/ManualLink';
@@ -13,11 +21,19 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { isKept } from '../model';
-import { mayNeedRepair, problemsOf, withoutStatus, type Problem, type ProblemButton } from '../problems';
+import {
+  mayNeedRepair,
+  problemsOf,
+  withoutStatus,
+  type Problem,
+  type ProblemButton,
+} from '../problems';
 import { clusterBackupsQuery } from '../queries';
 import { useDialog } from './dialogContext';
 
-const RestoreResult = lazy(async () => ({ default: (await import('~/features/restores')).RestoreResult }));
+const RestoreResult = lazy(async () => ({
+  default: (await import('~/features/restores')).RestoreResult,
+}));
 
 interface Props {
   project: string;
@@ -32,30 +48,65 @@ export function Banners({ project, cluster: c }: Props) {
   // The API finds a deleted cluster only by its ID.
   const id = c.status === 'deleted' ? c.id : undefined;
   const { data: operations } = useQuery(clusterOperationsQuery(project, c.name, id));
-  const button = (b: ProblemButton) => <BannerButton key={b.label} project={project} cluster={c} button={b} />;
+  const button = (b: ProblemButton) => (
+    <BannerButton key={b.label} project={project} cluster={c} button={b} />
+  );
   const banner = (p: Problem): Banner => ({
     key: p.key,
     urgent: p.tone === 'bad' || p.tone === 'unknown',
     render: (more) => (
-      <Sentence tone={p.tone} banner action={p.buttons.length > 0 || more ? <Group gap="xs">{p.buttons.map(button)}{more}</Group> : undefined}>
+      <Sentence
+        tone={p.tone}
+        banner
+        action={
+          p.buttons.length > 0 || more ? (
+            <Group gap="xs">
+              {p.buttons.map(button)}
+              {more}
+            </Group>
+          ) : undefined
+        }
+      >
         {p.title ? <strong style={{ display: 'block' }}>{p.title}</strong> : null}
         <span>
-          {p.title && p.tone === 'warn' ? <BriefMessage text={p.text} actions={p.actions} /> : <Message text={p.text} actions={p.actions} />} <ManualLink path={p.manualPath} />
+          {p.title && p.tone === 'warn' ? (
+            <BriefMessage text={p.text} actions={p.actions} />
+          ) : (
+            <Message text={p.text} actions={p.actions} />
+          )}{' '}
+          <ManualLink path={p.manualPath} />
         </span>
       </Sentence>
     ),
   });
   // Until the operations are loaded, a busy status is assumed to come from one of them.
   const others = problemsOf(c, operations?.items.some(active) ?? true).map(banner);
-  if (id) others.unshift({ key: 'deleted', urgent: true, render: (more) => <Deleted project={project} cluster={c} more={more} /> });
+  if (id)
+    others.unshift({
+      key: 'deleted',
+      urgent: true,
+      render: (more) => <Deleted project={project} cluster={c} more={more} />,
+    });
   const action = (o: Operation) => {
-    if (o.kind === 'migrate' && o.status === 'running') return button({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
-    return awaitsRestart(o) ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'operator' }) : null;
+    if (o.kind === 'migrate' && o.status === 'running')
+      return button({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
+    return awaitsRestart(o)
+      ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'operator' })
+      : null;
   };
   return (
     <>
-      <ObjectBar project={project} cluster={c.name} id={id} result={(o) => resultOf(project, c.name, o)} action={action} others={others} />
-      {mayNeedRepair(c, operations?.items.some((o) => o.status === 'stuck') ?? false) ? <NextSteps project={project} cluster={c} /> : null}
+      <ObjectBar
+        project={project}
+        cluster={c.name}
+        id={id}
+        result={(o) => resultOf(project, c.name, o)}
+        action={action}
+        others={others}
+      />
+      {mayNeedRepair(c, operations?.items.some((o) => o.status === 'stuck') ?? false) ? (
+        <NextSteps project={project} cluster={c} />
+      ) : null}
     </>
   );
 }
@@ -64,9 +115,16 @@ export function Banners({ project, cluster: c }: Props) {
 function NextSteps({ project, cluster: c }: Props) {
   const { data = [], error, isPending } = useQuery(clusterRemediesQuery(project, c.name));
   // The server probes the nodes, which takes seconds if they do not answer.
-  if (isPending && c.status === 'unreachable') return <Sentence tone="idle">Checking the nodes for the next steps…</Sentence>;
+  if (isPending && c.status === 'unreachable')
+    return <Sentence tone="idle">Checking the nodes for the next steps…</Sentence>;
   if (error && data.length === 0) return <ErrorCard error={error} things="the next steps" />;
-  return <Remedies project={project} cluster={c.name} remedies={onlyWaitsForOperation(data) ? [] : data.map(withoutStatus)} />;
+  return (
+    <Remedies
+      project={project}
+      cluster={c.name}
+      remedies={onlyWaitsForOperation(data) ? [] : data.map(withoutStatus)}
+    />
+  );
 }
 
 function BannerButton({ project, cluster, button: r }: Props & { button: ProblemButton }) {
@@ -79,13 +137,20 @@ function BannerButton({ project, cluster, button: r }: Props & { button: Problem
     );
   }
   return (
-    <LinkButton size="compact-sm" to={`/p/${project}${r.page.startsWith('/') ? '' : `/clusters/${cluster.name}/`}${r.page}`} search={r.search}>
+    <LinkButton
+      size="compact-sm"
+      to={`/p/${project}${r.page.startsWith('/') ? '' : `/clusters/${cluster.name}/`}${r.page}`}
+      search={r.search}
+    >
       {r.label}
     </LinkButton>
   );
 }
 
-const awaitsRestart = (o: Operation) => o.kind === 'set_extension' && o.status === 'succeeded' && (o.output as { restart_needed?: boolean } | null)?.restart_needed === true;
+const awaitsRestart = (o: Operation) =>
+  o.kind === 'set_extension' &&
+  o.status === 'succeeded' &&
+  (o.output as { restart_needed?: boolean } | null)?.restart_needed === true;
 
 /**
  * Returns the result text of a new extension that needs a restart, or of a restore in place. Other operations get `undefined`, and so the
@@ -94,7 +159,8 @@ const awaitsRestart = (o: Operation) => o.kind === 'set_extension' && o.status =
 function resultOf(project: string, cluster: string, o: Operation) {
   if (awaitsRestart(o)) return `${doneText(o)} The change takes effect after a restart.`;
   const id = (o.output as { restore?: string } | null)?.restore;
-  if (!['restore_in_place', 'restore_delta'].includes(o.kind) || o.status !== 'succeeded' || !id) return undefined;
+  if (!['restore_in_place', 'restore_delta'].includes(o.kind) || o.status !== 'succeeded' || !id)
+    return undefined;
   return (
     <Suspense fallback={doneText(o)}>
       <RestoreResult project={project} cluster={cluster} id={id} />
@@ -110,7 +176,8 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
   if (c.attached) {
     return (
       <Sentence tone="idle" banner action={more}>
-        {c.name} was deleted from Mainstay at <Time at={c.deleted_at} /> and is no longer backed up. To restore a backup, choose “Restore…” in the backup’s menu.
+        {c.name} was deleted from Mainstay at <Time at={c.deleted_at} /> and is no longer backed up.
+        To restore a backup, choose “Restore…” in the backup’s menu.
       </Sentence>
     );
   }
@@ -121,7 +188,12 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
         banner
         action={
           <Group gap="xs">
-            <ActButton needs="owner" size="compact-md" blocked={restoreBlocked} onClick={() => setIsRestoring(true)}>
+            <ActButton
+              needs="owner"
+              size="compact-md"
+              blocked={restoreBlocked}
+              onClick={() => setIsRestoring(true)}
+            >
               Restore cluster
             </ActButton>
             {more}
@@ -135,7 +207,14 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
           </>
         ) : null}
       </Sentence>
-      {isRestoring ? <UndeleteDialog project={project} cluster={c} backups={backups?.next === null ? backups.items.filter(isKept) : []} onClose={() => setIsRestoring(false)} /> : null}
+      {isRestoring ? (
+        <UndeleteDialog
+          project={project}
+          cluster={c}
+          backups={backups?.next === null ? backups.items.filter(isKept) : []}
+          onClose={() => setIsRestoring(false)}
+        />
+      ) : null}
     </>
   );
 }

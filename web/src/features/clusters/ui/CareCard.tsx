@@ -13,7 +13,12 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
     <Section title="Danger zone" order={6}>
       <Group gap="sm">
         {c.attached ? null : (
-          <ActButton needs="admin" variant="default" blocked={resyncBlocked(c)} onClick={() => open({ what: 'resync' })}>
+          <ActButton
+            needs="admin"
+            variant="default"
+            blocked={resyncBlocked(c)}
+            onClick={() => open({ what: 'resync' })}
+          >
             Resync…
           </ActButton>
         )}
@@ -22,7 +27,12 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
             Start
           </ActButton>
         ) : (
-          <ActButton needs="admin" variant="default" blocked={protection(c)} onClick={() => open({ what: 'stop' })}>
+          <ActButton
+            needs="admin"
+            variant="default"
+            blocked={protection(c)}
+            onClick={() => open({ what: 'stop' })}
+          >
             Stop…
           </ActButton>
         )}
@@ -31,7 +41,13 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
             Start empty…
           </ActButton>
         ) : null}
-        <ActButton needs="owner" variant="default" c={c.protected ? undefined : 'var(--ms-bad-text-ink)'} blocked={protection(c)} onClick={() => open({ what: 'delete' })}>
+        <ActButton
+          needs="owner"
+          variant="default"
+          c={c.protected ? undefined : 'var(--ms-bad-text-ink)'}
+          blocked={protection(c)}
+          onClick={() => open({ what: 'delete' })}
+        >
           Delete cluster…
         </ActButton>
       </Group>

@@ -40,7 +40,11 @@ export function Catalogue({ engines, plans, search, choice, change }: Props) {
           No services match these filters.
         </EmptyState>
       ) : (
-        <Radio.Group aria-label="Service" value={choice?.engine.name ?? ''} onChange={(engine) => change({ engine: String(engine), version: undefined })}>
+        <Radio.Group
+          aria-label="Service"
+          value={choice?.engine.name ?? ''}
+          onChange={(engine) => change({ engine: String(engine), version: undefined })}
+        >
           <div className={classes.services}>
             {offered.map((e) => (
               <EngineCard key={e.name} engine={e} on={e.name === choice?.engine.name} />
@@ -48,11 +52,14 @@ export function Catalogue({ engines, plans, search, choice, change }: Props) {
           </div>
         </Radio.Group>
       )}
-      {choice && offered.some((e) => e.name === choice.engine.name) ? <EngineOptions key={choice.engine.name} plans={plans} choice={choice} change={change} /> : null}
+      {choice && offered.some((e) => e.name === choice.engine.name) ? (
+        <EngineOptions key={choice.engine.name} plans={plans} choice={choice} change={change} />
+      ) : null}
       {absent.length > 0 ? (
         <details className={classes.absent} open={offered.length === 0 || Boolean(search.q)}>
           <summary>
-            {count(absent.length, 'service needs', 'services need')} to be installed first <span className={classes.dim}>({absent.map((e) => e.title).join(', ')})</span>
+            {count(absent.length, 'service needs', 'services need')} to be installed first{' '}
+            <span className={classes.dim}>({absent.map((e) => e.title).join(', ')})</span>
           </summary>
           <div className={classes.services}>
             {absent.map((e) => (
@@ -66,7 +73,12 @@ export function Catalogue({ engines, plans, search, choice, change }: Props) {
 }
 
 /** The search field and the category buttons. The Enter key in the search field chooses the engine `first`. */
-function Filters({ engines, search, change, first }: Pick<Props, 'engines' | 'search' | 'change'> & { first: EngineEntry | undefined }) {
+function Filters({
+  engines,
+  search,
+  change,
+  first,
+}: Pick<Props, 'engines' | 'search' | 'change'> & { first: EngineEntry | undefined }) {
   const input = useRef<HTMLInputElement>(null);
   useKeys({ f: () => input.current?.focus() });
   return (
@@ -84,7 +96,12 @@ function Filters({ engines, search, change, first }: Pick<Props, 'engines' | 'se
       />
       <Group gap="xs" role="group" aria-label="Category">
         {[undefined, ...categoriesOf(engines)].map((category) => (
-          <UnstyledButton key={category ?? ''} className={lists.chip} aria-pressed={search.category === category} onClick={() => change({ category })}>
+          <UnstyledButton
+            key={category ?? ''}
+            className={lists.chip}
+            aria-pressed={search.category === category}
+            onClick={() => change({ category })}
+          >
             {category ? categoryTitle(category) : 'All'}
           </UnstyledButton>
         ))}

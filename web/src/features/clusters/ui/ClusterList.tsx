@@ -34,7 +34,11 @@ export function ClusterList() {
   const query = useQuery(clustersQuery(project));
   const clusters = query.data?.items;
   // Polls the same list, because events do not report changes of the off-site restore points.
-  useQuery({ ...clustersQuery(project), enabled: clusters?.some(mayOffsiteMove) === true, ...polled(30_000) });
+  useQuery({
+    ...clustersQuery(project),
+    enabled: clusters?.some(mayOffsiteMove) === true,
+    ...polled(30_000),
+  });
   return (
     <>
       <PageHead title="Clusters" count={clusters?.length}>
@@ -68,7 +72,11 @@ function ListAndAdvice({ project, clusters }: { project: string; clusters: reado
 function CreateButton({ project }: { project: string }) {
   const navigate = useNavigate();
   return (
-    <ActButton needs="admin" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => void navigate({ to: '/p/$project/clusters/new', params: { project } })}>
+    <ActButton
+      needs="admin"
+      leftSection={<IconPlus size={16} stroke={1.75} />}
+      onClick={() => void navigate({ to: '/p/$project/clusters/new', params: { project } })}
+    >
       Create cluster
     </ActButton>
   );
@@ -77,8 +85,15 @@ function CreateButton({ project }: { project: string }) {
 function NoClusters({ project }: { project: string }) {
   const mayCreate = useMay('admin');
   const { role } = useStanding();
-  if (!mayCreate) return <EmptyState>No clusters in {project} yet. Creating a cluster requires the admin role. Your role is {role}.</EmptyState>;
-  const explanation = 'No clusters yet. A cluster is a database that Mainstay runs, monitors and backs up. Creating one takes about a minute.';
+  if (!mayCreate)
+    return (
+      <EmptyState>
+        No clusters in {project} yet. Creating a cluster requires the admin role. Your role is{' '}
+        {role}.
+      </EmptyState>
+    );
+  const explanation =
+    'No clusters yet. A cluster is a database that Mainstay runs, monitors and backs up. Creating one takes about a minute.';
   return <EmptyState action={<CreateButton project={project} />}>{explanation}</EmptyState>;
 }
 
@@ -89,12 +104,26 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
   const navigate = useNavigate({ from: '/p/$project/clusters' });
   const [chosen, setChosen] = useState<ReadonlySet<string>>(new Set());
   const { menu, dialogs, backUpAll } = useClusterMenu(project);
-  const rows = useMemo(() => filtered(clusters, search, engineTitle), [clusters, search, engineTitle]);
-  const change = (part: Partial<ClustersSearch>) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
-  const open = (c: Cluster) => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: c.name } });
+  const rows = useMemo(
+    () => filtered(clusters, search, engineTitle),
+    [clusters, search, engineTitle],
+  );
+  const change = (part: Partial<ClustersSearch>) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
+  const open = (c: Cluster) =>
+    void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: c.name } });
   const link = useCallback(
     (c: Cluster) => (
-      <Anchor fw={500} renderRoot={(props) => <Link to="/p/$project/clusters/$cluster" params={{ project, cluster: c.name }} {...props} />}>
+      <Anchor
+        fw={500}
+        renderRoot={(props) => (
+          <Link
+            to="/p/$project/clusters/$cluster"
+            params={{ project, cluster: c.name }}
+            {...props}
+          />
+        )}
+      >
         {c.name}
       </Anchor>
     ),
@@ -186,13 +215,19 @@ function Filters({ clusters, search, change }: FiltersProps) {
   const attention = clusters.filter(needsAttention).length;
   const unique = (of: (c: Cluster) => string) => [...new Set(clusters.map(of))].toSorted();
   const chip = (only: ClustersSearch['only'], text: string) => (
-    <UnstyledButton className={classes.chip} aria-pressed={search.only === only} onClick={() => change({ only: search.only === only ? undefined : only })}>
+    <UnstyledButton
+      className={classes.chip}
+      aria-pressed={search.only === only}
+      onClick={() => change({ only: search.only === only ? undefined : only })}
+    >
       {text}
     </UnstyledButton>
   );
   return (
     <Group gap="sm" className={classes.filters}>
-      {attention > 0 || search.only === 'attention' ? chip('attention', `${attention} ${attention === 1 ? 'needs' : 'need'} attention`) : null}
+      {attention > 0 || search.only === 'attention'
+        ? chip('attention', `${attention} ${attention === 1 ? 'needs' : 'need'} attention`)
+        : null}
       <TextInput
         ref={input}
         className={classes.text}
@@ -204,7 +239,10 @@ function Filters({ clusters, search, change }: FiltersProps) {
       <FilterMenu
         label="Status"
         value={search.status}
-        options={unique((c) => c.status).map((s) => ({ value: s, label: lookOf('cluster', s).word }))}
+        options={unique((c) => c.status).map((s) => ({
+          value: s,
+          label: lookOf('cluster', s).word,
+        }))}
         onChange={(status) => change({ status })}
       />
       <FilterMenu

@@ -51,7 +51,15 @@ export function ClusterPage() {
     );
   }
   if (isGone) return <NotThere project={project} name={name} />;
-  if (!query.data) return <ErrorCard error={query.error} things={`the cluster ${name}`} project={project} retry={() => void query.refetch()} />;
+  if (!query.data)
+    return (
+      <ErrorCard
+        error={query.error}
+        things={`the cluster ${name}`}
+        project={project}
+        retry={() => void query.refetch()}
+      />
+    );
   const cluster = query.data;
   return (
     <DialogContext value={open}>
@@ -60,7 +68,15 @@ export function ClusterPage() {
         <ClusterTabs project={project} cluster={cluster} />
         {cluster.attached ? <AttachedOutlet project={project} cluster={cluster} /> : <Outlet />}
       </Stack>
-      {dialog ? <ClusterDialogs key={JSON.stringify(dialog)} project={project} cluster={cluster} dialog={dialog} onClose={close} /> : null}
+      {dialog ? (
+        <ClusterDialogs
+          key={JSON.stringify(dialog)}
+          project={project}
+          cluster={cluster}
+          dialog={dialog}
+          onClose={close}
+        />
+      ) : null}
       <Restoring project={project} cluster={cluster} />
     </DialogContext>
   );
@@ -71,7 +87,17 @@ function AttachedOutlet({ project, cluster: c }: { project: string; cluster: Clu
   const tabs = useTabs(project, c);
   const asked = pagePath(useChildMatches({ select: (matches) => matches[0]?.pathname ?? '' }));
   if (tabWith(tabs, asked)) return <Outlet />;
-  return <EmptyState action={<LinkButton to={`/p/${project}/clusters/${c.status === 'deleted' ? c.id : c.name}/backups`}>View backups</LinkButton>}>This page is not available for attached clusters. Mainstay only backs up {c.name}.</EmptyState>;
+  return (
+    <EmptyState
+      action={
+        <LinkButton to={`/p/${project}/clusters/${c.status === 'deleted' ? c.id : c.name}/backups`}>
+          View backups
+        </LinkButton>
+      }
+    >
+      This page is not available for attached clusters. Mainstay only backs up {c.name}.
+    </EmptyState>
+  );
 }
 
 /**
@@ -85,13 +111,21 @@ function useDialogs() {
   const open = useCallback(
     (next: Dialog) => {
       if (next.what !== 'restore') return setDialog(next);
-      return void navigate({ to: '.', search: (before: object) => ({ ...before, backup: undefined, restore: next.backup }) } as never);
+      return void navigate({
+        to: '.',
+        search: (before: object) => ({ ...before, backup: undefined, restore: next.backup }),
+      } as never);
     },
     [navigate],
   );
   const close = () => {
     setDialog(undefined);
-    if (linked) void navigate({ to: '.', search: (before: object) => clean({ ...before, dialog: undefined, subject: undefined }), replace: true } as never);
+    if (linked)
+      void navigate({
+        to: '.',
+        search: (before: object) => clean({ ...before, dialog: undefined, subject: undefined }),
+        replace: true,
+      } as never);
   };
   return { dialog: linked ?? dialog, open, close };
 }
@@ -101,25 +135,49 @@ function Restoring({ project, cluster }: { project: string; cluster: Cluster }) 
   const { restore, at, to } = useSearch({ from: '/shell/p/$project/clusters/$cluster' });
   const navigate = useNavigate();
   if (!restore) return null;
-  const change = (asked: RestoreSearch) => void navigate({ to: '.', search: (before: object) => clean({ ...before, ...asked }), replace: true } as never);
+  const change = (asked: RestoreSearch) =>
+    void navigate({
+      to: '.',
+      search: (before: object) => clean({ ...before, ...asked }),
+      replace: true,
+    } as never);
   const close = () => change({ restore: undefined, at: undefined, to: undefined });
-  return <ClusterRestore project={project} cluster={cluster} asked={{ restore, at, to }} onChange={change} onClose={close} />;
+  return (
+    <ClusterRestore
+      project={project}
+      cluster={cluster}
+      asked={{ restore, at, to }}
+      onChange={change}
+      onClose={close}
+    />
+  );
 }
 
 /**
  * Redirects to the cluster's canonical URL, and returns whether it is doing so. A deleted cluster is addressed by its ID, because its name
  * can be used again; after it is restored, it is addressed by its name. The cached cluster moves to the new query key.
  */
-function useCanonicalAddress(project: string, address: string, cluster: Cluster | undefined): boolean {
+function useCanonicalAddress(
+  project: string,
+  address: string,
+  cluster: Cluster | undefined,
+): boolean {
   const client = useQueryClient();
   const navigate = useNavigate();
   const canonical = cluster?.status === 'deleted' ? cluster.id : cluster?.name;
-  const needsRedirect = canonical !== undefined && canonical !== address && (cluster?.status === 'deleted' || address === cluster?.id);
+  const needsRedirect =
+    canonical !== undefined &&
+    canonical !== address &&
+    (cluster?.status === 'deleted' || address === cluster?.id);
   useEffect(() => {
     if (!needsRedirect) return;
     client.setQueryData(clusterQuery(project, canonical).queryKey, cluster);
     client.removeQueries({ queryKey: clusterQuery(project, address).queryKey, exact: true });
-    void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: canonical }, replace: true });
+    void navigate({
+      to: '/p/$project/clusters/$cluster',
+      params: { project, cluster: canonical },
+      replace: true,
+    });
   }, [address, client, cluster, navigate, project, canonical, needsRedirect]);
   return needsRedirect;
 }
@@ -130,9 +188,13 @@ function useCanonicalAddress(project: string, address: string, cluster: Cluster 
  */
 function NotThere({ project, name }: { project: string; name: string }) {
   const { data } = useQuery(deletedClustersQuery(project));
-  const deleted = data?.items.filter((c) => c.status === 'deleted' && c.name === name).toSorted((a, b) => (b.deleted_at ?? '').localeCompare(a.deleted_at ?? ''))[0];
+  const deleted = data?.items
+    .filter((c) => c.status === 'deleted' && c.name === name)
+    .toSorted((a, b) => (b.deleted_at ?? '').localeCompare(a.deleted_at ?? ''))[0];
   useCanonicalAddress(project, name, deleted);
-  const lastOperation = useQuery(recentOperationsQuery(project)).data?.items.find((o) => o.cluster === name);
+  const lastOperation = useQuery(recentOperationsQuery(project)).data?.items.find(
+    (o) => o.cluster === name,
+  );
   if (data && !deleted && lastOperation?.status === 'failed') {
     const failure = failureOf(lastOperation);
     return (
@@ -142,7 +204,10 @@ function NotThere({ project, name }: { project: string; name: string }) {
           {failure ? <Message {...failure} /> : null}
         </Sentence>
         <Group gap="sm" mt="md">
-          <LinkButton to={`/p/${project}/operations`} search={{ show: 'all', op: lastOperation.id }}>
+          <LinkButton
+            to={`/p/${project}/operations`}
+            search={{ show: 'all', op: lastOperation.id }}
+          >
             View operation
           </LinkButton>
           <LinkButton to={`/p/${project}/clusters`}>All clusters</LinkButton>
@@ -153,22 +218,36 @@ function NotThere({ project, name }: { project: string; name: string }) {
   return (
     <>
       <PageHead title="Not found" />
-      <EmptyState action={
+      <EmptyState
+        action={
           <>
             <LinkButton to={`/p/${project}/bin`}>Recycle bin</LinkButton>
             <LinkButton to={`/p/${project}/clusters`}>All clusters</LinkButton>
           </>
-        }>
-        There is no cluster named {name} in {project}. If it was deleted, it may be in the recycle bin.
+        }
+      >
+        There is no cluster named {name} in {project}. If it was deleted, it may be in the recycle
+        bin.
       </EmptyState>
     </>
   );
 }
 
-function Head({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
+function Head({
+  project,
+  cluster: c,
+  open,
+}: {
+  project: string;
+  cluster: Cluster;
+  open: (dialog: Dialog) => void;
+}) {
   const engineTitle = useEngineTitle();
   const heard = heardAt(c);
-  const source = useQuery({ ...clustersQuery(project), enabled: Boolean(c.copy_of) }).data?.items.find((other) => other.id === c.copy_of);
+  const source = useQuery({
+    ...clustersQuery(project),
+    enabled: Boolean(c.copy_of),
+  }).data?.items.find((other) => other.id === c.copy_of);
   useShortcuts(project, c, open);
   return (
     <div className={classes.head}>
@@ -177,17 +256,26 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
         title={
           <>
             <span>{c.name}</span>
-            {c.protected ? <IconLock size={16} stroke={1.75} role="img" aria-label="Protected" /> : null}
-            <StatusBadge noun="cluster" status={c.status} observedAt={heard ? new Date(heard).toISOString() : undefined} />
+            {c.protected ? (
+              <IconLock size={16} stroke={1.75} role="img" aria-label="Protected" />
+            ) : null}
+            <StatusBadge
+              noun="cluster"
+              status={c.status}
+              observedAt={heard ? new Date(heard).toISOString() : undefined}
+            />
             <span className={classes.engine}>
-              {engineTitle(c.engine, c.version)} · {c.attached ? 'attached' : modeTitle(c.mode_label || c.mode)}
+              {engineTitle(c.engine, c.version)} ·{' '}
+              {c.attached ? 'attached' : modeTitle(c.mode_label || c.mode)}
               {c.plan ? ` · plan\u00a0${c.plan}` : ''}
               {c.copy_of ? ` · staging copy${source ? ` of ${source.name}` : ''}` : ''}
             </span>
           </>
         }
       >
-        {c.status === 'deleted' ? null : <ClusterActions project={project} cluster={c} open={open} />}
+        {c.status === 'deleted' ? null : (
+          <ClusterActions project={project} cluster={c} open={open} />
+        )}
       </PageHead>
       <div className={classes.news}>
         <Banners project={project} cluster={c} />
@@ -201,7 +289,8 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
   const tabs = useTabs(project, c);
   const navigate = useNavigate();
   const [operator, admin, owner] = [useMay('operator'), useMay('admin'), useMay('owner')];
-  const go = (page?: TabPage) => void navigate({ to: pageAddress(project, c, page), search: page?.search as never });
+  const go = (page?: TabPage) =>
+    void navigate({ to: pageAddress(project, c, page), search: page?.search as never });
   const live = c.status !== 'deleted';
   const manages = admin && !c.attached;
   const canAdd = useCanAddNodes(project, c);
@@ -211,25 +300,63 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     ...Object.fromEntries(tabs.map((tab, n) => [String(n + 1), () => go(tab.pages[0])])),
     ...(operator && live ? { b: () => open({ what: 'backup' }), r: restore } : {}),
   });
-  const command = (id: string, label: string, dialog: Dialog, may = manages): Command | false => may && live && { id, label, run: () => open(dialog) };
+  const command = (id: string, label: string, dialog: Dialog, may = manages): Command | false =>
+    may && live && { id, label, run: () => open(dialog) };
   const offered = [
     command('backup', `Back up ${c.name} now…`, { what: 'backup' }, operator),
     operator && live && { id: 'restore', label: `Restore ${c.name}…`, run: restore },
-    admin && live && { id: 'schedule', label: `Add a backup schedule to ${c.name}…`, run: () => void navigate({ to: '/p/$project/clusters/$cluster/backups', params: { project, cluster: c.name }, search: { schedule: '+' } }) },
-    { id: 'address', label: `Copy the ${c.attached ? '' : 'read-write '}address of ${c.name}`, run: () => void navigator.clipboard.writeText(`${c.endpoints.read_write.host}:${c.endpoints.read_write.port}`).catch(() => undefined) },
+    admin &&
+      live && {
+        id: 'schedule',
+        label: `Add a backup schedule to ${c.name}…`,
+        run: () =>
+          void navigate({
+            to: '/p/$project/clusters/$cluster/backups',
+            params: { project, cluster: c.name },
+            search: { schedule: '+' },
+          }),
+      },
+    {
+      id: 'address',
+      label: `Copy the ${c.attached ? '' : 'read-write '}address of ${c.name}`,
+      run: () =>
+        void navigator.clipboard
+          .writeText(`${c.endpoints.read_write.host}:${c.endpoints.read_write.port}`)
+          .catch(() => undefined),
+    },
     canAdd && command('add', `Add node to ${c.name}…`, { what: 'add' }),
-    ...c.nodes.filter((n) => n.role !== 'primary').map((n) => command(`promote-${n.id}`, `Promote ${n.name}…`, { what: 'promote', node: n.name })),
-    ...c.nodes.map((n) => command(`reboot-${n.id}`, `Restart ${n.name}…`, { what: 'reboot', node: n.name }, operator)),
+    ...c.nodes
+      .filter((n) => n.role !== 'primary')
+      .map((n) =>
+        command(`promote-${n.id}`, `Promote ${n.name}…`, { what: 'promote', node: n.name }),
+      ),
+    ...c.nodes.map((n) =>
+      command(`reboot-${n.id}`, `Restart ${n.name}…`, { what: 'reboot', node: n.name }, operator),
+    ),
     !resyncBlocked(c) && command('resync', `Resync ${c.name}…`, { what: 'resync' }),
     command('copy', `Create a staging copy of ${c.name}…`, { what: 'copy' }),
     command('rotate', `Rotate credentials of ${c.name}…`, { what: 'rotate' }),
-    c.status === 'stopped' ? command('start', `Start ${c.name}`, { what: 'start' }, operator && !c.attached) : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
+    c.status === 'stopped'
+      ? command('start', `Start ${c.name}`, { what: 'start' }, operator && !c.attached)
+      : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
     command('restart', `Restart ${c.name}…`, { what: 'restart' }, operator && !c.attached),
     command('resize', `Resize ${c.name}…`, { what: 'resize' }),
     command('upgrade', `Upgrade ${c.name}…`, { what: 'upgrade' }),
-    canShard(engine) && command('shards', isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`, { what: 'shards' }),
+    canShard(engine) &&
+      command(
+        'shards',
+        isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`,
+        { what: 'shards' },
+      ),
     command('delete', `Delete ${c.name}…`, { what: 'delete' }, owner),
-    ...tabs.flatMap((tab) => tab.pages.map((page): Command => ({ id: `page-${page.label}`, label: `${c.name}: ${page.label}`, keywords: `${tab.label} ${page.keywords ?? ''}`, run: () => go(page) }))),
+    ...tabs.flatMap((tab) =>
+      tab.pages.map((page): Command => ({
+        id: `page-${page.label}`,
+        label: `${c.name}: ${page.label}`,
+        keywords: `${tab.label} ${page.keywords ?? ''}`,
+        run: () => go(page),
+      })),
+    ),
   ];
   useCommands(offered.filter((o) => o !== false));
 }

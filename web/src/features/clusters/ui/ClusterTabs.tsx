@@ -4,7 +4,8 @@ import { PageTabs } from '~/shared/ui/Tabs';
 import { pageAddress, pagePath, tabsOf, tabWith, type Tab } from '../tabs';
 import { useEngine } from './useEngine';
 
-export const useTabs = (project: string, c: Cluster): Tab[] => tabsOf(c, useEngine(project, c)?.capabilities);
+export const useTabs = (project: string, c: Cluster): Tab[] =>
+  tabsOf(c, useEngine(project, c)?.capabilities);
 
 /** The row of tabs, and below it the pages of the current tab if it has several. */
 export function ClusterTabs({ project, cluster }: { project: string; cluster: Cluster }) {
@@ -28,7 +29,9 @@ export function ClusterTabs({ project, cluster }: { project: string; cluster: Cl
   return (
     <div>
       <PageTabs label={`Pages of ${cluster.name}`} tabs={tabs} />
-      {current && pages.length > 1 ? <PageTabs label={`Pages under ${current.label}`} tabs={pages} /> : null}
+      {current && pages.length > 1 ? (
+        <PageTabs label={`Pages under ${current.label}`} tabs={pages} />
+      ) : null}
     </div>
   );
 }

@@ -35,7 +35,10 @@ function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
             </Button>
           ) : null}
           {listed > 0 || !isLocal(host) ? (
-            <LinkButton size="compact-md" to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(c.name)}/access`}>
+            <LinkButton
+              size="compact-md"
+              to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(c.name)}/access`}
+            >
               {listed > 0 ? 'Edit allow-list' : 'Restrict access'}
             </LinkButton>
           ) : null}
@@ -60,7 +63,12 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const needsTls = Boolean(c.require_tls);
   // TLS is preselected for an endpoint that other machines can reach.
   const tls = needsTls || (wantsTls ?? !isLocal(rw.host));
-  const allSnippets = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), { sharded: isSharded(c), tls }) : [];
+  const allSnippets = engine
+    ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), {
+        sharded: isSharded(c),
+        tls,
+      })
+    : [];
   const snippet = allSnippets.find((s) => s.kind === kind) ?? allSnippets[0];
   const load = useCallback(async () => {
     const found = await loadCredentials(project, c.name);
@@ -81,7 +89,11 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
     <Section title="Connect" order={2}>
       <Stack gap="sm">
         <Reach project={project} cluster={c} />
-        {isSharded(c) ? <Sentence tone="idle">Applications need a cluster client. A sharded cluster has no read-only endpoint.</Sentence> : null}
+        {isSharded(c) ? (
+          <Sentence tone="idle">
+            Applications need a cluster client. A sharded cluster has no read-only endpoint.
+          </Sentence>
+        ) : null}
         <div>
           <div className={classes.endpoint}>
             <span>Read and write</span>
@@ -106,7 +118,11 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             <div className={classes.endpoint}>
               <span>Endpoints of the nodes</span>
               <div>
-                <CopyField value={nodes.map((n) => `${n.host}:${n.port}`).join('\n')} what="the endpoints of the nodes" multiline={nodes.length > 1} />
+                <CopyField
+                  value={nodes.map((n) => `${n.host}:${n.port}`).join('\n')}
+                  what="the endpoints of the nodes"
+                  multiline={nodes.length > 1}
+                />
                 <Text size="xs" c="dimmed">
                   Clients must also be able to reach these endpoints.
                 </Text>
@@ -114,15 +130,32 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             </div>
           ) : null}
         </div>
-        <ViewTabs<Kind> label="Connection method" views={allSnippets.map((s) => [s.kind, s.label] as const)} value={snippet?.kind ?? kind} onChange={setKind} />
-        {snippet ? <CopyField value={snippet.text} what={`${snippet.label} snippet`} multiline={snippet.text.includes('\n')} /> : null}
+        <ViewTabs<Kind>
+          label="Connection method"
+          views={allSnippets.map((s) => [s.kind, s.label] as const)}
+          value={snippet?.kind ?? kind}
+          onChange={setKind}
+        />
+        {snippet ? (
+          <CopyField
+            value={snippet.text}
+            what={`${snippet.label} snippet`}
+            multiline={snippet.text.includes('\n')}
+          />
+        ) : null}
         <Group gap="md" justify="space-between">
-          <Checkbox label={needsTls ? 'Verified TLS (required by this cluster)' : 'Verified TLS'} checked={tls} disabled={needsTls} onChange={(event) => setWantsTls(event.currentTarget.checked)} />
+          <Checkbox
+            label={needsTls ? 'Verified TLS (required by this cluster)' : 'Verified TLS'}
+            checked={tls}
+            disabled={needsTls}
+            onChange={(event) => setWantsTls(event.currentTarget.checked)}
+          />
           <CaCertificateLink />
         </Group>
         {tls && engine?.client_family === 'mysql' && (kind === 'url' || kind === 'env') ? (
           <Text size="xs" c="dimmed">
-            The URL contains the CA certificate, as mysql2 and Knex read it. SQLAlchemy reads the file ca.pem. Other clients need their own options for TLS.
+            The URL contains the CA certificate, as mysql2 and Knex read it. SQLAlchemy reads the
+            file ca.pem. Other clients need their own options for TLS.
           </Text>
         ) : null}
         {login?.all_hosts_url ? (
@@ -138,7 +171,11 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
         ) : login?.addresses?.length ? (
           <div className={classes.endpoint}>
             <span>On each host</span>
-            <CopyField value={login.addresses.join('\n')} what="the address on each host" multiline />
+            <CopyField
+              value={login.addresses.join('\n')}
+              what="the address on each host"
+              multiline
+            />
           </div>
         ) : null}
         {login?.pooled_url ? (

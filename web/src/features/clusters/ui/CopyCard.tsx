@@ -14,13 +14,24 @@ const UNCHANGED = { value: '', label: 'No change' };
 const CUSTOM = { value: 'custom', label: 'On chosen days and times' };
 
 function verificationText({ verification, verification_detail: detail }: ClusterCopy): string {
-  if (verification === 'damaged') return `The copy started from damaged data: ${detail ?? 'see its alert'}. Refresh the copy or delete it.`;
-  const state = detail ? `The data could not be verified yet, which is tried again: ${detail}.` : 'The data is being verified.';
+  if (verification === 'damaged')
+    return `The copy started from damaged data: ${detail ?? 'see its alert'}. Refresh the copy or delete it.`;
+  const state = detail
+    ? `The data could not be verified yet, which is tried again: ${detail}.`
+    : 'The data is being verified.';
   return `${state} Backups and new replicas wait for that.`;
 }
 
 /** Shows when a staging copy is refreshed and deleted. */
-export function CopyCard({ project, cluster, copy }: { project: string; cluster: Cluster; copy: ClusterCopy }) {
+export function CopyCard({
+  project,
+  cluster,
+  copy,
+}: {
+  project: string;
+  cluster: Cluster;
+  copy: ClusterCopy;
+}) {
   const [changing, setChanging] = useState(false);
   return (
     <Section title="Staging copy" order={1}>
@@ -33,34 +44,102 @@ export function CopyCard({ project, cluster, copy }: { project: string; cluster:
           ]}
         />
         {copy.verification ? <Sentence tone="warn">{verificationText(copy)}</Sentence> : null}
-        {copy.expires_at ? <Sentence tone="idle">{cluster.protected ? 'The copy is not deleted while it has termination protection.' : EXPIRY_NOTE}</Sentence> : null}
-        {copy.token ? <Sentence tone="idle">The token {copy.token} created this copy, and can {copy.expires_at ? 'read and delete' : 'read'} it.</Sentence> : null}
+        {copy.expires_at ? (
+          <Sentence tone="idle">
+            {cluster.protected
+              ? 'The copy is not deleted while it has termination protection.'
+              : EXPIRY_NOTE}
+          </Sentence>
+        ) : null}
+        {copy.token ? (
+          <Sentence tone="idle">
+            The token {copy.token} created this copy, and can{' '}
+            {copy.expires_at ? 'read and delete' : 'read'} it.
+          </Sentence>
+        ) : null}
         <div>
           <ActButton needs="admin" variant="default" onClick={() => setChanging(true)}>
             Change expiry or refresh…
           </ActButton>
         </div>
       </Stack>
-      {changing ? <ChangeDialog project={project} name={cluster.name} copy={copy} onClose={() => setChanging(false)} /> : null}
+      {changing ? (
+        <ChangeDialog
+          project={project}
+          name={cluster.name}
+          copy={copy}
+          onClose={() => setChanging(false)}
+        />
+      ) : null}
     </Section>
   );
 }
 
-function ChangeDialog({ project, name, copy, onClose }: { project: string; name: string; copy: ClusterCopy; onClose: () => void }) {
+function ChangeDialog({
+  project,
+  name,
+  copy,
+  onClose,
+}: {
+  project: string;
+  name: string;
+  copy: ClusterCopy;
+  onClose: () => void;
+}) {
   const [expires, setExpires] = useState('');
   const [refresh, setRefresh] = useState('');
   const [times, setTimes] = useState('mon-fri 06:00');
   const patch = usePatchCluster(project, name);
   const isCustom = refresh === CUSTOM.value;
-  const save = () => patch.mutate({ expires: expires || undefined, refresh: isCustom ? times : refresh || undefined }, { onSuccess: onClose });
+  const save = () =>
+    patch.mutate(
+      { expires: expires || undefined, refresh: isCustom ? times : refresh || undefined },
+      { onSuccess: onClose },
+    );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Expiry and refresh of ${name}`} action="Save" busy={patch.isPending} error={patch.error} onConfirm={save}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Expiry and refresh of ${name}`}
+      action="Save"
+      busy={patch.isPending}
+      error={patch.error}
+      onConfirm={save}
+    >
       <Sentence tone="idle">
-        Currently, the copy {copy.expires_at ? <>expires at <Time at={copy.expires_at} /></> : 'never expires'}. The refresh runs {copy.refresh ?? 'only on request'}.
+        Currently, the copy{' '}
+        {copy.expires_at ? (
+          <>
+            expires at <Time at={copy.expires_at} />
+          </>
+        ) : (
+          'never expires'
+        )}
+        . The refresh runs {copy.refresh ?? 'only on request'}.
       </Sentence>
-      <NativeSelect label="Expires" description={EXPIRY_NOTE} data={[UNCHANGED, ...EXPIRY]} value={expires} onChange={(e) => setExpires(e.currentTarget.value)} />
-      <NativeSelect label="Refresh" description={REFRESH_NOTE} data={[UNCHANGED, ...REFRESH, CUSTOM]} value={refresh} onChange={(e) => setRefresh(e.currentTarget.value)} />
-      {isCustom ? <TextInput label="Days and times" description="In the time zone of the server" value={times} onChange={(e) => setTimes(e.currentTarget.value)} autoComplete="off" /> : null}
+      <NativeSelect
+        label="Expires"
+        description={EXPIRY_NOTE}
+        data={[UNCHANGED, ...EXPIRY]}
+        value={expires}
+        onChange={(e) => setExpires(e.currentTarget.value)}
+      />
+      <NativeSelect
+        label="Refresh"
+        description={REFRESH_NOTE}
+        data={[UNCHANGED, ...REFRESH, CUSTOM]}
+        value={refresh}
+        onChange={(e) => setRefresh(e.currentTarget.value)}
+      />
+      {isCustom ? (
+        <TextInput
+          label="Days and times"
+          description="In the time zone of the server"
+          value={times}
+          onChange={(e) => setTimes(e.currentTarget.value)}
+          autoComplete="off"
+        />
+      ) : null}
     </ConfirmDialog>
   );
 }

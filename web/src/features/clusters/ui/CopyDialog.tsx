@@ -23,8 +23,24 @@ const DATA = [
 /**
  * Creates a staging copy: a new cluster from the newest backup or the present data. If the engine runs scripts, a script can mask the data.
  */
-export function CopyDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
-  const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, data: c.recoverability.to ? 'backup' : 'present', script: '', databases: '', refresh: 'off', plan: '', expires: 'never' });
+export function CopyDialog({
+  project,
+  cluster: c,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
+  const [draft, setDraft] = useState({
+    name: `${c.name.slice(0, 32)}-staging`,
+    data: c.recoverability.to ? 'backup' : 'present',
+    script: '',
+    databases: '',
+    refresh: 'off',
+    plan: '',
+    expires: 'never',
+  });
   // Each edit makes a different request, which needs a new idempotency key.
   const [key, setKey] = useState(newKey);
   const [allowNoChanges, setAllowNoChanges] = useState(false);
@@ -44,12 +60,23 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
   const latest = draft.data === 'present';
   const masked = script.trim() !== '';
   // The new cluster is in the list before the dialog closes.
-  const fault = act.isPending ? undefined : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
+  const fault = act.isPending
+    ? undefined
+    : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
   const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
   const [settledName] = useDebouncedValue(name, 400);
-  const canPreview = Boolean(clusters && c.recoverability.to) && !latest && !fault && settledName === name && act.isIdle;
+  const canPreview =
+    Boolean(clusters && c.recoverability.to) &&
+    !latest &&
+    !fault &&
+    settledName === name &&
+    act.isIdle;
   // The first line of the server's plan says where the data comes from.
-  const origin = useQuery({ ...copyPlanQuery(project, c.name, settledName), enabled: canPreview, placeholderData: keepPreviousData }).data?.summary[0];
+  const origin = useQuery({
+    ...copyPlanQuery(project, c.name, settledName),
+    enabled: canPreview,
+    placeholderData: keepPreviousData,
+  }).data?.summary[0];
   const confirm = () => {
     setTried(true);
     if (fault) return;
@@ -58,20 +85,80 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
       onClose();
       void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } });
     };
-    act.mutate({ key, body: { name, latest, refresh, expires, plan: plan || undefined, ...(masked ? { script, keep_databases: databases, allow_no_changes: allowNoChanges } : {}) } }, { onSuccess });
+    act.mutate(
+      {
+        key,
+        body: {
+          name,
+          latest,
+          refresh,
+          expires,
+          plan: plan || undefined,
+          ...(masked
+            ? { script, keep_databases: databases, allow_no_changes: allowNoChanges }
+            : {}),
+        },
+      },
+      { onSuccess },
+    );
   };
-  const noBackup = latest || c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
+  const noBackup =
+    latest || c.recoverability.to
+      ? undefined
+      : `${c.name} has no backup to copy yet. Back it up first, or copy the present data.`;
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Create a staging copy of ${c.name}`} action="Create copy" size={600} busy={act.isPending} error={refused ? undefined : act.error} blocked={noBackup} onConfirm={confirm}>
-      <Sentence tone={noBackup ? 'warn' : 'idle'}>{noBackup ?? `The copy is a new cluster. ${c.name} is not changed.`}</Sentence>
-      <TextInput label="Name" {...field('name')} error={(tried && fault) || refused} autoComplete="off" spellCheck={false} />
-      <NativeSelect label="Data to copy" description={latest ? 'Also at each refresh. If a backup is needed for that, it is kept for one day.' : origin && <Message text={origin} />} data={DATA} {...field('data')} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Create a staging copy of ${c.name}`}
+      action="Create copy"
+      size={600}
+      busy={act.isPending}
+      error={refused ? undefined : act.error}
+      blocked={noBackup}
+      onConfirm={confirm}
+    >
+      <Sentence tone={noBackup ? 'warn' : 'idle'}>
+        {noBackup ?? `The copy is a new cluster. ${c.name} is not changed.`}
+      </Sentence>
+      <TextInput
+        label="Name"
+        {...field('name')}
+        error={(tried && fault) || refused}
+        autoComplete="off"
+        spellCheck={false}
+      />
+      <NativeSelect
+        label="Data to copy"
+        description={
+          latest
+            ? 'Also at each refresh. If a backup is needed for that, it is kept for one day.'
+            : origin && <Message text={origin} />
+        }
+        data={DATA}
+        {...field('data')}
+      />
       {runsScripts ? (
-        <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails or changes no row, the copied data is discarded." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
+        <Textarea
+          label="Masking script"
+          description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails or changes no row, the copied data is discarded."
+          placeholder="UPDATE users SET email = NULL;"
+          {...field('script')}
+          autosize
+          minRows={3}
+          maxRows={10}
+          spellCheck={false}
+        />
       ) : null}
       {masked ? (
         <>
-          <TextInput label="Other databases to keep" description="Separated by commas. All others are left out, and other logins are disabled." {...field('databases')} autoComplete="off" spellCheck={false} />
+          <TextInput
+            label="Other databases to keep"
+            description="Separated by commas. All others are left out, and other logins are disabled."
+            {...field('databases')}
+            autoComplete="off"
+            spellCheck={false}
+          />
           <Checkbox
             label="Use the data even if no row is changed"
             checked={allowNoChanges}
@@ -82,10 +169,17 @@ export function CopyDialog({ project, cluster: c, onClose }: { project: string; 
           />
         </>
       ) : (
-        <Sentence tone="warn">The copy is not masked: it has all data of {c.name}, including personal data.</Sentence>
+        <Sentence tone="warn">
+          The copy is not masked: it has all data of {c.name}, including personal data.
+        </Sentence>
       )}
       <PlanSelect project={project} none={`The same as ${c.name}`} {...field('plan')} />
-      <NativeSelect label="Refresh" description={REFRESH_NOTE} data={REFRESH} {...field('refresh')} />
+      <NativeSelect
+        label="Refresh"
+        description={REFRESH_NOTE}
+        data={REFRESH}
+        {...field('refresh')}
+      />
       <NativeSelect label="Expires" description={EXPIRY_NOTE} data={EXPIRY} {...field('expires')} />
     </ConfirmDialog>
   );

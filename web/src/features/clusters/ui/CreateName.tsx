@@ -4,7 +4,13 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
-import { suggestedWindow, timeZone, windowBody, WindowFields, type WindowChoice } from '~/features/maintenance';
+import {
+  suggestedWindow,
+  timeZone,
+  windowBody,
+  WindowFields,
+  type WindowChoice,
+} from '~/features/maintenance';
 import { useFreshPrices } from '~/features/providers';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
 import { Advanced } from '~/shared/ui/Advanced';
@@ -26,7 +32,13 @@ import classes from './CreateWizard.module.css';
  * The last step of the create wizard: asks for the name, the mode, backups and other options, and creates the cluster. `isReachable` says
  * whether other machines can connect to its endpoints.
  */
-export function CreateName({ project, choice, search, change, isReachable }: Part & { project: string; search: CreateSearch; isReachable: boolean }) {
+export function CreateName({
+  project,
+  choice,
+  search,
+  change,
+  isReachable,
+}: Part & { project: string; search: CreateSearch; isReachable: boolean }) {
   const { data: clusters } = useQuery(clustersQuery(project));
   const { data: offsite } = useQuery(offsiteStoragesQuery(project));
   const backupChoice = keptOf(search, choice, offsite);
@@ -57,8 +69,21 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
       return;
     }
     act.mutate(
-      { key, body: { ...bodyOf(choice, name, failover, backupChoice), require_tls: tlsChoice, maintenance_window: windowBody(maintenance) } },
-      { onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }) },
+      {
+        key,
+        body: {
+          ...bodyOf(choice, name, failover, backupChoice),
+          require_tls: tlsChoice,
+          maintenance_window: windowBody(maintenance),
+        },
+      },
+      {
+        onSuccess: () =>
+          void navigate({
+            to: '/p/$project/clusters/$cluster',
+            params: { project, cluster: name },
+          }),
+      },
     );
   };
   return (
@@ -83,28 +108,80 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
           spellCheck={false}
           maw={400}
         />
-        <Radio.Group label="Mode" value={choice.mode} onChange={(mode) => change({ mode: String(mode), shards: undefined, replicas: undefined })}>
+        <Radio.Group
+          label="Mode"
+          value={choice.mode}
+          onChange={(mode) =>
+            change({ mode: String(mode), shards: undefined, replicas: undefined })
+          }
+        >
           <Stack gap="xs" mt={4}>
             {modesOf(choice.engine).map((m) => (
-              <Radio key={m} value={m} label={modeTitle(modeLabel(choice.engine, m)).replace(/^./, (c) => c.toUpperCase())} description={described(modeNotes(choice.engine, m))} />
+              <Radio
+                key={m}
+                value={m}
+                label={modeTitle(modeLabel(choice.engine, m)).replace(/^./, (c) => c.toUpperCase())}
+                description={described(modeNotes(choice.engine, m))}
+              />
             ))}
           </Stack>
         </Radio.Group>
         {choice.mode === 'single' ? null : choice.mode === 'sharded' ? (
           <Group grow maw={360} align="flex-end">
-            <CountSelect label="Shards" min={1} max={MAX_SHARDS} value={choice.shards} onChange={(shards) => change({ shards })} />
-            <CountSelect label="Replicas for each shard" min={0} max={MAX_SHARD_REPLICAS} value={choice.replicas} onChange={(replicas) => change({ replicas })} />
+            <CountSelect
+              label="Shards"
+              min={1}
+              max={MAX_SHARDS}
+              value={choice.shards}
+              onChange={(shards) => change({ shards })}
+            />
+            <CountSelect
+              label="Replicas for each shard"
+              min={0}
+              max={MAX_SHARD_REPLICAS}
+              value={choice.replicas}
+              onChange={(replicas) => change({ replicas })}
+            />
           </Group>
         ) : (
-          <NumberInput label={choice.mode === 'multi-primary' ? `Other ${peersWord(choice)}` : 'Replicas'} value={choice.replicas} onChange={(n) => change({ replicas: Number(n) || 1 })} min={1} max={20} clampBehavior="strict" maw={160} />
+          <NumberInput
+            label={choice.mode === 'multi-primary' ? `Other ${peersWord(choice)}` : 'Replicas'}
+            value={choice.replicas}
+            onChange={(n) => change({ replicas: Number(n) || 1 })}
+            min={1}
+            max={20}
+            clampBehavior="strict"
+            maw={160}
+          />
         )}
         {choice.mode === 'multi-primary' ? <Sentence tone="idle">{SENT_PAST}</Sentence> : null}
-        {choice.mode === 'sharded' ? <Sentence tone="idle">{shardFailoverText(choice.shards, choice.replicas === 0 ? choice.shards : 0)}</Sentence> : null}
+        {choice.mode === 'sharded' ? (
+          <Sentence tone="idle">
+            {shardFailoverText(choice.shards, choice.replicas === 0 ? choice.shards : 0)}
+          </Sentence>
+        ) : null}
         <Advanced about={`${hasFailover ? 'failover, ' : ''}backups, maintenance and TLS`}>
-          {hasFailover ? <Switch label="Automatic failover" description={failoverText(failover, choice.replicas, isSpread(choice))} checked={failover} onChange={(e) => setFailover(e.currentTarget.checked)} /> : null}
+          {hasFailover ? (
+            <Switch
+              label="Automatic failover"
+              description={failoverText(failover, choice.replicas, isSpread(choice))}
+              checked={failover}
+              onChange={(e) => setFailover(e.currentTarget.checked)}
+            />
+          ) : null}
           <CreateBackups project={project} kept={backupChoice} choice={choice} change={change} />
-          <WindowFields value={maintenance} onChange={setWindowChoice} canUpgrade={canUpgrade} isSingle={choice.mode === 'single'} />
-          <Switch label="Require TLS" description="Clients that connect without TLS are refused. You can change this later under Security." checked={requireTls} onChange={(e) => setTlsChoice(e.currentTarget.checked)} />
+          <WindowFields
+            value={maintenance}
+            onChange={setWindowChoice}
+            canUpgrade={canUpgrade}
+            isSingle={choice.mode === 'single'}
+          />
+          <Switch
+            label="Require TLS"
+            description="Clients that connect without TLS are refused. You can change this later under Security."
+            checked={requireTls}
+            onChange={(e) => setTlsChoice(e.currentTarget.checked)}
+          />
         </Advanced>
         <StorageWarnings project={project} storages={backupChoice.storages} />
         {maintenance.on ? (
@@ -113,9 +190,14 @@ export function CreateName({ project, choice, search, change, isReachable }: Par
           </Sentence>
         ) : null}
         {isReachable ? (
-          <Sentence tone="idle">Other machines can connect{requireTls ? ', with TLS only' : ''}. You can restrict the addresses later under Security.</Sentence>
+          <Sentence tone="idle">
+            Other machines can connect{requireTls ? ', with TLS only' : ''}. You can restrict the
+            addresses later under Security.
+          </Sentence>
         ) : (
-          <Sentence tone="idle">Only this server can connect. You can allow network access later.</Sentence>
+          <Sentence tone="idle">
+            Only this server can connect. You can allow network access later.
+          </Sentence>
         )}
         {rentFault ? <Sentence tone="warn">{rentFault}</Sentence> : null}
         {refused ? null : <ActError error={act.error} />}

@@ -33,7 +33,11 @@ export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
   return (
     <Stack gap="lg">
       {rented || providers?.length ? (
-        <Radio.Group label="Location" value={rented ? 'new' : 'existing'} onChange={(where) => change({ rent: where === 'new' || undefined })}>
+        <Radio.Group
+          label="Location"
+          value={rented ? 'new' : 'existing'}
+          onChange={(where) => change({ rent: where === 'new' || undefined })}
+        >
           <Group grow gap="sm" mt={4} maw={520} align="stretch">
             {PLACES.map(([value, title, text]) => (
               <Radio.Card key={value} value={value} className={classes.choice} aria-label={title}>
@@ -54,13 +58,18 @@ export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
       {!rented ? (
         <OnHosts {...props} />
       ) : version ? (
-        <MachinePicker project={project} value={rented} onChange={({ provider, region, plan }) => change({ provider, region, machine: plan })} />
+        <MachinePicker
+          project={project}
+          value={rented}
+          onChange={({ provider, region, plan }) => change({ provider, region, machine: plan })}
+        />
       ) : (
         <Sentence tone="warn">{blocked}</Sentence>
       )}
       {rented && version ? (
         <Sentence tone={wanted && wanted !== version ? 'warn' : 'idle'}>
-          New machines get Mainstay’s build of {engine.title}, version {version}.{wanted && wanted !== version ? ` There is no build of version ${wanted}.` : ''}
+          New machines get Mainstay’s build of {engine.title}, version {version}.
+          {wanted && wanted !== version ? ` There is no build of version ${wanted}.` : ''}
         </Sentence>
       ) : null}
       {administrator && providers?.length === 0 ? (
@@ -90,7 +99,16 @@ function OnHosts({ project, hosts, choice, change }: Props) {
   return (
     <>
       {choice.severalHosts ? (
-        <HostSelect hosts={hosts} automatic={choice.mode === 'single' ? 'Mainstay chooses a host.' : 'if possible, the nodes are spread over hosts and regions.'} value={choice.host} onChange={(host) => change({ host })} />
+        <HostSelect
+          hosts={hosts}
+          automatic={
+            choice.mode === 'single'
+              ? 'Mainstay chooses a host.'
+              : 'if possible, the nodes are spread over hosts and regions.'
+          }
+          value={choice.host}
+          onChange={(host) => change({ host })}
+        />
       ) : (
         <Radio.Group label="Host" value="here">
           <Radio.Card value="here" className={classes.choice} mt={4} aria-label="This machine">
@@ -110,7 +128,11 @@ function OnHosts({ project, hosts, choice, change }: Props) {
       <Loaded query={query} things="the plans">
         {({ items, warning }) => (
           <>
-            {warning ? <Sentence tone="warn"><Message text={warning} /></Sentence> : null}
+            {warning ? (
+              <Sentence tone="warn">
+                <Message text={warning} />
+              </Sentence>
+            ) : null}
             <Plans plans={items} choice={choice} change={change} />
           </>
         )}
@@ -135,10 +157,17 @@ function Plans({ plans, choice, change }: Part & { plans: readonly SizePlan[] })
           p.unavailable ? (
             <div key={p.name} className={classes.noRoom}>
               <span className={classes.title}>{p.title}</span>
-              <span className={classes.dim}><Message text={p.unavailable} /></span>
+              <span className={classes.dim}>
+                <Message text={p.unavailable} />
+              </span>
             </div>
           ) : (
-            <Radio.Card key={p.name} value={p.name} className={classes.choice} aria-label={`Plan ${planText(p, choice.severalHosts)}`}>
+            <Radio.Card
+              key={p.name}
+              value={p.name}
+              className={classes.choice}
+              aria-label={`Plan ${planText(p, choice.severalHosts)}`}
+            >
               <PlanLine plan={p} severalHosts={choice.severalHosts} />
             </Radio.Card>
           ),
@@ -160,7 +189,9 @@ function PlanLine({ plan: p, severalHosts }: { plan: SizePlan; severalHosts: boo
           {p.shared ? '. Nodes share these resources without limits.' : ''}
         </span>
       </span>
-      {typeof p.price_per_month === 'number' ? <Text size="sm">{monthText(p.price_per_month)}</Text> : null}
+      {typeof p.price_per_month === 'number' ? (
+        <Text size="sm">{monthText(p.price_per_month)}</Text>
+      ) : null}
     </Group>
   );
 }

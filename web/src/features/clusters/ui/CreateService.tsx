@@ -2,7 +2,14 @@ import { Button, Group, Select, Stack } from '@mantine/core';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
-import { advisoriesOf, canChoose, found, isAttached, versionChoice, versionsOf } from '../catalogue';
+import {
+  advisoriesOf,
+  canChoose,
+  found,
+  isAttached,
+  versionChoice,
+  versionsOf,
+} from '../catalogue';
 import type { Choice } from '../create';
 import { titlesOf } from '../model';
 import { Catalogue } from './Catalogue';
@@ -21,7 +28,13 @@ export function CreateService({ engines, plans, search, choice, change }: Props)
   const isHidden = !found(engines, search).some((e) => e.name === choice?.engine.name);
   return (
     <Stack gap="lg">
-      {choice ? null : <Sentence tone="idle">{engines.some(canChoose) ? 'Choose a service.' : 'No service is installed on this machine yet. Run the install command of the service that you want.'}</Sentence>}
+      {choice ? null : (
+        <Sentence tone="idle">
+          {engines.some(canChoose)
+            ? 'Choose a service.'
+            : 'No service is installed on this machine yet. Run the install command of the service that you want.'}
+        </Sentence>
+      )}
       <Catalogue engines={engines} plans={plans} search={search} choice={choice} change={change} />
       {choice ? <Selection choice={choice} change={change} isHidden={isHidden} /> : null}
     </Stack>
@@ -29,14 +42,22 @@ export function CreateService({ engines, plans, search, choice, change }: Props)
 }
 
 /** The version and its known problems stay in view beside the button, however long the catalogue is. */
-function Selection({ choice: { engine: e, version }, change, isHidden }: Part & { isHidden: boolean }) {
+function Selection({
+  choice: { engine: e, version },
+  change,
+  isHidden,
+}: Part & { isHidden: boolean }) {
   const versions = isAttached(e) ? [] : versionsOf(e);
   const advisories = advisoriesOf(e, version);
   return (
     <Stack gap="sm" className={classes.selection}>
-      {advisories.length > 0 ? <Sentence tone="warn">Known problems of this build: {advisories.join('; ')}.</Sentence> : null}
+      {advisories.length > 0 ? (
+        <Sentence tone="warn">Known problems of this build: {advisories.join('; ')}.</Sentence>
+      ) : null}
       <Group justify="flex-end" gap="sm">
-        <span className={classes.dim}>{titlesOf([e])(e.name, isHidden ? undefined : version)} is selected.</span>
+        <span className={classes.dim}>
+          {titlesOf([e])(e.name, isHidden ? undefined : version)} is selected.
+        </span>
         <Group gap="sm" wrap="nowrap">
           {versions.length > 1 ? (
             <Select

@@ -32,9 +32,13 @@ export function CreateWizard() {
   const { data: offsite } = useQuery(offsiteStoragesQuery(project));
   const hostList = useQuery({ ...hostsQuery(project), refetchInterval: 15_000 });
   const hosts = hostList.data?.items ?? [];
-  const rented = useRented(project, search.rent && { provider: search.provider, region: search.region, plan: search.machine });
+  const rented = useRented(
+    project,
+    search.rent && { provider: search.provider, region: search.region, plan: search.machine },
+  );
   const choice = chosen(search, engines, plans, hosts, rented);
-  const change = (part: CreateSearch, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const change = (part: CreateSearch, replace = true) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   // Mainstay does not run an attached engine, so a dialog for its address replaces steps 2 and 3.
   const attached = isAttached(choice?.engine);
   const step = attached ? 1 : (search.step ?? 1);
@@ -48,13 +52,41 @@ export function CreateWizard() {
       ) : choice ? (
         <div className={classes.columns}>
           <div>
-            <Steps step={step} last={attached ? 1 : 3} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
-            {step === 1 ? <CreateService engines={engines} plans={plans ?? []} search={search} choice={choice} change={change} /> : null}
-            {step === 2 ? <CreatePlace project={project} hosts={hosts} wanted={search.version} choice={choice} change={change} /> : null}
+            <Steps
+              step={step}
+              last={attached ? 1 : 3}
+              go={(to) => change({ step: to === 1 ? undefined : to }, false)}
+            />
+            {step === 1 ? (
+              <CreateService
+                engines={engines}
+                plans={plans ?? []}
+                search={search}
+                choice={choice}
+                change={change}
+              />
+            ) : null}
+            {step === 2 ? (
+              <CreatePlace
+                project={project}
+                hosts={hosts}
+                wanted={search.version}
+                choice={choice}
+                change={change}
+              />
+            ) : null}
             {/* The hosts decide whether TLS and an allow-list are suggested. */}
             {step === 3 ? (
               <Loaded query={hostList} things="the hosts">
-                {({ items }) => <CreateName project={project} choice={choice} search={search} change={change} isReachable={items.some((host) => host.has_network_endpoints)} />}
+                {({ items }) => (
+                  <CreateName
+                    project={project}
+                    choice={choice}
+                    search={search}
+                    change={change}
+                    isReachable={items.some((host) => host.has_network_endpoints)}
+                  />
+                )}
               </Loaded>
             ) : null}
           </div>
@@ -64,12 +96,30 @@ export function CreateWizard() {
               <span>Attach a cluster that already runs. Mainstay only backs it up.</span>
             </section>
           ) : (
-            <CreateSummary project={project} choice={choice} kept={keptOf(search, choice, offsite)} name={search.name} isLast={step === 3} />
+            <CreateSummary
+              project={project}
+              choice={choice}
+              kept={keptOf(search, choice, offsite)}
+              name={search.name}
+              isLast={step === 3}
+            />
           )}
-          {attached && (search.step ?? 1) > 1 ? <AttachDialog project={project} engine={choice.engine} onClose={() => change({ step: undefined })} /> : null}
+          {attached && (search.step ?? 1) > 1 ? (
+            <AttachDialog
+              project={project}
+              engine={choice.engine}
+              onClose={() => change({ step: undefined })}
+            />
+          ) : null}
         </div>
       ) : (
-        <CreateService engines={engines} plans={[]} search={search} choice={undefined} change={change} />
+        <CreateService
+          engines={engines}
+          plans={[]}
+          search={search}
+          choice={undefined}
+          change={change}
+        />
       )}
     </div>
   );
@@ -82,7 +132,12 @@ function Steps({ step, last, go }: { step: Step; last: Step; go: (step: Step) =>
     <ol className={classes.steps}>
       {names.slice(0, last).map((name, n) => (
         <li key={name}>
-          <button type="button" className={classes.step} aria-current={step === n + 1 ? 'step' : undefined} onClick={() => go((n + 1) as Step)}>
+          <button
+            type="button"
+            className={classes.step}
+            aria-current={step === n + 1 ? 'step' : undefined}
+            onClick={() => go((n + 1) as Step)}
+          >
             <span className={classes.number}>{n + 1}</span>
             <span className={classes.stepName}>{name}</span>
           </button>

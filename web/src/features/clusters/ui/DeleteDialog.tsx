@@ -17,14 +17,26 @@ import { isKept, protection } from '../model';
 import { PlanText } from '~/shared/ui/PlanText';
 
 /** Deletes a cluster. It shows the server's plan and what is lost, and the user confirms by typing the name. */
-export function DeleteDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function DeleteDialog({
+  project,
+  cluster,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const [skipFinal, setSkipFinal] = useState(false);
   const [deleteBackups, setDeleteBackups] = useState(false);
   const [destroy, setDestroy] = useState(false);
   const { administrator } = useStanding();
-  const hasMachines = useHosts(project).some((h) => h.machine && cluster.nodes.some((n) => n.host === h.name));
+  const hasMachines = useHosts(project).some(
+    (h) => h.machine && cluster.nodes.some((n) => n.host === h.name),
+  );
   const options = { ...deletionOf({ skipFinal, deleteBackups }), ...(destroy ? { destroy } : {}) };
-  const { data, error, isPending, refetch } = useQuery(deletePlanQuery(project, cluster.name, options));
+  const { data, error, isPending, refetch } = useQuery(
+    deletePlanQuery(project, cluster.name, options),
+  );
   const act = useDeleteCluster(project, cluster.name);
   const protectedReason = protection(cluster);
   // 412 means that the cluster changed after the plan was made, so the plan is loaded again.
@@ -43,19 +55,49 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
       danger
       busy={act.isPending}
       error={act.error}
-      blocked={protectedReason ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
+      blocked={
+        protectedReason ?? (error ? error.message : data ? undefined : 'Checking what will change…')
+      }
       onConfirm={confirm}
     >
       {protectedReason ? (
         <Sentence tone="warn">{protectedReason}</Sentence>
       ) : (
         <>
-          {cluster.attached ? <p style={{ margin: 0 }}>Mainstay only stops backing up {cluster.name}. The cluster keeps running and keeps its data.</p> : null}
-          {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
-          <Lost project={project} cluster={cluster} skipFinal={skipFinal} deleteBackups={deleteBackups} />
-          {skipFinal || data ? null : <p style={{ margin: 0 }}>If the final backup fails, nothing is deleted.</p>}
-          <Checkbox label="Skip the final backup" checked={skipFinal} onChange={(event) => setSkipFinal(event.currentTarget.checked)} />
-          {DELETES_BACKUPS ? <Checkbox label="Delete the earlier backups" checked={deleteBackups} onChange={(event) => setDeleteBackups(event.currentTarget.checked)} /> : null}
+          {cluster.attached ? (
+            <p style={{ margin: 0 }}>
+              Mainstay only stops backing up {cluster.name}. The cluster keeps running and keeps its
+              data.
+            </p>
+          ) : null}
+          {isPending ? (
+            <Waiting />
+          ) : data ? (
+            <PlanText plan={data.plan} />
+          ) : (
+            <ActError error={error} />
+          )}
+          <Lost
+            project={project}
+            cluster={cluster}
+            skipFinal={skipFinal}
+            deleteBackups={deleteBackups}
+          />
+          {skipFinal || data ? null : (
+            <p style={{ margin: 0 }}>If the final backup fails, nothing is deleted.</p>
+          )}
+          <Checkbox
+            label="Skip the final backup"
+            checked={skipFinal}
+            onChange={(event) => setSkipFinal(event.currentTarget.checked)}
+          />
+          {DELETES_BACKUPS ? (
+            <Checkbox
+              label="Delete the earlier backups"
+              checked={deleteBackups}
+              onChange={(event) => setDeleteBackups(event.currentTarget.checked)}
+            />
+          ) : null}
           {administrator && hasMachines ? (
             <Checkbox
               label="Also destroy the machines"
@@ -74,16 +116,29 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
  * Warns of the data and the backups that are lost by skipping the final backup or deleting the earlier ones. The worst case is tested
  * first.
  */
-function Lost({ project, cluster, skipFinal, deleteBackups }: { project: string; cluster: Cluster; skipFinal: boolean; deleteBackups: boolean }) {
+function Lost({
+  project,
+  cluster,
+  skipFinal,
+  deleteBackups,
+}: {
+  project: string;
+  cluster: Cluster;
+  skipFinal: boolean;
+  deleteBackups: boolean;
+}) {
   const { data: backups } = useQuery(clusterBackupsQuery(project, cluster.name));
   const kept = backups?.items.filter(isKept) ?? [];
-  const storages = new Set(kept.flatMap((b) => b.copies.filter((c) => c.status !== 'expired').map((c) => c.storage))).size;
+  const storages = new Set(
+    kept.flatMap((b) => b.copies.filter((c) => c.status !== 'expired').map((c) => c.storage)),
+  ).size;
   const backupsText = `${backups?.next ? 'more than ' : ''}${count(kept.length, 'backup')} on ${count(storages, 'storage')}`;
   const newest = cluster.recoverability.to;
   if (skipFinal && cluster.attached) {
     return deleteBackups && kept.length > 0 ? (
       <Sentence tone="bad" banner>
-        This cannot be undone. No backup of {cluster.name} remains: {backupsText} {kept.length === 1 ? 'is' : 'are'} deleted.
+        This cannot be undone. No backup of {cluster.name} remains: {backupsText}{' '}
+        {kept.length === 1 ? 'is' : 'are'} deleted.
       </Sentence>
     ) : null;
   }
@@ -105,7 +160,8 @@ function Lost({ project, cluster, skipFinal, deleteBackups }: { project: string;
   if (deleteBackups && kept.length > 0) {
     return (
       <Sentence tone="warn" banner>
-        Only the final backup remains. {backupsText.charAt(0).toUpperCase() + backupsText.slice(1)} {kept.length === 1 ? 'is' : 'are'} deleted.
+        Only the final backup remains. {backupsText.charAt(0).toUpperCase() + backupsText.slice(1)}{' '}
+        {kept.length === 1 ? 'is' : 'are'} deleted.
       </Sentence>
     );
   }

@@ -14,7 +14,8 @@ import { UpdateEngines } from './UpdateEngines';
 
 const EXPERIMENTAL = <Badge look={{ word: 'Experimental', tone: 'warn', icon: IconFlask }} />;
 
-const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e));
+const runsAs = (e: EngineEntry) =>
+  isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e);
 
 function Name({ engine: e }: { engine: EngineEntry }) {
   return (
@@ -31,7 +32,12 @@ export function EngineCard({ engine: e, on }: { engine: EngineEntry; on: boolean
   const purpose = `purpose-${e.name}`;
   return (
     <div className={classes.service} data-on={on || undefined}>
-      <Radio.Card value={e.name} className={classes.card} aria-label={e.title} aria-describedby={purpose}>
+      <Radio.Card
+        value={e.name}
+        className={classes.card}
+        aria-label={e.title}
+        aria-describedby={purpose}
+      >
         <Group gap="xs" justify="space-between" align="flex-start" wrap="nowrap">
           <Name engine={e} />
           <Radio.Indicator mt={4} />
@@ -69,9 +75,13 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
       {build ? (
         <Checkbox
           label="With PostGIS"
-          description={build.download_bytes > 0 ? `${engineBytes(build.download_bytes)} download` : undefined}
+          description={
+            build.download_bytes > 0 ? `${engineBytes(build.download_bytes)} download` : undefined
+          }
           checked={postgis}
-          onChange={(event) => change({ engine: e.name, postgis: event.currentTarget.checked || undefined })}
+          onChange={(event) =>
+            change({ engine: e.name, postgis: event.currentTarget.checked || undefined })
+          }
         />
       ) : null}
       {e.builds?.length ? <UpdateEngines engine={e.name} /> : null}
@@ -108,7 +118,17 @@ export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
         <summary>How to install {e.title}</summary>
         <Stack gap="xs" mt="xs">
           <span>Not installed on this machine. It can be chosen once it is installed:</span>
-          {e.install_command ? <CopyField command value={e.install_command} what={`command that installs ${e.title}`} /> : <span><Message text={e.install_hint} /></span>}
+          {e.install_command ? (
+            <CopyField
+              command
+              value={e.install_command}
+              what={`command that installs ${e.title}`}
+            />
+          ) : (
+            <span>
+              <Message text={e.install_hint} />
+            </span>
+          )}
           <span>{runsAs(e)}</span>
         </Stack>
       </details>

@@ -17,6 +17,16 @@ const MARKS = new Map<string, [letters: string, hue: number]>([
 
 /** Two letters on a coloured tile. The engines' logos belong to their makers, so Mainstay does not ship them. */
 export function EngineMark({ engine }: { engine: string }) {
-  const [letters, hue] = MARKS.get(engine) ?? [engine.charAt(0).toUpperCase() + engine.charAt(1), (engine.charCodeAt(0) * 47) % 360];
-  return <span aria-hidden className={classes.mark} data-letters={letters} style={{ '--hue': hue } as CSSProperties} />;
+  const [letters, hue] = MARKS.get(engine) ?? [
+    engine.charAt(0).toUpperCase() + engine.charAt(1),
+    (engine.charCodeAt(0) * 47) % 360,
+  ];
+  return (
+    <span
+      aria-hidden
+      className={classes.mark}
+      data-letters={letters}
+      style={{ '--hue': hue } as CSSProperties}
+    />
+  );
 }

@@ -35,9 +35,23 @@ export function EngineTab({ title, needs, page: Page }: Props) {
       {({ items }) => {
         const engine = items.find((e) => e.name === cluster.engine);
         const has = (capability: Capability) => engine?.capabilities.includes(capability) ?? false;
-        if (needs && !has(needs)) return <EmptyState>This page is not available for {engine?.title ?? cluster.engine}.</EmptyState>;
-        if (needs === 'browse' && isSharded(cluster)) return <EmptyState>The keys of a sharded cluster cannot be listed here. Use the terminal or a cluster client.</EmptyState>;
-        if (cluster.status === 'deleted' || (needs && ['creating', 'stopped'].includes(cluster.status))) {
+        if (needs && !has(needs))
+          return (
+            <EmptyState>
+              This page is not available for {engine?.title ?? cluster.engine}.
+            </EmptyState>
+          );
+        if (needs === 'browse' && isSharded(cluster))
+          return (
+            <EmptyState>
+              The keys of a sharded cluster cannot be listed here. Use the terminal or a cluster
+              client.
+            </EmptyState>
+          );
+        if (
+          cluster.status === 'deleted' ||
+          (needs && ['creating', 'stopped'].includes(cluster.status))
+        ) {
           return <EmptyState>This page is available while {cluster.name} is running.</EmptyState>;
         }
         return <Page key={cluster.id} project={project} cluster={cluster} has={has} />;

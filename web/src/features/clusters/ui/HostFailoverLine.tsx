@@ -7,7 +7,8 @@ export function HostFailoverLine({ cluster }: { cluster: Cluster }) {
   const { tone, word, text, actions } = hostLossLook(cluster);
   return (
     <Sentence tone={tone}>
-      <strong>Survives the loss of a host: {word}.</strong> <Message text={text} actions={actions} cluster={cluster.name} />
+      <strong>Survives the loss of a host: {word}.</strong>{' '}
+      <Message text={text} actions={actions} cluster={cluster.name} />
     </Sentence>
   );
 }

@@ -9,18 +9,47 @@ import { useVerb } from '../queries';
 import classes from './Overview.module.css';
 
 /** How clients on other machines get to a cluster: the server listens for them first, then the endpoint moves there. */
-export function NetworkDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function NetworkDialog({
+  project,
+  cluster: c,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const [key, setKey] = useState(newKey);
   const act = useVerb(project, c.name);
   const access = (
-    <Anchor renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/access" params={{ project, cluster: c.name }} {...props} />} onClick={onClose}>
+    <Anchor
+      renderRoot={(props) => (
+        <Link
+          to="/p/$project/clusters/$cluster/access"
+          params={{ project, cluster: c.name }}
+          {...props}
+        />
+      )}
+      onClick={onClose}
+    >
       Network access
     </Anchor>
   );
   // What was refused is asked anew after the restart: it is another order.
-  const move = () => act.mutate({ verb: 'move-endpoint', key }, { onSuccess: onClose, onError: () => setKey(newKey()) });
+  const move = () =>
+    act.mutate(
+      { verb: 'move-endpoint', key },
+      { onSuccess: onClose, onError: () => setKey(newKey()) },
+    );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Allow network access to ${c.name}`} action="Move endpoint" busy={act.isPending} error={act.error} onConfirm={move}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Allow network access to ${c.name}`}
+      action="Move endpoint"
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={move}
+    >
       <ol className={classes.ways}>
         <li>
           <Stack gap={4}>
@@ -28,8 +57,14 @@ export function NetworkDialog({ project, cluster: c, onClose }: { project: strin
             <CopyField value="mainstay up --endpoint-address IP" what="the command" />
           </Stack>
         </li>
-        <li>Under {access}, choose which addresses can connect. If the list is empty, all addresses are allowed.</li>
-        <li>Move the endpoint. Its address changes, open connections are closed, and clients must use TLS.</li>
+        <li>
+          Under {access}, choose which addresses can connect. If the list is empty, all addresses
+          are allowed.
+        </li>
+        <li>
+          Move the endpoint. Its address changes, open connections are closed, and clients must use
+          TLS.
+        </li>
       </ol>
     </ConfirmDialog>
   );

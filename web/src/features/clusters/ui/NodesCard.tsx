@@ -17,18 +17,34 @@ export function NodesCard({ project, cluster: c }: { project: string; cluster: C
           <li key={n.id} className={classes.node}>
             <Anchor
               className={classes.nodeName}
-              renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/nodes" params={{ project, cluster: c.name }} search={{ node: n.name }} {...props} />}
+              renderRoot={(props) => (
+                <Link
+                  to="/p/$project/clusters/$cluster/nodes"
+                  params={{ project, cluster: c.name }}
+                  search={{ node: n.name }}
+                  {...props}
+                />
+              )}
             >
               {n.name}
             </Anchor>
             <span style={{ minWidth: 56 }}>{roleText(c, n)}</span>
-            <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
+            <StatusBadge
+              noun="node"
+              status={n.status}
+              look={nodeLook(n)}
+              observedAt={n.observed_at}
+            />
             {n.role === 'primary' ? null : (
               <span style={{ color: 'var(--ms-dim)' }}>
                 <Lag node={n} />
               </span>
             )}
-            {hosts.length > 1 ? <span style={{ color: 'var(--ms-dim)', flexBasis: '100%', marginTop: -8 }}>{placeText(hosts, n.host)}</span> : null}
+            {hosts.length > 1 ? (
+              <span style={{ color: 'var(--ms-dim)', flexBasis: '100%', marginTop: -8 }}>
+                {placeText(hosts, n.host)}
+              </span>
+            ) : null}
           </li>
         ))}
       </ul>

@@ -53,16 +53,28 @@ function Remedy({ project, cluster, isBackingUp, remedy }: Props & { remedy: Off
   switch (remedy.what) {
     case 'add_storage':
       return (
-        <RoleGate needs="owner" otherwise={<span>Ask an owner of the project to add off-site storage.</span>}>
+        <RoleGate
+          needs="owner"
+          otherwise={<span>Ask an owner of the project to add off-site storage.</span>}
+        >
           <LinkButton size="compact-sm" to={`/p/${project}/storages`} search={{ open: true }}>
             Add off-site storage
           </LinkButton>
         </RoleGate>
       );
     case 'back_up': {
-      const blocked = cluster.status === 'creating' ? 'The cluster is being created.' : isBackingUp && 'A backup is running.';
+      const blocked =
+        cluster.status === 'creating'
+          ? 'The cluster is being created.'
+          : isBackingUp && 'A backup is running.';
       return (
-        <ActButton needs="admin" variant="default" size="compact-sm" blocked={blocked} onClick={() => open({ what: 'use-storage', storage: remedy.storage })}>
+        <ActButton
+          needs="admin"
+          variant="default"
+          size="compact-sm"
+          blocked={blocked}
+          onClick={() => open({ what: 'use-storage', storage: remedy.storage })}
+        >
           Back up off-site…
         </ActButton>
       );

@@ -47,7 +47,8 @@ export function Overview() {
       <div className={classes.column}>
         {cluster.attached ? (
           <Section title="Attached cluster" order={2}>
-            Attached at {host.includes(':') ? `[${host}]` : host}:{port}. The cluster runs without Mainstay, which only backs it up.
+            Attached at {host.includes(':') ? `[${host}]` : host}:{port}. The cluster runs without
+            Mainstay, which only backs it up.
           </Section>
         ) : (
           <>
@@ -55,7 +56,9 @@ export function Overview() {
             <ProtectionCard {...common} />
           </>
         )}
-        {cluster.status === 'deleting' ? null : <ActivityCard project={project} cluster={name} order={5} />}
+        {cluster.status === 'deleting' ? null : (
+          <ActivityCard project={project} cluster={name} order={5} />
+        )}
       </div>
     </div>
   );

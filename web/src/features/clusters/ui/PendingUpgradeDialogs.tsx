@@ -7,7 +7,12 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { finalizeUpgradePlanQuery, upgradePlanQuery, useFinalizeUpgrade, useUpgrade } from '../queries';
+import {
+  finalizeUpgradePlanQuery,
+  upgradePlanQuery,
+  useFinalizeUpgrade,
+  useUpgrade,
+} from '../queries';
 
 interface Props {
   project: string;
@@ -17,7 +22,9 @@ interface Props {
 
 /** Enables the features of the new minor version, which cannot be undone. */
 export function FinalizeUpgradeDialog({ project, cluster, onClose }: Props) {
-  const { data, error, isPending, refetch } = useQuery(finalizeUpgradePlanQuery(project, cluster.name));
+  const { data, error, isPending, refetch } = useQuery(
+    finalizeUpgradePlanQuery(project, cluster.name),
+  );
   const act = useFinalizeUpgrade(project, cluster.name);
   const [key] = useState(newKey);
   return (
@@ -31,7 +38,12 @@ export function FinalizeUpgradeDialog({ project, cluster, onClose }: Props) {
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>
@@ -40,7 +52,9 @@ export function FinalizeUpgradeDialog({ project, cluster, onClose }: Props) {
 
 /** Restarts all nodes with the version of an upgrade that has stopped halfway. */
 export function ContinueUpgradeDialog({ project, cluster, onClose }: Props) {
-  const { data, error, isPending, refetch } = useQuery(upgradePlanQuery(project, cluster.name, cluster.version, false));
+  const { data, error, isPending, refetch } = useQuery(
+    upgradePlanQuery(project, cluster.name, cluster.version, false),
+  );
   const act = useUpgrade(project, cluster.name);
   const [key] = useState(newKey);
   return (
@@ -52,7 +66,12 @@ export function ContinueUpgradeDialog({ project, cluster, onClose }: Props) {
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ to: cluster.version, rehearse_only: false, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { to: cluster.version, rehearse_only: false, key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>

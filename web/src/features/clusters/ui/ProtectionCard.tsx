@@ -19,7 +19,12 @@ import classes from './Overview.module.css';
 export function ProtectionCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const patch = usePatchCluster(project, c.name);
   const blockedReason = useBlocked('admin');
-  const switchRow = (label: string, key: 'protected' | 'auto_failover', on: boolean, text: string) => (
+  const switchRow = (
+    label: string,
+    key: 'protected' | 'auto_failover',
+    on: boolean,
+    text: string,
+  ) => (
     <div className={classes.line}>
       <span className={classes.label}>{label}</span>
       <Switch
@@ -38,13 +43,29 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
   const shardsWithoutReplica = shards.filter((s) => !replicas.some((n) => n.shard === s.number));
   return (
     <Section title="Protection" order={4}>
-      {switchRow('Termination protection', 'protected', c.protected, c.protected ? 'The cluster cannot be stopped or deleted.' : 'The cluster can be stopped and deleted.')}
+      {switchRow(
+        'Termination protection',
+        'protected',
+        c.protected,
+        c.protected
+          ? 'The cluster cannot be stopped or deleted.'
+          : 'The cluster can be stopped and deleted.',
+      )}
       {hasOwnFailover(c) ? (
         <div className={classes.line}>
-          <Sentence tone="idle">{isSharded(c) ? shardFailoverText(shards.length, shardsWithoutReplica.length) : SENT_PAST}</Sentence>
+          <Sentence tone="idle">
+            {isSharded(c)
+              ? shardFailoverText(shards.length, shardsWithoutReplica.length)
+              : SENT_PAST}
+          </Sentence>
         </div>
       ) : (
-        switchRow('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas.length))
+        switchRow(
+          'Automatic failover',
+          'auto_failover',
+          c.auto_failover,
+          failoverText(c.auto_failover, replicas.length),
+        )
       )}
       <div className={classes.line}>
         <HostFailoverLine cluster={c} />
@@ -54,12 +75,16 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
         .filter((update) => update.kind !== 'restart')
         .map((update) => (
           <div key={update.kind} className={classes.line}>
-            <Sentence tone="warn"><Message text={update.sentence} actions={update.actions} /></Sentence>
+            <Sentence tone="warn">
+              <Message text={update.sentence} actions={update.actions} />
+            </Sentence>
           </div>
         ))}
       {withActions(c.notes, c.note_messages).map((note) => (
         <div key={note.text} className={classes.line}>
-          <Sentence tone="warn"><Message {...note} /></Sentence>
+          <Sentence tone="warn">
+            <Message {...note} />
+          </Sentence>
         </div>
       ))}
       <ActError error={patch.error} />

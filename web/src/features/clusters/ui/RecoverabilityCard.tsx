@@ -33,10 +33,19 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
   const { tone, text, way } = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
   const pitrStartNote = deleted ? undefined : pitrStart(cluster);
-  useQuery({ ...clusterQuery(project, cluster.name), enabled: pitrStartNote !== undefined || mayOffsiteMove(cluster), ...polled(POLL_MS) });
-  const { data: backups } = useQuery(clusterBackupsQuery(project, deleted ? cluster.id : cluster.name));
+  useQuery({
+    ...clusterQuery(project, cluster.name),
+    enabled: pitrStartNote !== undefined || mayOffsiteMove(cluster),
+    ...polled(POLL_MS),
+  });
+  const { data: backups } = useQuery(
+    clusterBackupsQuery(project, deleted ? cluster.id : cluster.name),
+  );
   // A deleted cluster keeps its schedules for when it is restored; until then none of them runs.
-  const { data: schedules } = useQuery({ ...schedulesQuery(project, cluster.name), enabled: !deleted });
+  const { data: schedules } = useQuery({
+    ...schedulesQuery(project, cluster.name),
+    enabled: !deleted,
+  });
   const stopped = cluster.status === 'stopped';
   const nextBackupAt = (deleted || stopped ? undefined : schedules)?.items
     .filter((s) => s.enabled)
@@ -48,7 +57,10 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
   return (
     <Section title="Recovery" order={1}>
       <Stack gap="sm">
-        <Sentence tone={awaitsFirstBackup && schedules && !nextBackupAt && !isRunning ? 'warn' : tone} large>
+        <Sentence
+          tone={awaitsFirstBackup && schedules && !nextBackupAt && !isRunning ? 'warn' : tone}
+          large
+        >
           {text}
           {awaitsFirstBackup && isRunning ? ' The first backup is running.' : null}
           {awaitsFirstBackup && !isRunning && nextBackupAt ? (
@@ -59,8 +71,12 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
           ) : null}
         </Sentence>
         {pitrStartNote ? <Sentence tone={pitrStartNote.tone}>{pitrStartNote.text}</Sentence> : null}
-        {needsOffsite(cluster) ? <OffsiteLine project={project} cluster={cluster} isBackingUp={isRunning === true} /> : null}
-        {backups && backups.items.length > 0 ? <Week backups={backups.items} loadedAfter={backups.loadedAfter} /> : null}
+        {needsOffsite(cluster) ? (
+          <OffsiteLine project={project} cluster={cluster} isBackingUp={isRunning === true} />
+        ) : null}
+        {backups && backups.items.length > 0 ? (
+          <Week backups={backups.items} loadedAfter={backups.loadedAfter} />
+        ) : null}
         <Group gap="sm">
           <RoleGate needs="operator">
             {cluster.recoverability.to && !deleted ? (
@@ -73,7 +89,11 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
                 Back up now
               </Button>
             ) : null}
-            {way === 'drill' && !deleted ? <LinkButton to={`/p/${project}/clusters/${cluster.name}/backups`}>Choose a backup to test</LinkButton> : null}
+            {way === 'drill' && !deleted ? (
+              <LinkButton to={`/p/${project}/clusters/${cluster.name}/backups`}>
+                Choose a backup to test
+              </LinkButton>
+            ) : null}
           </RoleGate>
           <Text size="sm" c="dimmed" flex="1 1 140px">
             {awaitsFirstBackup && nextBackupAt ? null : nextBackupAt ? (
@@ -108,14 +128,27 @@ function Week({ backups, loadedAfter }: { backups: readonly Backup[]; loadedAfte
   const shown = backups.filter((b) => now - (parse(b.created_at) ?? 0) < WEEK);
   return (
     <div>
-      <ul className={classes.strip} aria-label={`Backups of the last ${DAYS} days`} style={{ listStyle: 'none', padding: 0 }}>
+      <ul
+        className={classes.strip}
+        aria-label={`Backups of the last ${DAYS} days`}
+        style={{ listStyle: 'none', padding: 0 }}
+      >
         <li className={classes.rail} aria-hidden />
         {shown.map((b) => {
           const at = parse(b.created_at) ?? now;
-          const drilled = b.status === 'completed' && (b.proof === 'drilled' || b.proof === 'suspicious');
+          const drilled =
+            b.status === 'completed' && (b.proof === 'drilled' || b.proof === 'suspicious');
           return (
-            <li key={b.id} className={classes.point} style={{ left: `${100 - ((now - at) / WEEK) * 100}%` }}>
-              <StatusIcon noun={drilled ? 'proof' : 'backup'} status={drilled ? b.proof : b.status} name={markName(b, moment(at, now, clock))} />
+            <li
+              key={b.id}
+              className={classes.point}
+              style={{ left: `${100 - ((now - at) / WEEK) * 100}%` }}
+            >
+              <StatusIcon
+                noun={drilled ? 'proof' : 'backup'}
+                status={drilled ? b.proof : b.status}
+                name={markName(b, moment(at, now, clock))}
+              />
             </li>
           );
         })}

@@ -16,21 +16,37 @@ function slots(s: Shard) {
   return (
     <>
       {s.slot_count.toLocaleString('en')}
-      {s.slots ? <Text span inherit c="dimmed">{` (${s.slots.replaceAll(',', ', ')})`}</Text> : null}
+      {s.slots ? (
+        <Text span inherit c="dimmed">{` (${s.slots.replaceAll(',', ', ')})`}</Text>
+      ) : null}
     </>
   );
 }
 
 function memory({ memory_bytes: used, memory_limit_bytes: limit }: Shard) {
   if (typeof used !== 'number') return unknown;
-  return <span style={{ whiteSpace: 'nowrap' }}>{limit ? `${engineBytes(used)} of ${engineBytes(limit)}` : engineBytes(used)}</span>;
+  return (
+    <span style={{ whiteSpace: 'nowrap' }}>
+      {limit ? `${engineBytes(used)} of ${engineBytes(limit)}` : engineBytes(used)}
+    </span>
+  );
 }
 
 const facts: Column<Shard>[] = [
   { id: 'primary', head: 'Primary', name: true, cell: (s) => s.primary },
-  { id: 'replicas', head: 'Replicas', cell: (s) => s.nodes.filter((n) => n !== s.primary).join(', ') || 'None' },
+  {
+    id: 'replicas',
+    head: 'Replicas',
+    cell: (s) => s.nodes.filter((n) => n !== s.primary).join(', ') || 'None',
+  },
   { id: 'slots', head: 'Slots', cell: slots },
-  { id: 'keys', head: 'Keys', number: true, sort: (s) => s.keys, cell: (s) => s.keys?.toLocaleString('en') ?? unknown },
+  {
+    id: 'keys',
+    head: 'Keys',
+    number: true,
+    sort: (s) => s.keys,
+    cell: (s) => s.keys?.toLocaleString('en') ?? unknown,
+  },
   { id: 'memory', head: 'Memory', number: true, cell: memory },
 ];
 
@@ -64,7 +80,12 @@ export function ShardsCard({ cluster: c }: { cluster: Cluster }) {
       />
       <RoleGate needs="admin">
         <Group mt="sm">
-          <ActButton needs="admin" variant="default" blocked={!['running', 'degraded'].includes(c.status) && `${c.name} is not running.`} onClick={() => open({ what: 'shards' })}>
+          <ActButton
+            needs="admin"
+            variant="default"
+            blocked={!['running', 'degraded'].includes(c.status) && `${c.name} is not running.`}
+            onClick={() => open({ what: 'shards' })}
+          >
             Change shards…
           </ActButton>
         </Group>

@@ -15,7 +15,15 @@ import { shardsAction } from '../model';
 import { shardsPlanQuery, useSetShards } from '../queries';
 
 /** Changes the number of shards. A conversion wants the cluster's name, because clients without cluster support stop working. */
-export function ShardsDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function ShardsDialog({
+  project,
+  cluster: c,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const converts = !isSharded(c);
   const [shards, setShards] = useState(c.shards?.length || USUAL_SHARDS);
   const { data, error, isPending, refetch } = useQuery(shardsPlanQuery(project, c.name, shards));
@@ -32,21 +40,52 @@ export function ShardsDialog({ project, cluster: c, onClose }: { project: string
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ body: { shards, confirm: typed }, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { body: { shards, confirm: typed }, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
-      <p style={{ margin: 0 }}>{c.name} is backed up first. Then slots move until all shards have equally many.</p>
-      <CountSelect label="Shards" description={converts ? undefined : `Now: ${c.shards?.length}. The same number balances the slots, and finishes an interrupted move.`} min={1} max={MAX_SHARDS} value={shards} onChange={setShards} />
-      {isPending ? <Waiting /> : data && !error ? <Moves plan={data.plan} /> : <ActError error={error} />}
+      <p style={{ margin: 0 }}>
+        {c.name} is backed up first. Then slots move until all shards have equally many.
+      </p>
+      <CountSelect
+        label="Shards"
+        description={
+          converts
+            ? undefined
+            : `Now: ${c.shards?.length}. The same number balances the slots, and finishes an interrupted move.`
+        }
+        min={1}
+        max={MAX_SHARDS}
+        value={shards}
+        onChange={setShards}
+      />
+      {isPending ? (
+        <Waiting />
+      ) : data && !error ? (
+        <Moves plan={data.plan} />
+      ) : (
+        <ActError error={error} />
+      )}
     </ConfirmDialog>
   );
 }
 
 function Moves({ plan }: { plan: Plan }) {
-  const [slots, keys] = ['slots_to_move', 'keys_to_move'].map((name) => plan.numbers?.[name]?.toLocaleString('en'));
+  const [slots, keys] = ['slots_to_move', 'keys_to_move'].map((name) =>
+    plan.numbers?.[name]?.toLocaleString('en'),
+  );
   const unknown = <Unknown why="Unknown" />;
   return (
     <>
-      <Facts facts={[['Slots to move', slots ?? unknown], ['Keys to move', keys ? `about ${keys}` : unknown]]} />
+      <Facts
+        facts={[
+          ['Slots to move', slots ?? unknown],
+          ['Keys to move', keys ? `about ${keys}` : unknown],
+        ]}
+      />
       <PlanText plan={plan} />
     </>
   );

@@ -7,8 +7,14 @@ import { followOperation } from '~/shared/lib/followOperation';
 import { useMay } from '~/shared/lib/role';
 import { Message } from '~/shared/ui/Message';
 
-async function update(project: string | undefined, engine: string, onProgress: (text: string) => void): Promise<string[]> {
-  const begun = await askResult(api.POST('/api/v1/engine-updates', { params: { query: { project } }, body: { engine } }));
+async function update(
+  project: string | undefined,
+  engine: string,
+  onProgress: (text: string) => void,
+): Promise<string[]> {
+  const begun = await askResult(
+    api.POST('/api/v1/engine-updates', { params: { query: { project } }, body: { engine } }),
+  );
   const output = await followOperation(project, begun.id, onProgress);
   return (output as { summary?: string[] } | null | undefined)?.summary ?? [];
 }
@@ -18,7 +24,10 @@ export function UpdateEngines({ engine }: { engine: string }) {
   const { project } = useParams({ strict: false });
   const client = useQueryClient();
   const [progress, setProgress] = useState('');
-  const act = useMutation({ mutationFn: () => update(project, engine, setProgress), onSettled: () => client.invalidateQueries() });
+  const act = useMutation({
+    mutationFn: () => update(project, engine, setProgress),
+    onSettled: () => client.invalidateQueries(),
+  });
   if (!useMay('admin')) return null;
   const lines = act.isPending ? [progress] : act.error ? [act.error.message] : (act.data ?? []);
   return (

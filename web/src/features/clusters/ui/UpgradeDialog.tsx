@@ -12,7 +12,13 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { rebuildOf, versionsOf, versionText } from '../catalogue';
 import { newerVersions } from '../model';
-import { enginesQuery, undoUpgradePlanQuery, upgradePlanQuery, useUndoUpgrade, useUpgrade } from '../queries';
+import {
+  enginesQuery,
+  undoUpgradePlanQuery,
+  upgradePlanQuery,
+  useUndoUpgrade,
+  useUpgrade,
+} from '../queries';
 import { UpdateEngines } from './UpdateEngines';
 import { useEngineTitle } from './useEngine';
 
@@ -24,7 +30,11 @@ interface Props {
 
 type When = 'now' | 'window' | 'rehearse';
 
-const actions: Record<When, string> = { now: 'Upgrade cluster', window: 'Rehearse and schedule upgrade', rehearse: 'Rehearse upgrade' };
+const actions: Record<When, string> = {
+  now: 'Upgrade cluster',
+  window: 'Rehearse and schedule upgrade',
+  rehearse: 'Rehearse upgrade',
+};
 
 /** Upgrades a cluster to a newer version: at once, in a maintenance window, or only as a rehearsal. */
 export function UpgradeDialog({ project, cluster, onClose }: Props) {
@@ -33,23 +43,40 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const engine = engines?.items.find((e) => e.name === cluster.engine);
   // A rebuild is the cluster's own version with newer libraries.
   const rebuild = rebuildOf(engine, cluster.version, cluster.build);
-  const versions = [...newerVersions(engine ? versionsOf(engine) : [], cluster.version), ...(rebuild ? [rebuild] : [])];
-  const label = (value: string) => (value === rebuild ? `${cluster.version} with newer libraries` : engine ? versionText(engine, value) : value);
+  const versions = [
+    ...newerVersions(engine ? versionsOf(engine) : [], cluster.version),
+    ...(rebuild ? [rebuild] : []),
+  ];
+  const label = (value: string) =>
+    value === rebuild
+      ? `${cluster.version} with newer libraries`
+      : engine
+        ? versionText(engine, value)
+        : value;
   const choices = versions.map((value) => ({ value, label: label(value) }));
   const [chosen, setChosen] = useState<string | null>(null);
   const [when, setWhen] = useState<When>('now');
   const [windowText, setWindowText] = useState('sun 03:00-05:00');
   // The default is the rebuild, or else the first newer version that is already installed.
   const to = chosen ?? rebuild ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
-  const { data, error, isLoading, refetch } = useQuery(upgradePlanQuery(project, cluster.name, to, when === 'rehearse'));
+  const { data, error, isLoading, refetch } = useQuery(
+    upgradePlanQuery(project, cluster.name, to, when === 'rehearse'),
+  );
   const act = useUpgrade(project, cluster.name);
   const [key] = useState(newKey);
   // A minor upgrade only restarts the nodes, so it has no rehearsal and no maintenance window.
   const minor = data?.plan.kind === 'update_cluster';
   // The user need not type the cluster's name for a minor upgrade without warnings.
   const isHarmless = minor && data?.plan.warnings.length === 0;
-  const noNewerVersion = engines && to === undefined ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.` : undefined;
-  const request = { to, rehearse_only: when === 'rehearse', ...(when === 'window' && !minor ? { window: windowText, time_zone: timeZone() } : {}) };
+  const noNewerVersion =
+    engines && to === undefined
+      ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.`
+      : undefined;
+  const request = {
+    to,
+    rehearse_only: when === 'rehearse',
+    ...(when === 'window' && !minor ? { window: windowText, time_zone: timeZone() } : {}),
+  };
   return (
     <ConfirmDialog
       opened
@@ -59,14 +86,36 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
       typed={when === 'rehearse' || isHarmless ? undefined : cluster.name}
       busy={act.isPending}
       error={act.error}
-      blocked={noNewerVersion ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
-      onConfirm={() => act.mutate({ ...request, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      blocked={
+        noNewerVersion ?? (error ? error.message : data ? undefined : 'Checking what will change…')
+      }
+      onConfirm={() =>
+        act.mutate(
+          { ...request, key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
-      {noNewerVersion ? <Sentence tone="idle">{noNewerVersion} Install a newer one first.</Sentence> : null}
-      {to === undefined ? null : <Select label="New version" data={choices} value={to} onChange={setChosen} allowDeselect={false} />}
+      {noNewerVersion ? (
+        <Sentence tone="idle">{noNewerVersion} Install a newer one first.</Sentence>
+      ) : null}
+      {to === undefined ? null : (
+        <Select
+          label="New version"
+          data={choices}
+          value={to}
+          onChange={setChosen}
+          allowDeselect={false}
+        />
+      )}
       {cluster.build && engine?.builds?.length ? <UpdateEngines engine={cluster.engine} /> : null}
       {minor || noNewerVersion ? null : (
-        <Radio.Group label="When" description="A rehearsal first tries the upgrade with the newest backup." value={when} onChange={(next) => setWhen(next as When)}>
+        <Radio.Group
+          label="When"
+          description="A rehearsal first tries the upgrade with the newest backup."
+          value={when}
+          onChange={(next) => setWhen(next as When)}
+        >
           <Stack gap="xs" mt={4}>
             <Radio value="now" label="Right after the rehearsal" />
             <Radio value="window" label="In a maintenance window" />
@@ -75,7 +124,12 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
         </Radio.Group>
       )}
       {when === 'window' && !minor ? (
-        <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={windowText} onChange={(event) => setWindowText(event.currentTarget.value)} />
+        <TextInput
+          label="Maintenance window"
+          description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`}
+          value={windowText}
+          onChange={(event) => setWindowText(event.currentTarget.value)}
+        />
       ) : null}
       {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>
@@ -101,7 +155,12 @@ export function UndoUpgradeDialog({ project, cluster, onClose }: Props) {
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>

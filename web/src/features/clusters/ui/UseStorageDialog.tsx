@@ -9,8 +9,20 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { addToStoragesPlanQuery, useAddToStorages } from '../queries';
 
 /** Sends the cluster's backups and WAL archive to one more storage, beginning with a backup now. */
-export function UseStorageDialog({ project, cluster, storage, onClose }: { project: string; cluster: Cluster; storage: string; onClose: () => void }) {
-  const { data, error, isPending } = useQuery(addToStoragesPlanQuery(project, cluster.name, storage));
+export function UseStorageDialog({
+  project,
+  cluster,
+  storage,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  storage: string;
+  onClose: () => void;
+}) {
+  const { data, error, isPending } = useQuery(
+    addToStoragesPlanQuery(project, cluster.name, storage),
+  );
   const act = useAddToStorages(project, cluster.name, storage);
   const [key] = useState(newKey);
   return (

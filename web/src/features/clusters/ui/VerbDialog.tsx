@@ -9,9 +9,21 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { useVerb, verbPlanQuery, type Verb } from '../queries';
 import { PlanText } from '~/shared/ui/PlanText';
 
-const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; says: (name: string) => string }> = {
-  start: { title: 'Start', action: 'Start cluster', says: (n) => `The nodes of ${n} will start, the primary first.` },
-  stop: { title: 'Stop', action: 'Stop cluster', says: (n) => `${n} will be unavailable until you start it again. Open sessions will be closed. Data and backups are kept. No backups are made while the cluster is stopped.` },
+const words: Record<
+  Exclude<Verb, 'restart'>,
+  { title: string; action: string; says: (name: string) => string }
+> = {
+  start: {
+    title: 'Start',
+    action: 'Start cluster',
+    says: (n) => `The nodes of ${n} will start, the primary first.`,
+  },
+  stop: {
+    title: 'Stop',
+    action: 'Stop cluster',
+    says: (n) =>
+      `${n} will be unavailable until you start it again. Open sessions will be closed. Data and backups are kept. No backups are made while the cluster is stopped.`,
+  },
   rotate: {
     title: 'Rotate the password of',
     action: 'Rotate password',
@@ -20,19 +32,38 @@ const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; s
   refresh: {
     title: 'Refresh',
     action: 'Refresh copy',
-    says: (n) => `The data of ${n} will be replaced by newer data of the original cluster, so changes made in ${n} will be lost. Its address and credentials stay, and its script runs again.`,
+    says: (n) =>
+      `The data of ${n} will be replaced by newer data of the original cluster, so changes made in ${n} will be lost. Its address and credentials stay, and its script runs again.`,
   },
-  reindex: { title: 'Rebuild the indexes of', action: 'Rebuild indexes', says: (n) => `The affected indexes of ${n} will be rebuilt with the current rules for sorting text.` },
+  reindex: {
+    title: 'Rebuild the indexes of',
+    action: 'Rebuild indexes',
+    says: (n) =>
+      `The affected indexes of ${n} will be rebuilt with the current rules for sorting text.`,
+  },
 };
 
 /** An act without options, with what the server would do. */
-export function VerbDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: keyof typeof words; onClose: () => void }) {
+export function VerbDialog({
+  project,
+  cluster,
+  verb,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  verb: keyof typeof words;
+  onClose: () => void;
+}) {
   const { data, error, isPending, refetch } = useQuery(verbPlanQuery(project, cluster.name, verb));
   const act = useVerb(project, cluster.name);
   const [key] = useState(newKey);
   const { title, action, says } = words[verb];
   const confirm = () =>
-    act.mutate({ verb, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) });
+    act.mutate(
+      { verb, key, tag: data?.tag },
+      { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+    );
   return (
     <ConfirmDialog
       opened
@@ -47,7 +78,13 @@ export function VerbDialog({ project, cluster, verb, onClose }: { project: strin
       onConfirm={confirm}
     >
       <p style={{ margin: 0 }}>{says(cluster.name)}</p>
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      {isPending ? (
+        <Waiting />
+      ) : data ? (
+        <PlanText plan={data.plan} summary={false} />
+      ) : (
+        <ActError error={error} />
+      )}
     </ConfirmDialog>
   );
 }

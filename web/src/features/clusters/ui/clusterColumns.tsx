@@ -18,7 +18,10 @@ import { isOffsiteBehind, needsOffsite } from '../offsite';
 import classes from './ClusterList.module.css';
 
 /** Returns the columns of the cluster list. `link` renders a cluster's name. */
-export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: EngineTitle): Column<Cluster>[] {
+export function clusterColumns(
+  link: (c: Cluster) => ReactNode,
+  engineTitle: EngineTitle,
+): Column<Cluster>[] {
   return [
     {
       id: 'name',
@@ -40,8 +43,19 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
         </>
       ),
     },
-    { id: 'status', head: 'Status', width: 160, sort: (c) => trouble(toneOf(c)), cell: (c) => <Status cluster={c} /> },
-    { id: 'engine', head: 'Engine', sort: (c) => engineTitle(c.engine, c.version), cell: (c) => engineTitle(c.engine, c.version) },
+    {
+      id: 'status',
+      head: 'Status',
+      width: 160,
+      sort: (c) => trouble(toneOf(c)),
+      cell: (c) => <Status cluster={c} />,
+    },
+    {
+      id: 'engine',
+      head: 'Engine',
+      sort: (c) => engineTitle(c.engine, c.version),
+      cell: (c) => engineTitle(c.engine, c.version),
+    },
     {
       id: 'nodes',
       head: 'Nodes',
@@ -52,15 +66,42 @@ export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: Eng
         ) : (
           <span className={classes.nodes} role="img" aria-label={nodesSentence(c)}>
             {c.nodes.map((n) => (
-              <StatusIcon key={n.id} noun="node" status={n.status} look={nodeLook(n)} name={`${n.name}: ${nodeLook(n).word.toLowerCase()}`} />
+              <StatusIcon
+                key={n.id}
+                noun="node"
+                status={n.status}
+                look={nodeLook(n)}
+                name={`${n.name}: ${nodeLook(n).word.toLowerCase()}`}
+              />
             ))}
           </span>
         ),
     },
-    { id: 'recoverable', head: 'Latest restore point', sort: (c) => parse(c.recoverability.to), cell: (c) => <RecoverableTo cluster={c} copies /> },
-    { id: 'offsite', head: 'Off-site to', sort: (c) => parse(c.offsite?.to), cell: (c) => <OffsiteTo cluster={c} /> },
-    { id: 'drill', head: 'Last restore test', sort: (c) => parse(c.recoverability.last_drill_at), cell: (c) => <LastDrill cluster={c} /> },
-    { id: 'alerts', head: 'Alerts', number: true, sort: (c) => openAlertCount(c), cell: (c) => openAlertCount(c) },
+    {
+      id: 'recoverable',
+      head: 'Latest restore point',
+      sort: (c) => parse(c.recoverability.to),
+      cell: (c) => <RecoverableTo cluster={c} copies />,
+    },
+    {
+      id: 'offsite',
+      head: 'Off-site to',
+      sort: (c) => parse(c.offsite?.to),
+      cell: (c) => <OffsiteTo cluster={c} />,
+    },
+    {
+      id: 'drill',
+      head: 'Last restore test',
+      sort: (c) => parse(c.recoverability.last_drill_at),
+      cell: (c) => <LastDrill cluster={c} />,
+    },
+    {
+      id: 'alerts',
+      head: 'Alerts',
+      number: true,
+      sort: (c) => openAlertCount(c),
+      cell: (c) => openAlertCount(c),
+    },
   ];
 }
 
@@ -86,13 +127,24 @@ function Status({ cluster: c }: { cluster: Cluster }) {
   const { link } = useConnection();
   const heard = heardAt(c);
   // While the event stream is live, the server reports nodes that go silent. Without the stream, "running" is stale after 30 seconds.
-  const stale = link !== 'live' && c.status === 'running' && heard !== undefined && serverNow() - heard > 30_000;
+  const stale =
+    link !== 'live' &&
+    c.status === 'running' &&
+    heard !== undefined &&
+    serverNow() - heard > 30_000;
   return (
     <>
-      <StatusBadge noun="cluster" status={c.status} stale={stale} observedAt={heard ? new Date(heard).toISOString() : undefined} />
+      <StatusBadge
+        noun="cluster"
+        status={c.status}
+        stale={stale}
+        observedAt={heard ? new Date(heard).toISOString() : undefined}
+      />
       {c.status_reason ? (
         <Tooltip label={asSentence(c.status_reason, c.status_reason_actions)}>
-          <span className={classes.reason}>{asSentence(c.status_reason, c.status_reason_actions)}</span>
+          <span className={classes.reason}>
+            {asSentence(c.status_reason, c.status_reason_actions)}
+          </span>
         </Tooltip>
       ) : null}
     </>
@@ -105,12 +157,24 @@ export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies
   const { tone, text } = recoverabilityOf(c, serverNow());
   const r = c.recoverability;
   if (!r.to && c.copy_of && tone !== 'bad') return <span>Not backed up</span>;
-  if (!r.to) return <span>{tone === 'bad' ? 'No good backup' : 'No backup yet'} {tone === 'bad' ? <Mark status="failed" text={text} /> : null}</span>;
+  if (!r.to)
+    return (
+      <span>
+        {tone === 'bad' ? 'No good backup' : 'No backup yet'}{' '}
+        {tone === 'bad' ? <Mark status="failed" text={text} /> : null}
+      </span>
+    );
   return (
     <span className={classes.name}>
       <Time at={r.to} />
-      {copies && r.copies_verified < r.copies ? <span>({r.copies_verified} of {count(r.copies, 'copy', 'copies')} verified)</span> : null}
-      {tone === 'bad' || tone === 'warn' || tone === 'unknown' ? <Mark status={tone === 'bad' ? 'failed' : 'degraded'} text={text} /> : null}
+      {copies && r.copies_verified < r.copies ? (
+        <span>
+          ({r.copies_verified} of {count(r.copies, 'copy', 'copies')} verified)
+        </span>
+      ) : null}
+      {tone === 'bad' || tone === 'warn' || tone === 'unknown' ? (
+        <Mark status={tone === 'bad' ? 'failed' : 'degraded'} text={text} />
+      ) : null}
     </span>
   );
 }
@@ -119,7 +183,9 @@ export function RecoverableTo({ cluster: c, copies }: { cluster: Cluster; copies
 export function OffsiteTo({ cluster: c }: { cluster: Cluster }) {
   if (!needsOffsite(c)) return <span>Not needed</span>;
   const to = c.offsite?.to;
-  const warning = to ? isOffsiteBehind(c) && 'Off-site uploads are behind.' : asSentence(c.offsite?.sentence ?? 'No off-site restore point.');
+  const warning = to
+    ? isOffsiteBehind(c) && 'Off-site uploads are behind.'
+    : asSentence(c.offsite?.sentence ?? 'No off-site restore point.');
   return (
     <span className={classes.name}>
       {to ? <Time at={to} /> : 'None'}

@@ -20,7 +20,17 @@ import { VerbDialog } from './VerbDialog';
  * Renders the dialog that `dialog` names. Simple confirmations, such as start and stop, share `VerbDialog`. The restore dialog is rendered
  * elsewhere.
  */
-export function ClusterDialogs({ project, cluster, dialog, onClose }: { project: string; cluster: Cluster; dialog: Exclude<Dialog, { what: 'restore' }>; onClose: () => void }) {
+export function ClusterDialogs({
+  project,
+  cluster,
+  dialog,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  dialog: Exclude<Dialog, { what: 'restore' }>;
+  onClose: () => void;
+}) {
   const common = { project, cluster, onClose };
   const migration = useEngine(project, cluster)?.migration ?? undefined;
   switch (dialog.what) {

@@ -2,8 +2,12 @@ import { lazy, Suspense, useState, type ComponentProps } from 'react';
 import { Drawer } from '~/shared/ui/Drawer';
 
 const Dialogs = lazy(async () => ({ default: (await import('./dialogs')).ClusterDialogs }));
-const RestoreDialog = lazy(async () => ({ default: (await import('~/features/restores')).RestoreDialog }));
-const AttachedRestore = lazy(async () => ({ default: (await import('~/features/restores')).AttachedRestore }));
+const RestoreDialog = lazy(async () => ({
+  default: (await import('~/features/restores')).RestoreDialog,
+}));
+const AttachedRestore = lazy(async () => ({
+  default: (await import('~/features/restores')).AttachedRestore,
+}));
 const Schedules = lazy(async () => ({ default: (await import('~/features/schedules')).Schedules }));
 
 /** The dialogs are no part of the first script: they come with the first one that is opened. */
@@ -18,11 +22,32 @@ export function ClusterDialogs(props: ComponentProps<typeof Dialogs>) {
 /** The restore dialog, or the steps for a cluster that Mainstay does not run. */
 export function ClusterRestore(props: ComponentProps<typeof RestoreDialog>) {
   const { project, cluster, asked, onClose } = props;
-  return <Suspense>{cluster.attached ? <AttachedRestore project={project} cluster={cluster} backup={asked.restore ?? 'newest'} onClose={onClose} /> : <RestoreDialog {...props} />}</Suspense>;
+  return (
+    <Suspense>
+      {cluster.attached ? (
+        <AttachedRestore
+          project={project}
+          cluster={cluster}
+          backup={asked.restore ?? 'newest'}
+          onClose={onClose}
+        />
+      ) : (
+        <RestoreDialog {...props} />
+      )}
+    </Suspense>
+  );
 }
 
 /** A cluster may have several schedules, so their list comes before the dialog of one. */
-export function ClusterSchedules({ project, cluster, onClose }: { project: string; cluster: string; onClose: () => void }) {
+export function ClusterSchedules({
+  project,
+  cluster,
+  onClose,
+}: {
+  project: string;
+  cluster: string;
+  onClose: () => void;
+}) {
   const [opened, setOpened] = useState<string>();
   // Escape reaches the drawer too, and must close only the dialog above it.
   const close = () => {

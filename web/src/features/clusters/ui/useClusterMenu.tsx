@@ -1,6 +1,15 @@
 import { useState, type ReactNode } from 'react';
 import { notifications } from '@mantine/notifications';
-import { IconCalendarRepeat, IconCopy, IconDatabaseExport, IconExternalLink, IconHistory, IconPlayerPlay, IconPlayerStop, IconTrash } from '@tabler/icons-react';
+import {
+  IconCalendarRepeat,
+  IconCopy,
+  IconDatabaseExport,
+  IconExternalLink,
+  IconHistory,
+  IconPlayerPlay,
+  IconPlayerStop,
+  IconTrash,
+} from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { api, ask, newKey } from '~/api/client';
@@ -18,13 +27,20 @@ import { ClusterDialogs, ClusterRestore, ClusterSchedules } from './lazyDialogs'
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
-type Open = { what: 'backup' | 'delete' | 'restore' | 'schedules' | 'start' | 'stop'; cluster: Cluster };
+type Open = {
+  what: 'backup' | 'delete' | 'restore' | 'schedules' | 'start' | 'stop';
+  cluster: Cluster;
+};
 
 /**
  * Returns the menu of a row in the cluster list, the dialog that the menu has opened, which the caller renders, and a function that backs
  * up several clusters.
  */
-export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuItem[]; dialogs: ReactNode; backUpAll: (all: readonly Cluster[]) => void } {
+export function useClusterMenu(project: string): {
+  menu: (c: Cluster) => MenuItem[];
+  dialogs: ReactNode;
+  backUpAll: (all: readonly Cluster[]) => void;
+} {
   const [open, setOpen] = useState<Open>();
   const navigate = useNavigate();
   const client = useQueryClient();
@@ -36,12 +52,27 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
   // An engine's backup note says what its backups lack. The menu opens the dialog that shows it, instead of starting the backup at once.
   const hasNote = (c: Cluster) => engines?.items.some((e) => e.name === c.engine && e.backup_note);
   const backUp = async (c: Cluster) => {
-    const params = { path: { id: c.name }, query: { project }, header: { 'Idempotency-Key': newKey() } };
+    const params = {
+      path: { id: c.name },
+      query: { project },
+      header: { 'Idempotency-Key': newKey() },
+    };
     try {
-      began(client, project, (await ask(api.POST('/api/v1/clusters/{id}/backups', { params, body: {} }))) as Operation);
+      began(
+        client,
+        project,
+        (await ask(api.POST('/api/v1/clusters/{id}/backups', { params, body: {} }))) as Operation,
+      );
     } catch (error) {
-      const message = error instanceof Error ? asSentence(error.message) : 'The backup did not start.';
-      notifications.show({ title: `Could not back up ${c.name}`, message, color: 'danger', autoClose: false, role: 'alert' });
+      const message =
+        error instanceof Error ? asSentence(error.message) : 'The backup did not start.';
+      notifications.show({
+        title: `Could not back up ${c.name}`,
+        message,
+        color: 'danger',
+        autoClose: false,
+        role: 'alert',
+      });
     }
   };
   // Several backups start without a dialog, so each note is shown beside them.
@@ -63,36 +94,88 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
   const menu = (c: Cluster): MenuItem[] => {
     const engine = engines?.items.find((e) => e.name === c.engine);
     const items: (MenuItem | false)[] = [
-      { label: 'Open', icon: <IconExternalLink {...icon} />, onClick: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: c.name } }) },
+      {
+        label: 'Open',
+        icon: <IconExternalLink {...icon} />,
+        onClick: () =>
+          void navigate({
+            to: '/p/$project/clusters/$cluster',
+            params: { project, cluster: c.name },
+          }),
+      },
       operator && {
         label: 'Back up now',
         icon: <IconDatabaseExport {...icon} />,
         blocked: offline ?? backupBlocked(c, engine),
         onClick: () => (hasNote(c) ? setOpen({ what: 'backup', cluster: c }) : void backUp(c)),
       },
-      admin && { label: 'Schedule backups…', icon: <IconCalendarRepeat {...icon} />, onClick: () => setOpen({ what: 'schedules', cluster: c }) },
+      admin && {
+        label: 'Schedule backups…',
+        icon: <IconCalendarRepeat {...icon} />,
+        onClick: () => setOpen({ what: 'schedules', cluster: c }),
+      },
       operator && {
         label: 'Restore…',
         icon: <IconHistory {...icon} />,
         blocked: c.recoverability.to ? undefined : `${c.name} has no good backup.`,
         onClick: () => setOpen({ what: 'restore', cluster: c }),
       },
-      !c.attached && { label: 'Copy read-write URL', icon: <IconCopy {...icon} />, onClick: () => void copy(c.endpoints.read_write.url) },
-      operator && !c.attached && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
+      !c.attached && {
+        label: 'Copy read-write URL',
+        icon: <IconCopy {...icon} />,
+        onClick: () => void copy(c.endpoints.read_write.url),
+      },
+      operator &&
+        !c.attached &&
+        c.status === 'stopped' && {
+          label: 'Start',
+          icon: <IconPlayerPlay {...icon} />,
+          divided: true,
+          onClick: () => setOpen({ what: 'start', cluster: c }),
+        },
       admin &&
         !c.attached &&
-        c.status !== 'stopped' && { label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => setOpen({ what: 'stop', cluster: c }) },
-      owner && { label: 'Delete…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => setOpen({ what: 'delete', cluster: c }) },
+        c.status !== 'stopped' && {
+          label: 'Stop…',
+          icon: <IconPlayerStop {...icon} />,
+          divided: true,
+          blocked: protection(c),
+          onClick: () => setOpen({ what: 'stop', cluster: c }),
+        },
+      owner && {
+        label: 'Delete…',
+        icon: <IconTrash {...icon} />,
+        danger: true,
+        blocked: protection(c),
+        onClick: () => setOpen({ what: 'delete', cluster: c }),
+      },
     ];
     return items.filter((i) => i !== false);
   };
-  const dialogs = open ? <RowDialog project={project} {...open} onClose={() => setOpen(undefined)} /> : null;
+  const dialogs = open ? (
+    <RowDialog project={project} {...open} onClose={() => setOpen(undefined)} />
+  ) : null;
   return { menu, dialogs, backUpAll };
 }
 
-function RowDialog({ project, cluster, what, onClose }: Open & { project: string; onClose: () => void }) {
+function RowDialog({
+  project,
+  cluster,
+  what,
+  onClose,
+}: Open & { project: string; onClose: () => void }) {
   const [asked, setAsked] = useState<RestoreSearch>({ restore: 'newest' });
-  if (what === 'restore') return <ClusterRestore project={project} cluster={cluster} asked={asked} onChange={setAsked} onClose={onClose} />;
-  if (what === 'schedules') return <ClusterSchedules project={project} cluster={cluster.name} onClose={onClose} />;
+  if (what === 'restore')
+    return (
+      <ClusterRestore
+        project={project}
+        cluster={cluster}
+        asked={asked}
+        onChange={setAsked}
+        onClose={onClose}
+      />
+    );
+  if (what === 'schedules')
+    return <ClusterSchedules project={project} cluster={cluster.name} onClose={onClose} />;
   return <ClusterDialogs project={project} cluster={cluster} dialog={{ what }} onClose={onClose} />;
 }

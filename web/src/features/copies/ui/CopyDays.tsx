@@ -19,7 +19,11 @@ export function CopyDays({ places, days, onChange, faults, refused }: Props) {
   if (places.length < 2) return null;
   const said = faults.rule ?? refused;
   return (
-    <div role="group" aria-labelledby={`${id}-name`} aria-describedby={said ? `${id}-hint ${id}-fault` : `${id}-hint`}>
+    <div
+      role="group"
+      aria-labelledby={`${id}-name`}
+      aria-describedby={said ? `${id}-hint ${id}-fault` : `${id}-hint`}
+    >
       <div id={`${id}-name`} className={classes.name}>
         Shorter retention for copies
       </div>

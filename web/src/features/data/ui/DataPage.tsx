@@ -18,14 +18,17 @@ import { RowFilters } from './RowFilters';
 /** The page for browsing the live data of a cluster: tables and rows, or keys and values. */
 export function DataPage() {
   const { role } = useStanding();
-  if (!useMay('admin')) return <EmptyState>Browsing data requires the admin role. Your role is {role}.</EmptyState>;
+  if (!useMay('admin'))
+    return <EmptyState>Browsing data requires the admin role. Your role is {role}.</EmptyState>;
   return <EngineTab title="Browse" needs="browse" page={Items} />;
 }
 
 function detail(item: DataItem, isKey: boolean): string {
   const size = typeof item.size_bytes === 'number' && bytes(item.size_bytes);
   const ttl = typeof item.ttl_seconds === 'number' ? `TTL ${duration(item.ttl_seconds)}` : 'no TTL';
-  return [item.kind, item.kind === 'table' && aboutRows(item.rows), size, isKey && ttl].filter(Boolean).join(' · ');
+  return [item.kind, item.kind === 'table' && aboutRows(item.rows), size, isKey && ttl]
+    .filter(Boolean)
+    .join(' · ');
 }
 
 /** Lists the tables or keys, and opens one in a drawer. A key can be a secret, so neither the pattern nor the open key is in the URL. */
@@ -51,15 +54,32 @@ function Items({ project, cluster, has }: TabProps) {
     setDatabase(name);
     setCursors([]);
   };
-  const [things, openLabel] = hasKeys ? (['keys', 'Value'] as const) : (['tables', 'Rows'] as const);
+  const [things, openLabel] = hasKeys
+    ? (['keys', 'Value'] as const)
+    : (['tables', 'Rows'] as const);
   return (
     <Stack gap="md" maw={960}>
       <form onSubmit={search}>
         <Group gap="sm" align="flex-end">
           {lastAnswer && lastAnswer.databases.length > 1 ? (
-            <NativeSelect label="Database" maw="100%" data={lastAnswer.databases} value={database ?? lastAnswer.database} onChange={(event) => choose(event.currentTarget.value)} />
+            <NativeSelect
+              label="Database"
+              maw="100%"
+              data={lastAnswer.databases}
+              value={database ?? lastAnswer.database}
+              onChange={(event) => choose(event.currentTarget.value)}
+            />
           ) : null}
-          <TextInput label={hasKeys ? 'Key pattern' : 'Table name'} placeholder={hasKeys ? 'user:*' : undefined} flex="1 1 160px" value={text} onChange={(event) => setText(event.currentTarget.value)} autoComplete="off" autoCapitalize="off" spellCheck={false} />
+          <TextInput
+            label={hasKeys ? 'Key pattern' : 'Table name'}
+            placeholder={hasKeys ? 'user:*' : undefined}
+            flex="1 1 160px"
+            value={text}
+            onChange={(event) => setText(event.currentTarget.value)}
+            autoComplete="off"
+            autoCapitalize="off"
+            spellCheck={false}
+          />
           <Button type="submit" variant="default" loading={query.isRefetching}>
             Search
           </Button>
@@ -70,7 +90,11 @@ function Items({ project, cluster, has }: TabProps) {
           <ItemList
             label={hasKeys ? 'Keys' : 'Tables'}
             items={items}
-            empty={next_cursor ? `No matching ${things} on this page. The next page may have some.` : `No ${pattern ? 'matching ' : ''}${things}.`}
+            empty={
+              next_cursor
+                ? `No matching ${things} on this page. The next page may have some.`
+                : `No ${pattern ? 'matching ' : ''}${things}.`
+            }
             detail={(item) => detail(item, hasKeys)}
             opens={openLabel}
             onOpen={setOpened}
@@ -81,8 +105,15 @@ function Items({ project, cluster, has }: TabProps) {
       <Text size="xs" c="dimmed">
         Live data of the primary, read-only. Viewing it is logged.
       </Text>
-      <Drawer opened={opened !== undefined} onClose={() => setOpened(undefined)} title={opened?.name ?? ''} wide>
-        {opened ? <Rows source={source} name={opened.name} detail={detail(opened, hasKeys)} /> : null}
+      <Drawer
+        opened={opened !== undefined}
+        onClose={() => setOpened(undefined)}
+        title={opened?.name ?? ''}
+        wide
+      >
+        {opened ? (
+          <Rows source={source} name={opened.name} detail={detail(opened, hasKeys)} />
+        ) : null}
       </Drawer>
     </Stack>
   );
@@ -94,7 +125,10 @@ function Rows({ source, name, detail: facts }: { source: Source; name: string; d
   const [conditions, setConditions] = useState<Condition[]>([]);
   const [sort, setSort] = useState<Sort>();
   // The former rows stay, dimmed, so that the table keeps its focus and its scroll position.
-  const query = useQuery({ ...rowsQuery(source, name, selection(conditions, sort), cursors.at(-1)), placeholderData: keepPreviousData });
+  const query = useQuery({
+    ...rowsQuery(source, name, selection(conditions, sort), cursors.at(-1)),
+    placeholderData: keepPreviousData,
+  });
   const isLoading = query.isPlaceholderData;
   // The filters stay when a page fails, so that the one that caused it can be removed.
   const [filterable, setFilterable] = useState<string[]>();
@@ -109,25 +143,51 @@ function Rows({ source, name, detail: facts }: { source: Source; name: string; d
       <Text size="sm" c="dimmed">
         {facts}. {isLoading ? 'Loading…' : 'Long values are cut.'}
       </Text>
-      {filterable ? <RowFilters columns={filterable} conditions={conditions} sort={sort} onChange={select} /> : null}
+      {filterable ? (
+        <RowFilters columns={filterable} conditions={conditions} sort={sort} onChange={select} />
+      ) : null}
       <Loaded query={query} things="the data">
         {({ columns, rows, sortable }) => (
           <Box aria-busy={isLoading} opacity={isLoading ? 0.4 : 1}>
-            <RowsTable columns={columns} rows={rows} empty={conditions.length > 0 ? 'No rows match these filters.' : undefined} sort={sort} onSort={sortable ? (next) => select(conditions, next) : undefined} />
+            <RowsTable
+              columns={columns}
+              rows={rows}
+              empty={conditions.length > 0 ? 'No rows match these filters.' : undefined}
+              sort={sort}
+              onSort={sortable ? (next) => select(conditions, next) : undefined}
+            />
           </Box>
         )}
       </Loaded>
-      <Pager cursors={cursors} next={isLoading ? undefined : query.data?.next_cursor} onChange={setCursors} />
+      <Pager
+        cursors={cursors}
+        next={isLoading ? undefined : query.data?.next_cursor}
+        onChange={setCursors}
+      />
     </Stack>
   );
 }
 
 /** `cursors` lead from the first page to the current one. */
-function Pager({ cursors, next, onChange }: { cursors: string[]; next?: string | null; onChange: (cursors: string[]) => void }) {
+function Pager({
+  cursors,
+  next,
+  onChange,
+}: {
+  cursors: string[];
+  next?: string | null;
+  onChange: (cursors: string[]) => void;
+}) {
   if (cursors.length === 0 && !next) return null;
   // A disabled button would lose the focus while a page loads.
   const step = (label: string, to: string[] | undefined) => (
-    <Button size="xs" variant="default" data-disabled={to ? undefined : true} aria-disabled={!to} onClick={() => to && onChange(to)}>
+    <Button
+      size="xs"
+      variant="default"
+      data-disabled={to ? undefined : true}
+      aria-disabled={!to}
+      onClick={() => to && onChange(to)}
+    >
       {label}
     </Button>
   );

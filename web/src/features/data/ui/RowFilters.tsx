@@ -13,10 +13,15 @@ interface Props {
 
 /** A filter applies when it is submitted, since each request is a query on the primary and an entry in the audit log. */
 export function RowFilters({ columns, conditions, sort, onChange }: Props) {
-  const [draft, setDraft] = useState<Condition>({ column: columns[0] ?? '', operator: '=', value: '' });
+  const [draft, setDraft] = useState<Condition>({
+    column: columns[0] ?? '',
+    operator: '=',
+    value: '',
+  });
   const bind = (field: keyof Condition) => ({
     value: draft[field],
-    onChange: (event: { currentTarget: { value: string } }) => setDraft({ ...draft, [field]: event.currentTarget.value }),
+    onChange: (event: { currentTarget: { value: string } }) =>
+      setDraft({ ...draft, [field]: event.currentTarget.value }),
   });
   const add = (event: FormEvent) => {
     event.preventDefault();
@@ -29,7 +34,15 @@ export function RowFilters({ columns, conditions, sort, onChange }: Props) {
         <Group gap="sm" align="flex-end">
           <NativeSelect label="Column" flex="1 1 160px" data={columns} {...bind('column')} />
           <NativeSelect label="Operator" w={130} data={OPERATORS} {...bind('operator')} />
-          <TextInput label="Value" flex="1 1 160px" disabled={!takesValue(draft.operator)} autoComplete="off" autoCapitalize="off" spellCheck={false} {...bind('value')} />
+          <TextInput
+            label="Value"
+            flex="1 1 160px"
+            disabled={!takesValue(draft.operator)}
+            autoComplete="off"
+            autoCapitalize="off"
+            spellCheck={false}
+            {...bind('value')}
+          />
           <Button type="submit" variant="default">
             Add filter
           </Button>
@@ -38,9 +51,18 @@ export function RowFilters({ columns, conditions, sort, onChange }: Props) {
       {conditions.length > 0 || sort ? (
         <Group gap="xs">
           {conditions.map((condition, at) => (
-            <Applied key={at} text={conditionText(condition)} onRemove={() => onChange(conditions.toSpliced(at, 1), sort)} />
+            <Applied
+              key={at}
+              text={conditionText(condition)}
+              onRemove={() => onChange(conditions.toSpliced(at, 1), sort)}
+            />
           ))}
-          {sort ? <Applied text={`Sorted by ${sort.by}, ${sort.down ? 'descending' : 'ascending'}`} onRemove={() => onChange(conditions)} /> : null}
+          {sort ? (
+            <Applied
+              text={`Sorted by ${sort.by}, ${sort.down ? 'descending' : 'ascending'}`}
+              onRemove={() => onChange(conditions)}
+            />
+          ) : null}
         </Group>
       ) : null}
     </Stack>
@@ -49,7 +71,16 @@ export function RowFilters({ columns, conditions, sort, onChange }: Props) {
 
 function Applied({ text, onRemove }: { text: string; onRemove: () => void }) {
   return (
-    <Button size="xs" variant="default" radius={999} maw="100%" bg="var(--ms-selected)" aria-label={`Remove: ${text}`} rightSection={<IconX size={14} aria-hidden />} onClick={onRemove}>
+    <Button
+      size="xs"
+      variant="default"
+      radius={999}
+      maw="100%"
+      bg="var(--ms-selected)"
+      aria-label={`Remove: ${text}`}
+      rightSection={<IconX size={14} aria-hidden />}
+      onClick={onRemove}
+    >
       {text}
     </Button>
   );

@@ -17,13 +17,23 @@ export function DoctorCard({ project }: { project: string }) {
   const [asked, setAsked] = useState<boolean>();
   const findings = data?.findings ?? [];
   const summary = summaryOf(findings);
-  const expanded = asked ?? (owner && !hiddenIn.includes(project) && findings.some((f) => f.state === 'open'));
+  const expanded =
+    asked ?? (owner && !hiddenIn.includes(project) && findings.some((f) => f.state === 'open'));
   const toggle = () => {
     setAsked(!expanded);
-    prefer({ ready: expanded ? [...hiddenIn, project] : hiddenIn.filter((other) => other !== project) });
+    prefer({
+      ready: expanded ? [...hiddenIn, project] : hiddenIn.filter((other) => other !== project),
+    });
   };
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label="Production readiness" className={classes.card}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label="Production readiness"
+      className={classes.card}
+    >
       <Group justify="space-between" gap="sm" mih={26}>
         <Group gap="sm">
           <h2 className={classes.title}>Production readiness</h2>
@@ -39,7 +49,12 @@ export function DoctorCard({ project }: { project: string }) {
       {expanded ? (
         <ul className={classes.findings}>
           {findings.map((f, n) => (
-            <FindingItem key={`${f.code} ${f.state}`} project={project} finding={f} isNext={n === 0 && f.state === 'open'} />
+            <FindingItem
+              key={`${f.code} ${f.state}`}
+              project={project}
+              finding={f}
+              isNext={n === 0 && f.state === 'open'}
+            />
           ))}
         </ul>
       ) : null}

@@ -55,7 +55,8 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
   const owner = useMay('owner');
   const admin = useMay('admin');
   const { administrator } = useStanding();
-  const mayDecide = f.object_kind === 'host' || f.object_kind === 'installation' ? administrator : admin;
+  const mayDecide =
+    f.object_kind === 'host' || f.object_kind === 'installation' ? administrator : admin;
   const place = placeOf(f.code, project, o.name);
   const cluster = f.object_kind === 'cluster' ? o.name : undefined;
   // The link button is left out if the detail text already links to the same page.
@@ -64,7 +65,10 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
   return (
     <li className={classes.object} aria-label={label}>
       <span className={classes.about}>
-        {label}: <span className={classes.dim}><WithCommands text={`${o.detail}.`} actions={o.actions} cluster={cluster} /></span>
+        {label}:{' '}
+        <span className={classes.dim}>
+          <WithCommands text={`${o.detail}.`} actions={o.actions} cluster={cluster} />
+        </span>
         {o.accepted ? (
           <>
             {' '}
@@ -74,12 +78,21 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
         ) : null}
       </span>
       {place && !isLinked ? (
-        <LinkButton size="compact-sm" to={place.to} search={place.opens && owner ? { [place.opens]: true } : undefined}>
+        <LinkButton
+          size="compact-sm"
+          to={place.to}
+          search={place.opens && owner ? { [place.opens]: true } : undefined}
+        >
           {place.label}
         </LinkButton>
       ) : null}
       {mayDecide && f.state === 'accepted' ? (
-        <ActButton variant="subtle" size="compact-sm" loading={reopen.isPending} onClick={() => reopen.mutate({ code: f.code, name: nameOf(f, o) })}>
+        <ActButton
+          variant="subtle"
+          size="compact-sm"
+          loading={reopen.isPending}
+          onClick={() => reopen.mutate({ code: f.code, name: nameOf(f, o) })}
+        >
           Reopen
         </ActButton>
       ) : null}
@@ -94,21 +107,48 @@ function ObjectRow({ project, finding: f, object: o }: Props & { object: Finding
         </div>
       ) : null}
       <ActError error={reopen.error} />
-      {isAccepting ? <AcceptDialog project={project} finding={f} object={o} onClose={() => setIsAccepting(false)} /> : null}
+      {isAccepting ? (
+        <AcceptDialog
+          project={project}
+          finding={f}
+          object={o}
+          onClose={() => setIsAccepting(false)}
+        />
+      ) : null}
     </li>
   );
 }
 
-function AcceptDialog({ project, finding: f, object: o, onClose }: Props & { object: FindingObject; onClose: () => void }) {
+function AcceptDialog({
+  project,
+  finding: f,
+  object: o,
+  onClose,
+}: Props & { object: FindingObject; onClose: () => void }) {
   const [reason, setReason] = useState('');
   const accept = useAcceptFinding(project);
-  const confirm = () => accept.mutate({ code: f.code, name: nameOf(f, o), reason }, { onSuccess: onClose });
+  const confirm = () =>
+    accept.mutate({ code: f.code, name: nameOf(f, o), reason }, { onSuccess: onClose });
   return (
-    <ConfirmDialog opened onClose={onClose} title="Accept this finding" action="Accept" busy={accept.isPending} error={accept.error} onConfirm={confirm}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Accept this finding"
+      action="Accept"
+      busy={accept.isPending}
+      error={accept.error}
+      onConfirm={confirm}
+    >
       <p style={{ margin: 0 }}>
-        {labelOf(f, o)}: {f.title}. The finding no longer counts until you reopen it. Your decision is recorded in the audit log.
+        {labelOf(f, o)}: {f.title}. The finding no longer counts until you reopen it. Your decision
+        is recorded in the audit log.
       </p>
-      <TextInput label="Reason (optional)" maxLength={500} value={reason} onChange={(event) => setReason(event.currentTarget.value)} />
+      <TextInput
+        label="Reason (optional)"
+        maxLength={500}
+        value={reason}
+        onChange={(event) => setReason(event.currentTarget.value)}
+      />
     </ConfirmDialog>
   );
 }

@@ -16,13 +16,41 @@ export function CreateGroupDialog({ project, onClose }: { project: string; onClo
   const nameFault = nameWrong(name);
   const send = () => {
     setTried(true);
-    if (!nameFault && !membersFault(members)) act.mutate({ key, body: { name, members } }, { onSuccess: onClose, onError: () => setKey(newKey()) });
+    if (!nameFault && !membersFault(members))
+      act.mutate(
+        { key, body: { name, members } },
+        { onSuccess: onClose, onError: () => setKey(newKey()) },
+      );
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title="Create group" action="Create group" busy={act.isPending} error={act.error} focus="action" onConfirm={send}>
-      <p style={{ margin: 0 }}>The members of a group are backed up at the same point in time and restored together.</p>
-      <TextInput label="Name" placeholder="shop" value={name} onChange={(e) => setName(e.currentTarget.value)} error={tried ? nameFault : undefined} autoComplete="off" spellCheck={false} />
-      <MemberChoice project={project} members={members} onChange={setMembers} fault={tried ? membersFault(members) : undefined} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Create group"
+      action="Create group"
+      busy={act.isPending}
+      error={act.error}
+      focus="action"
+      onConfirm={send}
+    >
+      <p style={{ margin: 0 }}>
+        The members of a group are backed up at the same point in time and restored together.
+      </p>
+      <TextInput
+        label="Name"
+        placeholder="shop"
+        value={name}
+        onChange={(e) => setName(e.currentTarget.value)}
+        error={tried ? nameFault : undefined}
+        autoComplete="off"
+        spellCheck={false}
+      />
+      <MemberChoice
+        project={project}
+        members={members}
+        onChange={setMembers}
+        fault={tried ? membersFault(members) : undefined}
+      />
     </ConfirmDialog>
   );
 }

@@ -20,9 +20,23 @@ function completeness(backup: GroupBackup): string {
 }
 
 /** The table of a group's backups. It has the same information as the chart in `GroupLanes`. */
-export function GroupBackups({ group, backups, onRestore }: { group: Group; backups: readonly GroupBackup[]; onRestore: (b: GroupBackup) => void }) {
+export function GroupBackups({
+  group,
+  backups,
+  onRestore,
+}: {
+  group: Group;
+  backups: readonly GroupBackup[];
+  onRestore: (b: GroupBackup) => void;
+}) {
   const denied = useBlocked('operator');
-  const menu = (b: GroupBackup): MenuItem[] => [{ label: 'Restore…', blocked: b.restorable ? denied : 'This group backup is incomplete and cannot be restored.', onClick: () => onRestore(b) }];
+  const menu = (b: GroupBackup): MenuItem[] => [
+    {
+      label: 'Restore…',
+      blocked: b.restorable ? denied : 'This group backup is incomplete and cannot be restored.',
+      onClick: () => onRestore(b),
+    },
+  ];
   return (
     <details>
       <summary>{count(backups.length, 'backup')} of the group</summary>
@@ -32,7 +46,12 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
           table="group-backups"
           rows={backups}
           columns={[
-            { id: 'taken', head: 'Taken', sort: (b) => parse(b.created_at), cell: (b) => <Time at={b.created_at} /> },
+            {
+              id: 'taken',
+              head: 'Taken',
+              sort: (b) => parse(b.created_at),
+              cell: (b) => <Time at={b.created_at} />,
+            },
             {
               id: 'status',
               head: 'Status',
@@ -46,7 +65,13 @@ export function GroupBackups({ group, backups, onRestore }: { group: Group; back
             },
             { id: 'whole', head: 'Completeness', cell: completeness },
             { id: 'parts', head: 'Parts', cell: partsText },
-            { id: 'took', head: 'Duration', number: true, sort: (b) => between(b.created_at, b.finished_at), cell: (b) => <Elapsed from={b.created_at} to={b.finished_at} /> },
+            {
+              id: 'took',
+              head: 'Duration',
+              number: true,
+              sort: (b) => between(b.created_at, b.finished_at),
+              cell: (b) => <Elapsed from={b.created_at} to={b.finished_at} />,
+            },
             { id: 'description', head: 'Description', cell: (b) => b.description },
           ]}
           id={(b) => b.id}

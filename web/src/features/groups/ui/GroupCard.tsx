@@ -18,7 +18,8 @@ import { GroupLanes } from './GroupLanes';
 import { RestoreGroupDialog } from './RestoreGroupDialog';
 import classes from './Groups.module.css';
 
-type OpenDialog = { what: 'backup' | 'delete' | 'members' } | { what: 'restore'; backup: GroupBackup };
+type OpenDialog =
+  { what: 'backup' | 'delete' | 'members' } | { what: 'restore'; backup: GroupBackup };
 
 interface Props {
   project: string;
@@ -42,7 +43,12 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
   const close = () => setDialog(undefined);
   const items: MenuItem[] = [
     { label: 'Edit members…', onClick: () => setDialog({ what: 'members' }) },
-    { label: 'Delete group…', danger: true, divided: true, onClick: () => setDialog({ what: 'delete' }) },
+    {
+      label: 'Delete group…',
+      danger: true,
+      divided: true,
+      onClick: () => setDialog({ what: 'delete' }),
+    },
   ];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label={`Group ${g.name}`}>
@@ -52,10 +58,23 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
             {g.name}
             <span className={classes.sub}>{runningText(g, members)}</span>
           </h2>
-          <ActButton needs="operator" variant="default" size="compact-sm" onClick={() => setDialog({ what: 'backup' })} aria-label={`Back up group now, ${g.name}`}>
+          <ActButton
+            needs="operator"
+            variant="default"
+            size="compact-sm"
+            onClick={() => setDialog({ what: 'backup' })}
+            aria-label={`Back up group now, ${g.name}`}
+          >
             Back up group now
           </ActButton>
-          <ActButton needs="operator" variant="default" size="compact-sm" blocked={!newest && 'No complete group backup yet.'} onClick={() => newest && setDialog({ what: 'restore', backup: newest })} aria-label={`Restore group…, ${g.name}`}>
+          <ActButton
+            needs="operator"
+            variant="default"
+            size="compact-sm"
+            blocked={!newest && 'No complete group backup yet.'}
+            onClick={() => newest && setDialog({ what: 'restore', backup: newest })}
+            aria-label={`Restore group…, ${g.name}`}
+          >
             Restore group…
           </ActButton>
           {admin ? <RowMenu name={g.name} items={() => items} /> : null}
@@ -73,16 +92,30 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
           {() => (
             <>
               <GroupLanes group={g} members={members} backups={backups} />
-              {backups.length > 0 ? <GroupBackups group={g} backups={backups} onRestore={(backup) => setDialog({ what: 'restore', backup })} /> : null}
+              {backups.length > 0 ? (
+                <GroupBackups
+                  group={g}
+                  backups={backups}
+                  onRestore={(backup) => setDialog({ what: 'restore', backup })}
+                />
+              ) : null}
             </>
           )}
         </Loaded>
         <GroupSchedules project={project} group={g} opened={schedule} onOpen={onSchedule} />
       </Stack>
-      {dialog?.what === 'backup' ? <BackUpGroupDialog project={project} group={g} onClose={close} /> : null}
-      {dialog?.what === 'members' ? <MembersDialog project={project} group={g} onClose={close} /> : null}
-      {dialog?.what === 'delete' ? <DeleteGroupDialog project={project} group={g} onClose={close} /> : null}
-      {dialog?.what === 'restore' ? <RestoreGroupDialog project={project} group={g} backup={dialog.backup} onClose={close} /> : null}
+      {dialog?.what === 'backup' ? (
+        <BackUpGroupDialog project={project} group={g} onClose={close} />
+      ) : null}
+      {dialog?.what === 'members' ? (
+        <MembersDialog project={project} group={g} onClose={close} />
+      ) : null}
+      {dialog?.what === 'delete' ? (
+        <DeleteGroupDialog project={project} group={g} onClose={close} />
+      ) : null}
+      {dialog?.what === 'restore' ? (
+        <RestoreGroupDialog project={project} group={g} backup={dialog.backup} onClose={close} />
+      ) : null}
     </Card>
   );
 }

@@ -29,17 +29,26 @@ export function GroupsPage() {
   const query = useQuery(groupsQuery(project));
   const [creating, setCreating] = useState(false);
   const create = (
-    <ActButton needs="admin" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setCreating(true)}>
+    <ActButton
+      needs="admin"
+      leftSection={<IconPlus size={16} stroke={1.75} />}
+      onClick={() => setCreating(true)}
+    >
       Create group
     </ActButton>
   );
   return (
     <>
-      <PageHead title="Groups">{query.data && query.data.items.length > 0 ? create : null}</PageHead>
+      <PageHead title="Groups">
+        {query.data && query.data.items.length > 0 ? create : null}
+      </PageHead>
       <Loaded query={query} things="the groups">
         {({ items }) =>
           items.length === 0 ? (
-            <EmptyState action={create}>No groups. A group backs up several clusters at the same point in time, so that their data is consistent.</EmptyState>
+            <EmptyState action={create}>
+              No groups. A group backs up several clusters at the same point in time, so that their
+              data is consistent.
+            </EmptyState>
           ) : (
             <ListView rows={items} fields={fields}>
               {(shown) => (
@@ -50,7 +59,9 @@ export function GroupsPage() {
                       project={project}
                       group={g}
                       schedule={g.name === group ? schedule : undefined}
-                      onSchedule={(name) => void navigate({ search: name ? { group: g.name, schedule: name } : {} })}
+                      onSchedule={(name) =>
+                        void navigate({ search: name ? { group: g.name, schedule: name } : {} })
+                      }
                     />
                   ))}
                 </Stack>

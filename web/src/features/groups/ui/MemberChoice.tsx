@@ -15,9 +15,11 @@ export function MemberChoice({ project, members, onChange, fault }: Props) {
   return (
     <Checkbox.Group label="Members" value={members} onChange={onChange} error={fault}>
       <Stack gap="xs" my={4}>
-        {(data?.items ?? []).filter((c) => !c.attached).map((c) => (
-          <Checkbox key={c.id} value={c.name} label={c.name} />
-        ))}
+        {(data?.items ?? [])
+          .filter((c) => !c.attached)
+          .map((c) => (
+            <Checkbox key={c.id} value={c.name} label={c.name} />
+          ))}
       </Stack>
     </Checkbox.Group>
   );

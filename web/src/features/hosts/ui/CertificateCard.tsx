@@ -10,7 +10,14 @@ import classes from './Hosts.module.css';
 /** The certificate of `mainstay up --acme`. Without that flag nothing is shown. */
 export function CertificateCard({ project }: { project: string }) {
   const { data, error, refetch } = useQuery(acmeQuery(project));
-  if (error) return <ErrorCard error={error} things="the state of the public certificate" retry={() => void refetch()} />;
+  if (error)
+    return (
+      <ErrorCard
+        error={error}
+        things="the state of the public certificate"
+        retry={() => void refetch()}
+      />
+    );
   if (!data?.certificate) return null;
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Public certificate">

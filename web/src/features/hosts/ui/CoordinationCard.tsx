@@ -19,7 +19,8 @@ export function CoordinationCard({ project }: { project: string }) {
   const { data, error, refetch } = useQuery(coordinationQuery(project));
   const { administrator } = useStanding();
   const [asking, setAsking] = useState<'rebuild' | 'lease'>();
-  if (error) return <ErrorCard error={error} things="the state of etcd" retry={() => void refetch()} />;
+  if (error)
+    return <ErrorCard error={error} things="the state of etcd" retry={() => void refetch()} />;
   if (!data) return null;
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Coordination (etcd)">
@@ -32,7 +33,9 @@ export function CoordinationCard({ project }: { project: string }) {
             </ActButton>
           ) : null}
         </Group>
-        <Sentence tone={coordinationTone(data)}><Message text={data.sentence} actions={data.actions} /></Sentence>
+        <Sentence tone={coordinationTone(data)}>
+          <Message text={data.sentence} actions={data.actions} />
+        </Sentence>
         {data.members.map((m, n) => {
           const { tone, text } = memberLook(m);
           // Hosts that were removed all have the same name.
@@ -44,7 +47,10 @@ export function CoordinationCard({ project }: { project: string }) {
         })}
         {data.members.length > 0 ? (
           <Group gap="sm">
-            <Sentence tone="idle">Lease: a replica takes over when the host of a primary is silent for {data.lease_seconds} seconds.</Sentence>
+            <Sentence tone="idle">
+              Lease: a replica takes over when the host of a primary is silent for{' '}
+              {data.lease_seconds} seconds.
+            </Sentence>
             {administrator ? (
               <ActButton variant="default" size="compact-md" onClick={() => setAsking('lease')}>
                 Change lease…
@@ -53,8 +59,16 @@ export function CoordinationCard({ project }: { project: string }) {
           </Group>
         ) : null}
       </Stack>
-      {asking === 'rebuild' ? <RebuildDialog project={project} onClose={() => setAsking(undefined)} /> : null}
-      {asking === 'lease' ? <LeaseDialog project={project} current={data.lease_seconds} onClose={() => setAsking(undefined)} /> : null}
+      {asking === 'rebuild' ? (
+        <RebuildDialog project={project} onClose={() => setAsking(undefined)} />
+      ) : null}
+      {asking === 'lease' ? (
+        <LeaseDialog
+          project={project}
+          current={data.lease_seconds}
+          onClose={() => setAsking(undefined)}
+        />
+      ) : null}
     </Card>
   );
 }
@@ -63,21 +77,61 @@ function RebuildDialog({ project, onClose }: { project: string; onClose: () => v
   const [key] = useState(newKey);
   const act = useRebuildCoordination(project);
   return (
-    <ConfirmDialog opened onClose={onClose} title="Rebuild etcd" action="Rebuild etcd" busy={act.isPending} error={act.error} onConfirm={() => act.mutate(key, { onSuccess: onClose })}>
-      <p style={{ margin: 0 }}>Mainstay creates a new etcd on three hosts. All hosts must answer. Databases keep running and keep their data.</p>
-      <Sentence tone="warn">No cluster fails over between hosts until the rebuild is done.</Sentence>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Rebuild etcd"
+      action="Rebuild etcd"
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(key, { onSuccess: onClose })}
+    >
+      <p style={{ margin: 0 }}>
+        Mainstay creates a new etcd on three hosts. All hosts must answer. Databases keep running
+        and keep their data.
+      </p>
+      <Sentence tone="warn">
+        No cluster fails over between hosts until the rebuild is done.
+      </Sentence>
     </ConfirmDialog>
   );
 }
 
-function LeaseDialog({ project, current, onClose }: { project: string; current?: number; onClose: () => void }) {
+function LeaseDialog({
+  project,
+  current,
+  onClose,
+}: {
+  project: string;
+  current?: number;
+  onClose: () => void;
+}) {
   const [seconds, setSeconds] = useState<number | string>(current ?? '');
   const act = useSetLease(project);
   const fault = typeof seconds === 'number' ? undefined : 'Use a duration such as 10s.';
   return (
-    <ConfirmDialog opened onClose={onClose} title="Change lease" action="Change lease" busy={act.isPending} error={act.error} blocked={fault} onConfirm={() => act.mutate(Number(seconds), { onSuccess: onClose })}>
-      <AmountInput label="Lease in seconds" description="From 4.5 to 60. A longer lease tolerates longer stalls of a host, and makes every failover slower." read={secondsOf} error={fault} value={seconds} onChange={setSeconds} />
-      <Sentence tone="warn">All hosts must answer. Databases keep running; for a few seconds no cluster fails over between hosts.</Sentence>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Change lease"
+      action="Change lease"
+      busy={act.isPending}
+      error={act.error}
+      blocked={fault}
+      onConfirm={() => act.mutate(Number(seconds), { onSuccess: onClose })}
+    >
+      <AmountInput
+        label="Lease in seconds"
+        description="From 4.5 to 60. A longer lease tolerates longer stalls of a host, and makes every failover slower."
+        read={secondsOf}
+        error={fault}
+        value={seconds}
+        onChange={setSeconds}
+      />
+      <Sentence tone="warn">
+        All hosts must answer. Databases keep running; for a few seconds no cluster fails over
+        between hosts.
+      </Sentence>
     </ConfirmDialog>
   );
 }

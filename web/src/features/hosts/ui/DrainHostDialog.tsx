@@ -13,15 +13,32 @@ import { useProjectName } from './useProjectName';
 import classes from './Hosts.module.css';
 
 /** Confirms moving all nodes off a host, and then lists the moves that were started and those that were refused. */
-export function DrainHostDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
+export function DrainHostDialog({
+  project,
+  host: h,
+  onClose,
+}: {
+  project: string;
+  host: Host;
+  onClose: () => void;
+}) {
   const [key] = useState(newKey);
   const act = useDrainHost(project, h.id);
   if (act.data) {
     const { moves, refused, refused_messages: messages } = act.data;
     return (
-      <ConfirmDialog key="result" opened onClose={onClose} title={`Drain ${h.name}`} action="Done" onConfirm={onClose} result>
+      <ConfirmDialog
+        key="result"
+        opened
+        onClose={onClose}
+        title={`Drain ${h.name}`}
+        action="Done"
+        onConfirm={onClose}
+        result
+      >
         <p style={{ margin: 0 }}>
-          Host {h.name} gets no new nodes.{moves.length > 0 ? ` ${count(moves.length, 'operation')} started:` : ''}
+          Host {h.name} gets no new nodes.
+          {moves.length > 0 ? ` ${count(moves.length, 'operation')} started:` : ''}
         </p>
         <Moves moves={moves} />
         {withActions(refused, messages).map((why) => (
@@ -34,12 +51,26 @@ export function DrainHostDialog({ project, host: h, onClose }: { project: string
   }
   const primaries = h.nodes.filter((n) => n.role === 'primary').map((n) => n.name);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Drain ${h.name}`} action={`Drain ${h.name}`} busy={act.isPending} error={act.error} onConfirm={() => act.mutate(key)}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Drain ${h.name}`}
+      action={`Drain ${h.name}`}
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(key)}
+    >
       <p style={{ margin: 0 }}>
         Host {h.name} gets no new nodes.{' '}
-        {h.node_count === 0 ? 'It has no nodes to move.' : `Mainstay moves ${count(h.node_count, 'node')} to other hosts: each is replaced by a new node with a copy of the data.`}
+        {h.node_count === 0
+          ? 'It has no nodes to move.'
+          : `Mainstay moves ${count(h.node_count, 'node')} to other hosts: each is replaced by a new node with a copy of the data.`}
       </p>
-      {primaries.length > 0 ? <Sentence tone="warn">Open connections are closed when a primary moves: {primaries.join(', ')}.</Sentence> : null}
+      {primaries.length > 0 ? (
+        <Sentence tone="warn">
+          Open connections are closed when a primary moves: {primaries.join(', ')}.
+        </Sentence>
+      ) : null}
     </ConfirmDialog>
   );
 }
@@ -59,7 +90,11 @@ function Move({ move }: { move: HostMove }) {
   const project = useProjectName(move.project) ?? move.project;
   return (
     <li>
-      <Link to="/p/$project/operations" params={{ project }} search={{ op: move.operation.id, show: 'all' }}>
+      <Link
+        to="/p/$project/operations"
+        params={{ project }}
+        search={{ op: move.operation.id, show: 'all' }}
+      >
         {title(move.operation)}
       </Link>
     </li>

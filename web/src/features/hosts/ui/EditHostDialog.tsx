@@ -6,17 +6,32 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { changeOf, draftOf, parseLabels, type Draft } from '../model';
 import { useChangeHost } from '../queries';
 
-export function EditHostDialog({ project, host, onClose }: { project: string; host: Host; onClose: () => void }) {
+export function EditHostDialog({
+  project,
+  host,
+  onClose,
+}: {
+  project: string;
+  host: Host;
+  onClose: () => void;
+}) {
   const [before] = useState(() => draftOf(host));
   const [draft, setDraft] = useState(before);
   const [tried, setTried] = useState(false);
   const act = useChangeHost(project, host.id);
   const { fault } = parseLabels(draft.labels);
-  const refused = isProblem(act.error) && act.error.field && act.error.field in draft ? act.error : undefined;
+  const refused =
+    isProblem(act.error) && act.error.field && act.error.field in draft ? act.error : undefined;
   const field = (name: keyof Draft) => ({
     value: draft[name],
-    onChange: (e: { currentTarget: { value: string } }) => setDraft({ ...draft, [name]: e.currentTarget.value }),
-    error: name === 'labels' && tried && fault ? fault : refused?.field === name ? refused.detail : undefined,
+    onChange: (e: { currentTarget: { value: string } }) =>
+      setDraft({ ...draft, [name]: e.currentTarget.value }),
+    error:
+      name === 'labels' && tried && fault
+        ? fault
+        : refused?.field === name
+          ? refused.detail
+          : undefined,
     autoComplete: 'off',
     spellCheck: false,
   });
@@ -25,10 +40,31 @@ export function EditHostDialog({ project, host, onClose }: { project: string; ho
     if (!fault) act.mutate(changeOf(before, draft), { onSuccess: onClose });
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Edit ${before.name}`} action="Save" busy={act.isPending} error={refused ? undefined : act.error} onConfirm={save}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Edit ${before.name}`}
+      action="Save"
+      busy={act.isPending}
+      error={refused ? undefined : act.error}
+      onConfirm={save}
+    >
       <TextInput label="Name" {...field('name')} />
-      <TextInput label="Region" description="New nodes of a cluster are spread over regions. Existing nodes do not move." placeholder="eu-west" {...field('region')} />
-      <Textarea label="Labels" description="One key=value on each line, for your own use." placeholder="rack=4" autosize minRows={2} maxRows={8} {...field('labels')} />
+      <TextInput
+        label="Region"
+        description="New nodes of a cluster are spread over regions. Existing nodes do not move."
+        placeholder="eu-west"
+        {...field('region')}
+      />
+      <Textarea
+        label="Labels"
+        description="One key=value on each line, for your own use."
+        placeholder="rack=4"
+        autosize
+        minRows={2}
+        maxRows={8}
+        {...field('labels')}
+      />
     </ConfirmDialog>
   );
 }

@@ -17,7 +17,14 @@ export function HighAvailabilityCard({ project }: { project: string }) {
   const { administrator } = useStanding();
   const [asking, setAsking] = useState<'on' | 'off'>();
   const [warning, setWarning] = useState<string>();
-  if (error) return <ErrorCard error={error} things="the state of the control plane" retry={() => void refetch()} />;
+  if (error)
+    return (
+      <ErrorCard
+        error={error}
+        things="the state of the control plane"
+        retry={() => void refetch()}
+      />
+    );
   if (!data) return null;
   const offered = offeredChange(data);
   return (
@@ -31,16 +38,34 @@ export function HighAvailabilityCard({ project }: { project: string }) {
             </ActButton>
           ) : null}
         </Group>
-        <Sentence tone={data.ready ? 'good' : data.state === 'on' ? 'warn' : 'idle'}><Message text={data.sentence} actions={data.actions} /></Sentence>
-        {data.failure ? <Sentence tone="bad"><Message text={data.failure} /></Sentence> : null}
-        {warning ? <Sentence tone="warn"><Message text={warning} /></Sentence> : null}
+        <Sentence tone={data.ready ? 'good' : data.state === 'on' ? 'warn' : 'idle'}>
+          <Message text={data.sentence} actions={data.actions} />
+        </Sentence>
+        {data.failure ? (
+          <Sentence tone="bad">
+            <Message text={data.failure} />
+          </Sentence>
+        ) : null}
+        {warning ? (
+          <Sentence tone="warn">
+            <Message text={warning} />
+          </Sentence>
+        ) : null}
         {data.hosts.map((host) => (
           <Sentence key={host.host} tone={host.problem ? 'warn' : 'good'}>
-            Host {host.host}: {host.problem ?? (host.leads ? 'runs the control plane' : 'can take over')}
+            Host {host.host}:{' '}
+            {host.problem ?? (host.leads ? 'runs the control plane' : 'can take over')}
           </Sentence>
         ))}
       </Stack>
-      {asking ? <ChangeDialog project={project} enabled={asking === 'on'} onWarning={setWarning} onClose={() => setAsking(undefined)} /> : null}
+      {asking ? (
+        <ChangeDialog
+          project={project}
+          enabled={asking === 'on'}
+          onWarning={setWarning}
+          onClose={() => setAsking(undefined)}
+        />
+      ) : null}
     </Card>
   );
 }
@@ -65,14 +90,24 @@ function ChangeDialog({ project, enabled, onWarning, onClose }: ChangeProps) {
     onClose();
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title={`${action} high availability`} action={action} busy={act.isPending} error={act.error} onConfirm={() => act.mutate(enabled, { onSuccess })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`${action} high availability`}
+      action={action}
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(enabled, { onSuccess })}
+    >
       <p style={{ margin: 0 }}>
         {enabled
           ? 'Mainstay moves its own database to a PostgreSQL cluster on three hosts. If one of them is lost, another one continues the dashboard, backups and alerts.'
           : 'Mainstay moves its own database back to a file, on the host on which high availability was turned on. Open the dashboard there afterwards.'}{' '}
         Databases keep running. The dashboard pauses for some seconds.
       </p>
-      {enabled ? <Sentence tone="warn">These hosts get the keys to all secrets and backups.</Sentence> : null}
+      {enabled ? (
+        <Sentence tone="warn">These hosts get the keys to all secrets and backups.</Sentence>
+      ) : null}
     </ConfirmDialog>
   );
 }

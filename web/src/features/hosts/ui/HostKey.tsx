@@ -25,15 +25,37 @@ export function HostKey({ hostKey, onChange }: Props) {
     <Stack gap="sm" ref={place}>
       <div role="alert">
         <Sentence tone={changed ? 'bad' : 'warn'} banner>
-          {changed ? 'The host key has changed. This may be a man-in-the-middle attack.' : 'Mainstay does not know this host key yet.'} The machine shows the fingerprint{' '}
-          <code style={{ overflowWrap: 'anywhere' }}>{fingerprint}</code>. Compare it with the output of this command on the machine’s own console.
+          {changed
+            ? 'The host key has changed. This may be a man-in-the-middle attack.'
+            : 'Mainstay does not know this host key yet.'}{' '}
+          The machine shows the fingerprint{' '}
+          <code style={{ overflowWrap: 'anywhere' }}>{fingerprint}</code>. Compare it with the
+          output of this command on the machine’s own console.
         </Sentence>
       </div>
-      <CopyField value="ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub" what="the command" command multiline wraps />
+      <CopyField
+        value="ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub"
+        what="the command"
+        command
+        multiline
+        wraps
+      />
       {changed ? (
-        <TextInput label="Fingerprint that the command prints" placeholder="SHA256:…" value={text} onChange={(e) => enter(e.currentTarget.value)} error={text && !confirmed ? 'The fingerprints are not the same.' : undefined} autoComplete="off" spellCheck={false} />
+        <TextInput
+          label="Fingerprint that the command prints"
+          placeholder="SHA256:…"
+          value={text}
+          onChange={(e) => enter(e.currentTarget.value)}
+          error={text && !confirmed ? 'The fingerprints are not the same.' : undefined}
+          autoComplete="off"
+          spellCheck={false}
+        />
       ) : (
-        <Checkbox label="The fingerprints are the same" checked={confirmed} onChange={(e) => onChange({ ...hostKey, confirmed: e.currentTarget.checked })} />
+        <Checkbox
+          label="The fingerprints are the same"
+          checked={confirmed}
+          onChange={(e) => onChange({ ...hostKey, confirmed: e.currentTarget.checked })}
+        />
       )}
     </Stack>
   );

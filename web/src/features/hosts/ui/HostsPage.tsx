@@ -50,7 +50,11 @@ export function HostsPage() {
   const [asked, setAsked] = useState<{ what: HostAsk; host: Host }>();
   const hosts = query.data?.items;
   // A dialog gets the current state of its host. After the host is removed, it keeps the state from when it was opened.
-  const dialog = asked && { project, host: hosts?.find((h) => h.id === asked.host.id) ?? asked.host, onClose: () => setAsked(undefined) };
+  const dialog = asked && {
+    project,
+    host: hosts?.find((h) => h.id === asked.host.id) ?? asked.host,
+    onClose: () => setAsked(undefined),
+  };
   return (
     <>
       <PageHead title="Hosts">
@@ -59,7 +63,11 @@ export function HostsPage() {
             Upgrade hosts…
           </ActButton>
         ) : null}
-        <ActButton blocked={!administrator && 'Requires an administrator of the installation.'} leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
+        <ActButton
+          blocked={!administrator && 'Requires an administrator of the installation.'}
+          leftSection={<IconPlus size={16} stroke={1.75} />}
+          onClick={() => setAdding(true)}
+        >
           Add host
         </ActButton>
       </PageHead>
@@ -68,7 +76,9 @@ export function HostsPage() {
           <Stack gap="md">
             {items.length === 1 ? (
               <Sentence tone="idle" banner>
-                All nodes run on one host. With more hosts, replicas keep a copy of the data on other machines, and you can move nodes between hosts. Failover between hosts needs three hosts.
+                All nodes run on one host. With more hosts, replicas keep a copy of the data on
+                other machines, and you can move nodes between hosts. Failover between hosts needs
+                three hosts.
               </Sentence>
             ) : null}
             {items.length > 1 ? <CoordinationCard project={project} /> : null}
@@ -78,7 +88,13 @@ export function HostsPage() {
               {(shown) => (
                 <div className={classes.cards}>
                   {shown.map((host) => (
-                    <HostCard key={host.id} project={project} host={host} hosts={items} onAsk={(what) => setAsked({ what, host })} />
+                    <HostCard
+                      key={host.id}
+                      project={project}
+                      host={host}
+                      hosts={items}
+                      onAsk={(what) => setAsked({ what, host })}
+                    />
                   ))}
                 </div>
               )}
@@ -87,8 +103,12 @@ export function HostsPage() {
         )}
       </Loaded>
       {administrator ? <ProvidersSection project={project} /> : null}
-      {upgrading ? <UpgradeHostsDialog project={project} onClose={() => setUpgrading(false)} /> : null}
-      {adding && hosts ? <AddHostDialog project={project} hosts={hosts} onClose={() => setAdding(false)} /> : null}
+      {upgrading ? (
+        <UpgradeHostsDialog project={project} onClose={() => setUpgrading(false)} />
+      ) : null}
+      {adding && hosts ? (
+        <AddHostDialog project={project} hosts={hosts} onClose={() => setAdding(false)} />
+      ) : null}
       {dialog && asked.what === 'edit' ? <EditHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'ssh' ? <SshLoginDialog {...dialog} /> : null}
       {dialog && asked.what === 'gateway' ? <ReplaceGatewayDialog {...dialog} /> : null}

@@ -8,7 +8,15 @@ import type { SshDraft } from '../ssh';
 
 const ONCE = 'Used once to add Mainstay’s key to the machine, and not stored.';
 
-export function SshFields({ project, value: d, onChange }: { project: string; value: SshDraft; onChange: (draft: SshDraft) => void }) {
+export function SshFields({
+  project,
+  value: d,
+  onChange,
+}: {
+  project: string;
+  value: SshDraft;
+  onChange: (draft: SshDraft) => void;
+}) {
   const own = useQuery(sshKeyQuery(project));
   return (
     <>
@@ -22,7 +30,11 @@ export function SshFields({ project, value: d, onChange }: { project: string; va
         autoCapitalize="off"
         spellCheck={false}
       />
-      <Radio.Group label="Sign in with" value={d.signIn} onChange={(signIn) => onChange({ ...d, signIn: signIn as SshDraft['signIn'] })}>
+      <Radio.Group
+        label="Sign in with"
+        value={d.signIn}
+        onChange={(signIn) => onChange({ ...d, signIn: signIn as SshDraft['signIn'] })}
+      >
         <Group gap="md" mt={4}>
           <Radio value="own" label="Mainstay’s key" />
           <Radio value="key" label="Private key" />
@@ -30,9 +42,23 @@ export function SshFields({ project, value: d, onChange }: { project: string; va
         </Group>
       </Radio.Group>
       {d.signIn === 'key' ? (
-        <Textarea label="Private key without a passphrase" description={ONCE} rows={3} value={d.key} onChange={(e) => onChange({ ...d, key: e.currentTarget.value })} autoComplete="off" spellCheck={false} />
+        <Textarea
+          label="Private key without a passphrase"
+          description={ONCE}
+          rows={3}
+          value={d.key}
+          onChange={(e) => onChange({ ...d, key: e.currentTarget.value })}
+          autoComplete="off"
+          spellCheck={false}
+        />
       ) : d.signIn === 'password' ? (
-        <PasswordInput label="Password of the user" description={ONCE} value={d.password} onChange={(e) => onChange({ ...d, password: e.currentTarget.value })} autoComplete="new-password" />
+        <PasswordInput
+          label="Password of the user"
+          description={ONCE}
+          value={d.password}
+          onChange={(e) => onChange({ ...d, password: e.currentTarget.value })}
+          autoComplete="new-password"
+        />
       ) : (
         <Stack gap="xs">
           <Text size="sm">

@@ -6,15 +6,50 @@ import { accessOf, hostKeyOf, NO_SSH, sshBlocked, type SshDraft } from '../ssh';
 import { HostKey } from './HostKey';
 import { SshFields } from './SshFields';
 
-export function SshLoginDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
+export function SshLoginDialog({
+  project,
+  host: h,
+  onClose,
+}: {
+  project: string;
+  host: Host;
+  onClose: () => void;
+}) {
   const [ssh, setSsh] = useState<SshDraft>({ ...NO_SSH, login: h.ssh ?? '' });
   const act = useChangeHost(project, h.id);
-  const save = () => act.mutate({ ssh: accessOf(ssh) }, { onSuccess: onClose, onError: (e) => setSsh((now) => (now.login === ssh.login ? { ...now, hostKey: hostKeyOf(e) ?? now.hostKey } : now)) });
+  const save = () =>
+    act.mutate(
+      { ssh: accessOf(ssh) },
+      {
+        onSuccess: onClose,
+        onError: (e) =>
+          setSsh((now) =>
+            now.login === ssh.login ? { ...now, hostKey: hostKeyOf(e) ?? now.hostKey } : now,
+          ),
+      },
+    );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`SSH login of ${h.name}`} action={ssh.hostKey || h.ssh ? 'Save' : 'Continue'} busy={act.isPending} error={hostKeyOf(act.error) ? undefined : act.error} blocked={sshBlocked(ssh)} onConfirm={save}>
-      <p style={{ margin: 0 }}>Mainstay uses this login to upgrade the host. The login is tested before it is saved.</p>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`SSH login of ${h.name}`}
+      action={ssh.hostKey || h.ssh ? 'Save' : 'Continue'}
+      busy={act.isPending}
+      error={hostKeyOf(act.error) ? undefined : act.error}
+      blocked={sshBlocked(ssh)}
+      onConfirm={save}
+    >
+      <p style={{ margin: 0 }}>
+        Mainstay uses this login to upgrade the host. The login is tested before it is saved.
+      </p>
       <SshFields project={project} value={ssh} onChange={setSsh} />
-      {ssh.hostKey ? <HostKey key={ssh.hostKey.fingerprint} hostKey={ssh.hostKey} onChange={(hostKey) => setSsh({ ...ssh, hostKey })} /> : null}
+      {ssh.hostKey ? (
+        <HostKey
+          key={ssh.hostKey.fingerprint}
+          hostKey={ssh.hostKey}
+          onChange={(hostKey) => setSsh({ ...ssh, hostKey })}
+        />
+      ) : null}
     </ConfirmDialog>
   );
 }

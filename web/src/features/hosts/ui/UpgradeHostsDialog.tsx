@@ -11,7 +11,10 @@ import { upgradePlanQuery, useUpgradeHosts } from '../setup';
 export function UpgradeHostsDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [key] = useState(newKey);
   const act = useUpgradeHosts(project);
-  const { data, error } = useQuery({ ...upgradePlanQuery(project), enabled: !act.isPending && !act.isSuccess });
+  const { data, error } = useQuery({
+    ...upgradePlanQuery(project),
+    enabled: !act.isPending && !act.isSuccess,
+  });
   if (act.data) return <OperationDialog project={project} operation={act.data} onClose={onClose} />;
   const nothing = data?.steps.length === 0;
   return (

@@ -16,20 +16,40 @@ import { maintenancePlanQuery, timeZone, useMaintenance, type Wanted } from '../
 import { SizeFields } from './SizeFields';
 
 /** A resize or restart, now or in a maintenance window. */
-export function MaintenanceDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: 'resize' | 'restart'; onClose: () => void }) {
+export function MaintenanceDialog({
+  project,
+  cluster,
+  verb,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  verb: 'resize' | 'restart';
+  onClose: () => void;
+}) {
   const [choice, setChoice] = useState(NO_SIZE);
   const [inWindow, setInWindow] = useState(false);
   const [windowText, setWindowText] = useState('sun 03:00-05:00');
   const [key] = useState(newKey);
   const navigate = useNavigate();
   const resizes = verb === 'resize';
-  const { settled: wanted, current } = useSettled<Wanted>({ size: sizeOf(choice), window: inWindow ? windowText : undefined });
-  const { data, error, isLoading, refetch } = useQuery({ ...maintenancePlanQuery(project, cluster.name, wanted), enabled: !resizes || wanted.size !== undefined });
+  const { settled: wanted, current } = useSettled<Wanted>({
+    size: sizeOf(choice),
+    window: inWindow ? windowText : undefined,
+  });
+  const { data, error, isLoading, refetch } = useQuery({
+    ...maintenancePlanQuery(project, cluster.name, wanted),
+    enabled: !resizes || wanted.size !== undefined,
+  });
   const act = useMaintenance(project, cluster.name, wanted);
   const done = () => {
     onClose();
     // The Nodes page shows the scheduled maintenance.
-    if (inWindow) void navigate({ to: '/p/$project/clusters/$cluster/nodes', params: { project, cluster: cluster.name } });
+    if (inWindow)
+      void navigate({
+        to: '/p/$project/clusters/$cluster/nodes',
+        params: { project, cluster: cluster.name },
+      });
   };
   const title = resizes ? 'Resize' : 'Restart';
   return (
@@ -41,24 +61,59 @@ export function MaintenanceDialog({ project, cluster, verb, onClose }: { project
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data && current ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ key, tag: data?.tag }, { onSuccess: done, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { key, tag: data?.tag },
+          { onSuccess: done, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       {resizes ? (
         <>
-          <Text>{cluster.size ? `Current size: ${planText(cluster.size)}.` : 'The nodes share the whole machine now, without limits.'}</Text>
-          <SizeFields project={project} cluster={cluster} none="Choose a size" value={choice} onChange={setChoice} />
+          <Text>
+            {cluster.size
+              ? `Current size: ${planText(cluster.size)}.`
+              : 'The nodes share the whole machine now, without limits.'}
+          </Text>
+          <SizeFields
+            project={project}
+            cluster={cluster}
+            none="Choose a size"
+            value={choice}
+            onChange={setChoice}
+          />
         </>
       ) : (
-        <Text>The nodes of {cluster.name} restart one after another. If possible, a replica takes over before the primary restarts.</Text>
+        <Text>
+          The nodes of {cluster.name} restart one after another. If possible, a replica takes over
+          before the primary restarts.
+        </Text>
       )}
-      <Radio.Group label="When" value={inWindow ? 'window' : 'now'} onChange={(next) => setInWindow(next === 'window')}>
+      <Radio.Group
+        label="When"
+        value={inWindow ? 'window' : 'now'}
+        onChange={(next) => setInWindow(next === 'window')}
+      >
         <Stack gap="xs" mt={4}>
           <Radio value="now" label="Now" />
           <Radio value="window" label="In a maintenance window" />
         </Stack>
       </Radio.Group>
-      {inWindow ? <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={windowText} onChange={(event) => setWindowText(event.currentTarget.value)} /> : null}
-      {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} summary={resizes || inWindow} /> : <ActError error={error} />}
+      {inWindow ? (
+        <TextInput
+          label="Maintenance window"
+          description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`}
+          value={windowText}
+          onChange={(event) => setWindowText(event.currentTarget.value)}
+        />
+      ) : null}
+      {isLoading ? (
+        <Waiting />
+      ) : data ? (
+        <PlanText plan={data.plan} summary={resizes || inWindow} />
+      ) : (
+        <ActError error={error} />
+      )}
     </ConfirmDialog>
   );
 }

@@ -18,12 +18,19 @@ export function PlannedMaintenance({ project, cluster }: { project: string; clus
         tone={problem ? 'warn' : 'idle'}
         banner
         action={
-          <ActButton needs={size ? 'admin' : 'operator'} size="compact-md" variant="default" loading={cancel.isPending} onClick={() => cancel.mutate()}>
+          <ActButton
+            needs={size ? 'admin' : 'operator'}
+            size="compact-md"
+            variant="default"
+            loading={cancel.isPending}
+            onClick={() => cancel.mutate()}
+          >
             Cancel {size ? 'resize' : 'restart'}
           </ActButton>
         }
       >
-        {size ? `A resize to ${size.shared ? 'the whole machine' : sizeText(size)}` : 'A restart'} is scheduled for {begins_at ? <Time at={begins_at} /> : 'the next maintenance window'}.
+        {size ? `A resize to ${size.shared ? 'the whole machine' : sizeText(size)}` : 'A restart'}{' '}
+        is scheduled for {begins_at ? <Time at={begins_at} /> : 'the next maintenance window'}.
         {problem ? ` It could not start in the last window. ${asSentence(problem)}` : null}
       </Sentence>
       <ActError error={cancel.error} />

@@ -22,17 +22,41 @@ export function SizeFields({ project, cluster, none, value, onChange }: Props) {
   const plans = useQuery(plansQuery(project)).data?.items ?? [];
   const severalHosts = useHosts(project).length > 1;
   const now = cluster.size ?? plans[0];
-  const data = [{ value: '', label: none }, ...plans.map((p) => ({ value: p.name, label: planText(p, severalHosts) })), { value: CUSTOM, label: 'Custom' }];
+  const data = [
+    { value: '', label: none },
+    ...plans.map((p) => ({ value: p.name, label: planText(p, severalHosts) })),
+    { value: CUSTOM, label: 'Custom' },
+  ];
   const amount = (field: 'memory' | 'disk', label: string, current: number | undefined) => (
-    <AmountInput label={label} read={gigabytesOf} error={isUnreadable(value[field]) && 'Use a size such as 4 GB.'} placeholder={current ? String(Number(current.toFixed(2))) : undefined} value={value[field]} onChange={(next) => onChange({ ...value, [field]: next })} />
+    <AmountInput
+      label={label}
+      read={gigabytesOf}
+      error={isUnreadable(value[field]) && 'Use a size such as 4 GB.'}
+      placeholder={current ? String(Number(current.toFixed(2))) : undefined}
+      value={value[field]}
+      onChange={(next) => onChange({ ...value, [field]: next })}
+    />
   );
   return (
     <>
-      <NativeSelect label="Size" data={data} value={value.plan} onChange={(event) => onChange({ ...value, plan: event.currentTarget.value })} />
+      <NativeSelect
+        label="Size"
+        data={data}
+        value={value.plan}
+        onChange={(event) => onChange({ ...value, plan: event.currentTarget.value })}
+      />
       {value.plan === CUSTOM ? (
         <div>
           <Group gap="sm" grow align="flex-start">
-            <NumberInput label="CPUs" hideControls allowNegative={false} allowDecimal={false} placeholder={now?.cpus.toString()} value={value.cpus} onChange={(cpus) => onChange({ ...value, cpus })} />
+            <NumberInput
+              label="CPUs"
+              hideControls
+              allowNegative={false}
+              allowDecimal={false}
+              placeholder={now?.cpus.toString()}
+              value={value.cpus}
+              onChange={(cpus) => onChange({ ...value, cpus })}
+            />
             {amount('memory', 'Memory (GB)', now && now.memory_bytes / GB)}
             {amount('disk', 'Disk (GB)', now && now.storage_bytes / GB)}
           </Group>

@@ -15,7 +15,14 @@ export function Invitations({ project }: { project: string }) {
   const query = useQuery(invitationsQuery(project));
   const act = useWithdraw(project);
   const withdraw = (i: Invitation) => (
-    <ActButton needs="owner" variant="default" size="compact-sm" loading={act.isPending && act.variables === i.id} onClick={() => act.mutate(i.id)} aria-label={`Revoke, the invitation of ${i.email}`}>
+    <ActButton
+      needs="owner"
+      variant="default"
+      size="compact-sm"
+      loading={act.isPending && act.variables === i.id}
+      onClick={() => act.mutate(i.id)}
+      aria-label={`Revoke, the invitation of ${i.email}`}
+    >
       Revoke
     </ActButton>
   );
@@ -36,7 +43,12 @@ export function Invitations({ project }: { project: string }) {
                 { id: 'email', head: 'E-mail', cell: (i) => i.email },
                 { id: 'role', head: 'Role', cell: (i) => i.role },
                 { id: 'by', head: 'Invited by', cell: (i) => actorName(i.made_by) },
-                { id: 'until', head: 'Valid until', sort: (i) => parse(i.expires_at), cell: (i) => (i.suspended ? 'Suspended' : <Time at={i.expires_at} />) },
+                {
+                  id: 'until',
+                  head: 'Valid until',
+                  sort: (i) => parse(i.expires_at),
+                  cell: (i) => (i.suspended ? 'Suspended' : <Time at={i.expires_at} />),
+                },
                 { id: 'act', head: 'Actions', cell: withdraw },
               ]}
               id={(i) => i.id}
@@ -45,7 +57,8 @@ export function Invitations({ project }: { project: string }) {
                 <>
                   <Text fw={500}>{i.email}</Text>
                   <Text size="sm" c="dimmed" component="div">
-                    {i.role}, {i.suspended ? 'suspended, ' : ''}until <Time at={i.expires_at} /> {withdraw(i)}
+                    {i.role}, {i.suspended ? 'suspended, ' : ''}until <Time at={i.expires_at} />{' '}
+                    {withdraw(i)}
                   </Text>
                 </>
               )}

@@ -15,16 +15,46 @@ export function InviteDialog({ project, onClose }: { project: string; onClose: (
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
   const act = useInvite(project);
-  const fault = /^\S+@\S+$/.test(email.trim()) ? undefined : 'Enter an e-mail address, such as ann@example.org.';
+  const fault = /^\S+@\S+$/.test(email.trim())
+    ? undefined
+    : 'Enter an e-mail address, such as ann@example.org.';
   const send = () => {
     setTried(true);
     if (!fault) act.mutate({ key, body: { email: email.trim(), role } });
   };
-  if (act.data) return <LinkOnce title={`Invitation for ${email}`} to={email} does="becomes a member" link={act.data} onClose={onClose} />;
-  const named = isProblem(act.error, 422) && act.error.field === 'email' ? act.error.detail : undefined;
+  if (act.data)
+    return (
+      <LinkOnce
+        title={`Invitation for ${email}`}
+        to={email}
+        does="becomes a member"
+        link={act.data}
+        onClose={onClose}
+      />
+    );
+  const named =
+    isProblem(act.error, 422) && act.error.field === 'email' ? act.error.detail : undefined;
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Invite to ${project}`} action="Invite" busy={act.isPending} error={named ? undefined : act.error} focus="action" onConfirm={send}>
-      <TextInput label="E-mail" type="email" placeholder="ann@example.org" value={email} onChange={(e) => setEmail(e.currentTarget.value)} error={(tried ? fault : undefined) ?? named} autoComplete="off" data-autofocus />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Invite to ${project}`}
+      action="Invite"
+      busy={act.isPending}
+      error={named ? undefined : act.error}
+      focus="action"
+      onConfirm={send}
+    >
+      <TextInput
+        label="E-mail"
+        type="email"
+        placeholder="ann@example.org"
+        value={email}
+        onChange={(e) => setEmail(e.currentTarget.value)}
+        error={(tried ? fault : undefined) ?? named}
+        autoComplete="off"
+        data-autofocus
+      />
       <Select
         label="Role"
         description={mayDo.find((m) => m.from === role)?.what}

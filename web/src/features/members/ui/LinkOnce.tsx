@@ -15,7 +15,14 @@ interface Props {
 /** A link that works once and is shown once. */
 export function LinkOnce({ title, to, does, link, onClose }: Props) {
   return (
-    <ConfirmDialog opened onClose={onClose} title={title} action="I have copied it" onConfirm={onClose} result>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={title}
+      action="I have copied it"
+      onConfirm={onClose}
+      result
+    >
       <Sentence tone="warn">
         Copy the link now; it is not shown again. Send it only to {to}: anyone who opens it {does}.
       </Sentence>

@@ -37,12 +37,19 @@ export function MembersPage() {
   const { administrator } = useStanding();
   const members = query.data?.items ?? [];
   const invite = (
-    <ActButton needs="owner" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setInviting(true)}>
+    <ActButton
+      needs="owner"
+      leftSection={<IconPlus size={16} stroke={1.75} />}
+      onClick={() => setInviting(true)}
+    >
       Invite member
     </ActButton>
   );
   // Returns why the member's role cannot be changed and the member cannot be removed, or `undefined`.
-  const lockReason = (m: Member) => (m.direct_role === null ? 'This role comes from a group of the identity provider.' : lastOwner(members, m, project));
+  const lockReason = (m: Member) =>
+    m.direct_role === null
+      ? 'This role comes from a group of the identity provider.'
+      : lastOwner(members, m, project);
   const role = (m: Member) => {
     const why = lockReason(m);
     if (!owner || why) return <span title={why}>{m.role}</span>;
@@ -58,7 +65,9 @@ export function MembersPage() {
     );
   };
   const menu = (m: Member): MenuItem[] => [
-    ...(administrator ? [{ label: 'Reset password…', onClick: () => setResettingPassword(m) }] : []),
+    ...(administrator
+      ? [{ label: 'Reset password…', onClick: () => setResettingPassword(m) }]
+      : []),
     { label: 'Remove…', danger: true, blocked: lockReason(m), onClick: () => setRemoving(m) },
   ];
   return (
@@ -69,7 +78,9 @@ export function MembersPage() {
         <Loaded query={query} things="the members">
           {({ items }) =>
             items.length === 0 ? (
-              <EmptyState>{project} has no members yet. Only administrators have access.</EmptyState>
+              <EmptyState>
+                {project} has no members yet. Only administrators have access.
+              </EmptyState>
             ) : (
               <DataTable
                 caption="Members"
@@ -98,8 +109,15 @@ export function MembersPage() {
         <RolesTable />
       </Stack>
       {inviting ? <InviteDialog project={project} onClose={() => setInviting(false)} /> : null}
-      {resettingPassword ? <PasswordLinkDialog member={resettingPassword} onClose={() => setResettingPassword(undefined)} /> : null}
-      {removing ? <RemoveDialog project={project} member={removing} onClose={() => setRemoving(undefined)} /> : null}
+      {resettingPassword ? (
+        <PasswordLinkDialog
+          member={resettingPassword}
+          onClose={() => setResettingPassword(undefined)}
+        />
+      ) : null}
+      {removing ? (
+        <RemoveDialog project={project} member={removing} onClose={() => setRemoving(undefined)} />
+      ) : null}
     </>
   );
 }
@@ -109,20 +127,62 @@ function columns(role: (m: Member) => ReactNode): Column<Member>[] {
     { id: 'name', head: 'Name', cell: (m) => m.name },
     { id: 'email', head: 'E-mail', cell: (m) => m.email },
     { id: 'role', head: 'Role', text: (m) => m.role, cell: role },
-    { id: 'seen', head: 'Last seen', sort: (m) => parse(m.last_seen_at), cell: (m) => <Time at={m.last_seen_at} as="age" none="Never signed in" /> },
-    { id: 'note', head: 'Note', cell: (m) => [m.sso_role ? `${m.sso_role} by group` : '', m.administrator ? 'administrator' : '', m.disabled ? 'cannot sign in' : ''].filter(Boolean).join(', ') },
+    {
+      id: 'seen',
+      head: 'Last seen',
+      sort: (m) => parse(m.last_seen_at),
+      cell: (m) => <Time at={m.last_seen_at} as="age" none="Never signed in" />,
+    },
+    {
+      id: 'note',
+      head: 'Note',
+      cell: (m) =>
+        [
+          m.sso_role ? `${m.sso_role} by group` : '',
+          m.administrator ? 'administrator' : '',
+          m.disabled ? 'cannot sign in' : '',
+        ]
+          .filter(Boolean)
+          .join(', '),
+    },
   ];
 }
 
-function RemoveDialog({ project, member, onClose }: { project: string; member: Member; onClose: () => void }) {
+function RemoveDialog({
+  project,
+  member,
+  onClose,
+}: {
+  project: string;
+  member: Member;
+  onClose: () => void;
+}) {
   const act = useRemoveMember(project);
   const plan = useQuery(removalPlanQuery(project, member.id));
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove ${member.name}`} action="Remove member" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(member.id, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove ${member.name}`}
+      action="Remove member"
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(member.id, { onSuccess: onClose })}
+    >
       <p style={{ margin: 0 }}>
-        {member.sso_role ? `${member.name} keeps the role ${member.sso_role} through a group of the identity provider.` : `${member.name} will lose access to the project ${project} immediately.`} Their past actions stay in the audit log.
+        {member.sso_role
+          ? `${member.name} keeps the role ${member.sso_role} through a group of the identity provider.`
+          : `${member.name} will lose access to the project ${project} immediately.`}{' '}
+        Their past actions stay in the audit log.
       </p>
-      {plan.isPending ? <Waiting /> : plan.data ? <PlanText plan={plan.data} /> : <ActError error={plan.error} />}
+      {plan.isPending ? (
+        <Waiting />
+      ) : plan.data ? (
+        <PlanText plan={plan.data} />
+      ) : (
+        <ActError error={plan.error} />
+      )}
     </ConfirmDialog>
   );
 }

@@ -13,7 +13,12 @@ import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
-import { peopleQuery, secondFactorPolicyQuery, useRequireSecondFactor, useResetSecondFactor } from '../queries';
+import {
+  peopleQuery,
+  secondFactorPolicyQuery,
+  useRequireSecondFactor,
+  useResetSecondFactor,
+} from '../queries';
 import { PasswordLinkDialog } from './PasswordLinkDialog';
 
 const secondFactor = (user: User) => (user.second_factor ? 'Enabled' : 'None');
@@ -22,8 +27,20 @@ const columns: Column<User>[] = [
   { id: 'name', head: 'Name', cell: (user) => user.name },
   { id: 'email', head: 'E-mail', cell: (user) => user.email },
   { id: 'factor', head: 'Second factor', cell: secondFactor },
-  { id: 'seen', head: 'Last seen', sort: (user) => parse(user.last_seen_at), cell: (user) => <Time at={user.last_seen_at} as="age" none="Never signed in" /> },
-  { id: 'note', head: 'Note', cell: (user) => [user.administrator ? 'administrator' : '', user.disabled_at ? 'cannot sign in' : ''].filter(Boolean).join(', ') },
+  {
+    id: 'seen',
+    head: 'Last seen',
+    sort: (user) => parse(user.last_seen_at),
+    cell: (user) => <Time at={user.last_seen_at} as="age" none="Never signed in" />,
+  },
+  {
+    id: 'note',
+    head: 'Note',
+    cell: (user) =>
+      [user.administrator ? 'administrator' : '', user.disabled_at ? 'cannot sign in' : '']
+        .filter(Boolean)
+        .join(', '),
+  },
 ];
 
 /** The users of all projects, for administrators. */
@@ -33,7 +50,11 @@ export function PeoplePage() {
   return (
     <>
       <PageHead title="Users" />
-      {administrator ? <People /> : <Sentence tone="idle">Only administrators of the installation see its users.</Sentence>}
+      {administrator ? (
+        <People />
+      ) : (
+        <Sentence tone="idle">Only administrators of the installation see its users.</Sentence>
+      )}
     </>
   );
 }
@@ -45,7 +66,12 @@ function People() {
   const [resettingPassword, setResettingPassword] = useState<User>();
   const menu = (user: User): MenuItem[] => [
     { label: 'Reset password…', onClick: () => setResettingPassword(user) },
-    { label: 'Reset second factor…', danger: true, blocked: user.second_factor ? undefined : `${user.name} has no second factor.`, onClick: () => setResettingFactor(user) },
+    {
+      label: 'Reset second factor…',
+      danger: true,
+      blocked: user.second_factor ? undefined : `${user.name} has no second factor.`,
+      onClick: () => setResettingFactor(user),
+    },
   ];
   return (
     <Stack gap="lg">
@@ -73,8 +99,15 @@ function People() {
           />
         )}
       </Loaded>
-      {resettingPassword ? <PasswordLinkDialog member={resettingPassword} onClose={() => setResettingPassword(undefined)} /> : null}
-      {resettingFactor ? <ResetDialog user={resettingFactor} onClose={() => setResettingFactor(undefined)} /> : null}
+      {resettingPassword ? (
+        <PasswordLinkDialog
+          member={resettingPassword}
+          onClose={() => setResettingPassword(undefined)}
+        />
+      ) : null}
+      {resettingFactor ? (
+        <ResetDialog user={resettingFactor} onClose={() => setResettingFactor(undefined)} />
+      ) : null}
     </Stack>
   );
 }
@@ -90,7 +123,9 @@ function Policy({ policy }: { policy: SecondFactorPolicy }) {
   return (
     <>
       <Sentence tone={policy.required ? 'good' : 'idle'} banner action={change}>
-        {policy.required ? 'Every sign-in with a password needs a second factor.' : 'The second factor is optional.'}
+        {policy.required
+          ? 'Every sign-in with a password needs a second factor.'
+          : 'The second factor is optional.'}
       </Sentence>
       {asking ? <PolicyDialog policy={policy} onClose={() => setAsking(false)} /> : null}
     </>
@@ -104,8 +139,20 @@ function PolicyDialog({ policy, onClose }: { policy: SecondFactorPolicy; onClose
   const title = required ? 'Require a second factor' : 'Make the second factor optional';
   const without = policy.users_without;
   return (
-    <ConfirmDialog opened onClose={onClose} title={title} action={required ? 'Require' : 'Make optional'} busy={act.isPending} error={act.error} onConfirm={() => act.mutate(required, { onSuccess: onClose })}>
-      <Text>{required ? 'Users without a second factor must set one up when they sign in with a password. API tokens keep working.' : 'Users keep their second factors, and can disable them.'}</Text>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={title}
+      action={required ? 'Require' : 'Make optional'}
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(required, { onSuccess: onClose })}
+    >
+      <Text>
+        {required
+          ? 'Users without a second factor must set one up when they sign in with a password. API tokens keep working.'
+          : 'Users keep their second factors, and can disable them.'}
+      </Text>
       {required && without.length > 0 ? (
         <Sentence tone="warn">
           This signs out {count(without.length, 'user')} now: {without.join(', ')}.
@@ -118,9 +165,20 @@ function PolicyDialog({ policy, onClose }: { policy: SecondFactorPolicy; onClose
 function ResetDialog({ user, onClose }: { user: User; onClose: () => void }) {
   const act = useResetSecondFactor();
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Reset the second factor of ${user.name}`} action="Reset second factor" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(user.id, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Reset the second factor of ${user.name}`}
+      action="Reset second factor"
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(user.id, { onSuccess: onClose })}
+    >
       <Text>
-        The authenticator app and recovery codes of {user.name} stop working, and all sessions end. Whoever knows the password can then sign in, so check that {user.name} really asked for this.
+        The authenticator app and recovery codes of {user.name} stop working, and all sessions end.
+        Whoever knows the password can then sign in, so check that {user.name} really asked for
+        this.
       </Text>
     </ConfirmDialog>
   );

@@ -29,7 +29,13 @@ export function RolesTable() {
                   const Icon = yes ? IconCheck : IconMinus;
                   return (
                     <td key={r}>
-                      <Icon size={16} stroke={1.75} role="img" aria-label={yes ? 'yes' : 'no'} color={yes ? 'var(--ms-good-ink)' : 'var(--ms-dim)'} />
+                      <Icon
+                        size={16}
+                        stroke={1.75}
+                        role="img"
+                        aria-label={yes ? 'yes' : 'no'}
+                        color={yes ? 'var(--ms-good-ink)' : 'var(--ms-dim)'}
+                      />
                     </td>
                   );
                 })}

@@ -41,7 +41,9 @@ function resolutionText({ step_seconds: step }: Curves, isLive: boolean): string
  * The page with the charts of a cluster's metrics, for a preset or a custom period. The period and the hidden nodes are kept in the URL.
  */
 export function MetricsPage() {
-  const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster/metrics' });
+  const { project, cluster: name } = useParams({
+    from: '/shell/p/$project/clusters/$cluster/metrics',
+  });
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/metrics' });
   const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/metrics' });
   useTitle(name, 'Metrics');
@@ -50,18 +52,39 @@ export function MetricsPage() {
   const hosts = useHosts(project);
   const range = search.range ?? '1h';
   const custom = search.since !== undefined;
-  const customPeriod = useSettled(search.since ? { since: search.since, until: search.until } : undefined).settled;
-  const query = useQuery(curvesQuery(project, name, customPeriod && custom ? customPeriod : { range }));
-  const change = (part: Partial<MetricsSearch>) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
+  const customPeriod = useSettled(
+    search.since ? { since: search.since, until: search.until } : undefined,
+  ).settled;
+  const query = useQuery(
+    curvesQuery(project, name, customPeriod && custom ? customPeriod : { range }),
+  );
+  const change = (part: Partial<MetricsSearch>) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
   const button = (label: string, pressed: boolean, part: () => Partial<MetricsSearch>) => (
-    <Button key={label} variant="default" size="xs" px={{ base: 8, sm: 14 }} aria-pressed={pressed} bg={pressed ? 'var(--ms-selected)' : undefined} onClick={() => pressed || change(part())}>
+    <Button
+      key={label}
+      variant="default"
+      size="xs"
+      px={{ base: 8, sm: 14 }}
+      aria-pressed={pressed}
+      bg={pressed ? 'var(--ms-selected)' : undefined}
+      onClick={() => pressed || change(part())}
+    >
       {label}
     </Button>
   );
   return (
     <Stack gap="md">
       <Group gap="sm">
-        <Button.Group aria-label="Time range">{ranges.map((r) => button(r.label, !custom && range === r.range, () => ({ range: r.range === '1h' ? undefined : r.range, since: undefined, until: undefined })))}</Button.Group>
+        <Button.Group aria-label="Time range">
+          {ranges.map((r) =>
+            button(r.label, !custom && range === r.range, () => ({
+              range: r.range === '1h' ? undefined : r.range,
+              since: undefined,
+              until: undefined,
+            })),
+          )}
+        </Button.Group>
         {button('Custom', custom, lastHour)}
       </Group>
       {custom ? (
@@ -70,7 +93,18 @@ export function MetricsPage() {
         </Group>
       ) : null}
       <Loaded query={query} things="the metrics">
-        {(curves) => <Charts key={cluster?.id} curves={withCpus(curves, nodes, hosts)} clusterNodes={nodes} sync={cluster?.id ?? name} custom={custom} isLive={!custom && !query.isError} hiddenNodes={search.without ?? []} change={change} />}
+        {(curves) => (
+          <Charts
+            key={cluster?.id}
+            curves={withCpus(curves, nodes, hosts)}
+            clusterNodes={nodes}
+            sync={cluster?.id ?? name}
+            custom={custom}
+            isLive={!custom && !query.isError}
+            hiddenNodes={search.without ?? []}
+            change={change}
+          />
+        )}
       </Loaded>
     </Stack>
   );
@@ -100,10 +134,13 @@ function Charts({ curves, clusterNodes, sync, custom, isLive, hiddenNodes, chang
     const found = silentSince(curves, node);
     return found ? [{ node, since: found.since }] : [];
   });
-  const hasNoData = silent.length === curves.nodes.length && silent.every((s) => s.since === undefined);
+  const hasNoData =
+    silent.length === curves.nodes.length && silent.every((s) => s.since === undefined);
   const marks = marksOf(curves);
   const toggle = (name: string) => {
-    const next = hiddenNodes.includes(name) ? hiddenNodes.filter((n) => n !== name) : [...hiddenNodes, name];
+    const next = hiddenNodes.includes(name)
+      ? hiddenNodes.filter((n) => n !== name)
+      : [...hiddenNodes, name];
     // Hiding the last visible node shows all nodes again.
     change({ without: next.length > 0 && next.length < curves.nodes.length ? next : undefined });
   };
@@ -112,7 +149,16 @@ function Charts({ curves, clusterNodes, sync, custom, isLive, hiddenNodes, chang
       <Group justify="space-between" gap="sm">
         <Group gap={4} role="group" aria-label="Nodes">
           {nodes.map(({ node, index }) => (
-            <Button key={node.id} variant="default" size="xs" aria-pressed={!hiddenNodes.includes(node.name)} leftSection={<LineMark index={index} />} onClick={() => toggle(node.name)} data-left={hiddenNodes.includes(node.name) || undefined} className={classes.node}>
+            <Button
+              key={node.id}
+              variant="default"
+              size="xs"
+              aria-pressed={!hiddenNodes.includes(node.name)}
+              leftSection={<LineMark index={index} />}
+              onClick={() => toggle(node.name)}
+              data-left={hiddenNodes.includes(node.name) || undefined}
+              className={classes.node}
+            >
               {node.name}
             </Button>
           ))}
@@ -127,7 +173,11 @@ function Charts({ curves, clusterNodes, sync, custom, isLive, hiddenNodes, chang
         </Group>
       </Group>
       {hasNoData ? (
-        <Text c="dimmed">{custom ? 'No metrics in this period.' : 'No metrics yet. The first measurements appear within 15 seconds.'}</Text>
+        <Text c="dimmed">
+          {custom
+            ? 'No metrics in this period.'
+            : 'No metrics yet. The first measurements appear within 15 seconds.'}
+        </Text>
       ) : (
         silent.map(({ node, since }) => (
           <Sentence key={node.id} tone="unknown">
@@ -152,7 +202,10 @@ function Charts({ curves, clusterNodes, sync, custom, isLive, hiddenNodes, chang
               data={seriesOf(curves, m.name, shownNodes)}
               format={m.format}
               max={m.max}
-              limit={limitLine(clusterNodes.filter((node) => !hiddenNodes.includes(node.name)), m.name)}
+              limit={limitLine(
+                clusterNodes.filter((node) => !hiddenNodes.includes(node.name)),
+                m.name,
+              )}
               least={m.least}
               marks={marks}
               sync={sync}
@@ -165,7 +218,8 @@ function Charts({ curves, clusterNodes, sync, custom, isLive, hiddenNodes, chang
         <details>
           <summary>Marked events ({marks.length})</summary>
           <Text size="xs" c="dimmed">
-            In the charts, a backup is a small triangle above the lines. Other events are dashed lines.
+            In the charts, a backup is a small triangle above the lines. Other events are dashed
+            lines.
           </Text>
           <ul className={classes.marks}>
             {marks.toReversed().map((mark, n) => (

@@ -26,7 +26,9 @@ export function Numbers({ curves, nodes }: { curves: Curves; nodes: readonly Nod
                 return (
                   <Table.Td key={node.id}>
                     {now === null ? <Unknown why="No current value" /> : m.format(now)}
-                    {highest === null ? null : <span style={{ color: 'var(--ms-dim)' }}>, highest {m.format(highest)}</span>}
+                    {highest === null ? null : (
+                      <span style={{ color: 'var(--ms-dim)' }}>, highest {m.format(highest)}</span>
+                    )}
                   </Table.Td>
                 );
               })}

@@ -11,26 +11,51 @@ import classes from './MetricsPage.module.css';
 import { useUsage } from './useUsage';
 
 /** How near the cluster is to the limits of its plan. */
-export function UsageCard({ project, cluster: { name, nodes } }: { project: string; cluster: Cluster }) {
+export function UsageCard({
+  project,
+  cluster: { name, nodes },
+}: {
+  project: string;
+  cluster: Cluster;
+}) {
   const { usage, freeBytes, untilFull } = useUsage(project, name, nodes);
   const all = nodes.map(usage);
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label="Usage" style={{ '--order': 4 }}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label="Usage"
+      style={{ '--order': 4 }}
+    >
       <Group justify="space-between" gap="sm">
         <h2 className={classes.title}>Usage</h2>
-        <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/clusters/$cluster/metrics" params={{ project, cluster: name }} {...props} />}>
+        <Anchor
+          size="sm"
+          renderRoot={(props) => (
+            <Link
+              to="/p/$project/clusters/$cluster/metrics"
+              params={{ project, cluster: name }}
+              {...props}
+            />
+          )}
+        >
           Metrics
         </Anchor>
       </Group>
       <Text size="sm" c="dimmed" mb="sm">
-        {nodes.length > 1 ? 'The busiest node' : 'The node'} is compared with its {nodes.some(ownPlan) ? 'plan' : 'host'}.
+        {nodes.length > 1 ? 'The busiest node' : 'The node'} is compared with its{' '}
+        {nodes.some(ownPlan) ? 'plan' : 'host'}.
       </Text>
       <dl className={classes.usage}>
         <Gauge resource="CPU" nodes={all} />
         <Gauge resource="Memory" nodes={all} />
         <Gauge resource="Disk" nodes={all}>
           <Text size="sm" c="dimmed" mt={4}>
-            {[freeBytes !== undefined && `${engineBytes(freeBytes)} free on the host`, untilFull].filter(Boolean).join(', ')}
+            {[freeBytes !== undefined && `${engineBytes(freeBytes)} free on the host`, untilFull]
+              .filter(Boolean)
+              .join(', ')}
           </Text>
         </Gauge>
         <Gauge resource="Connections" nodes={all} />
@@ -40,7 +65,15 @@ export function UsageCard({ project, cluster: { name, nodes } }: { project: stri
 }
 
 /** Shows the use of one resource on the node that uses most of it, as a bar and as the trend of the last hour. */
-function Gauge({ resource, nodes, children }: { resource: Resource; nodes: readonly NodeUsage[]; children?: ReactNode }) {
+function Gauge({
+  resource,
+  nodes,
+  children,
+}: {
+  resource: Resource;
+  nodes: readonly NodeUsage[];
+  children?: ReactNode;
+}) {
   const usage = highest(nodes, resource);
   const tone = toneOf(usage?.share);
   const history = usage?.history ?? [];
@@ -51,9 +84,21 @@ function Gauge({ resource, nodes, children }: { resource: Resource; nodes: reado
       <dt>{resource}</dt>
       <dd>
         <UsageText usage={usage} />
-        {tone ? <span className={classes.limit}>{tone === 'bad' ? ', limit reached' : ', near the limit'}</span> : null}
-        <div className={classes.bar}>{usage?.share ? <div style={{ width: `${Math.min(usage.share, 1) * 100}%` }} /> : null}</div>
-        {hasTrend ? <Sparkline values={history} top={Math.max(1, ...history.map((value) => (value ?? 0) * 1.2))} name={`${resource} in the last hour`} /> : null}
+        {tone ? (
+          <span className={classes.limit}>
+            {tone === 'bad' ? ', limit reached' : ', near the limit'}
+          </span>
+        ) : null}
+        <div className={classes.bar}>
+          {usage?.share ? <div style={{ width: `${Math.min(usage.share, 1) * 100}%` }} /> : null}
+        </div>
+        {hasTrend ? (
+          <Sparkline
+            values={history}
+            top={Math.max(1, ...history.map((value) => (value ?? 0) * 1.2))}
+            name={`${resource} in the last hour`}
+          />
+        ) : null}
         {children}
       </dd>
     </div>
@@ -65,7 +110,8 @@ export function UsageText({ usage }: { usage: Usage | undefined }) {
   if (!usage) return <Unknown why="No current measurement" />;
   return (
     <>
-      <span className={classes.amount}>{usage.now}</span> <span className={classes.capacity}>{usage.of}</span>
+      <span className={classes.amount}>{usage.now}</span>{' '}
+      <span className={classes.capacity}>{usage.of}</span>
     </>
   );
 }

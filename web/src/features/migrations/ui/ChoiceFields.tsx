@@ -3,7 +3,15 @@ import type { MigrationProfile } from '~/api/schema';
 import type { Choices } from '../model';
 
 /** The fields for roles and for a further database, as far as the engine supports them. */
-export function ChoiceFields({ profile, choices, onChange }: { profile?: MigrationProfile; choices: Choices; onChange: (choices: Choices) => void }) {
+export function ChoiceFields({
+  profile,
+  choices,
+  onChange,
+}: {
+  profile?: MigrationProfile;
+  choices: Choices;
+  onChange: (choices: Choices) => void;
+}) {
   return (
     <>
       {profile?.supports_roles ? (

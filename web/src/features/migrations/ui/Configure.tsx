@@ -1,5 +1,14 @@
 import { useState, type FormEvent, type ReactNode } from 'react';
-import { Button, Checkbox, Group, NativeSelect, PasswordInput, Stack, Textarea, TextInput } from '@mantine/core';
+import {
+  Button,
+  Checkbox,
+  Group,
+  NativeSelect,
+  PasswordInput,
+  Stack,
+  Textarea,
+  TextInput,
+} from '@mantine/core';
 import { isProblem } from '~/api/problem';
 import type { MigrationProfile } from '~/api/schema';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
@@ -24,7 +33,17 @@ interface Props {
  * The first step of a migration: the form for the connection to the source database. `onCheck` gets the form once it is valid, and `onDump`
  * switches to the import of a dump.
  */
-export function Configure({ engine, profile, draft, fields, error, busy, onCheck, onDump, onClose }: Props) {
+export function Configure({
+  engine,
+  profile,
+  draft,
+  fields,
+  error,
+  busy,
+  onCheck,
+  onDump,
+  onClose,
+}: Props) {
   const needsDatabase = profile?.needs_database ?? false;
   const hints = sourceHints[engine];
   const needsUser = needsDatabase || hints?.user !== undefined;
@@ -48,27 +67,89 @@ export function Configure({ engine, profile, draft, fields, error, busy, onCheck
   return (
     <form onSubmit={submit}>
       <Stack gap="md">
-        {profile?.source_effect === 'emptied' ? <Sentence tone="warn">The migration empties the queues of the source: their messages are moved, not copied. This cannot be undone.</Sentence> : null}
-        <TextInput label="Host" description="You can also paste a connection URL." withAsterisk {...fieldProps('host')} onChange={(e) => change(pasted(e.currentTarget.value, profile) ?? { host: e.currentTarget.value })} />
+        {profile?.source_effect === 'emptied' ? (
+          <Sentence tone="warn">
+            The migration empties the queues of the source: their messages are moved, not copied.
+            This cannot be undone.
+          </Sentence>
+        ) : null}
+        <TextInput
+          label="Host"
+          description="You can also paste a connection URL."
+          withAsterisk
+          {...fieldProps('host')}
+          onChange={(e) =>
+            change(pasted(e.currentTarget.value, profile) ?? { host: e.currentTarget.value })
+          }
+        />
         <Group grow align="flex-start">
-          <TextInput label="Port" placeholder="Default" {...fieldProps('port')} onChange={(e) => change({ port: e.currentTarget.value })} />
-          {profile?.database_label ? <TextInput label={profile.database_label} withAsterisk={needsDatabase} placeholder={needsDatabase ? undefined : 'All'} {...fieldProps('database')} onChange={(e) => change({ database: e.currentTarget.value })} /> : null}
+          <TextInput
+            label="Port"
+            placeholder="Default"
+            {...fieldProps('port')}
+            onChange={(e) => change({ port: e.currentTarget.value })}
+          />
+          {profile?.database_label ? (
+            <TextInput
+              label={profile.database_label}
+              withAsterisk={needsDatabase}
+              placeholder={needsDatabase ? undefined : 'All'}
+              {...fieldProps('database')}
+              onChange={(e) => change({ database: e.currentTarget.value })}
+            />
+          ) : null}
         </Group>
         <Group grow align="flex-start">
-          <TextInput label="User" withAsterisk={needsUser} placeholder={needsUser ? undefined : 'Optional'} {...fieldProps('user')} onChange={(e) => change({ user: e.currentTarget.value })} />
-          <PasswordInput label="Password" value={form.password} onChange={(e) => change({ password: e.currentTarget.value })} autoComplete="off" visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }} />
+          <TextInput
+            label="User"
+            withAsterisk={needsUser}
+            placeholder={needsUser ? undefined : 'Optional'}
+            {...fieldProps('user')}
+            onChange={(e) => change({ user: e.currentTarget.value })}
+          />
+          <PasswordInput
+            label="Password"
+            value={form.password}
+            onChange={(e) => change({ password: e.currentTarget.value })}
+            autoComplete="off"
+            visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
+          />
         </Group>
         {profile?.takes_options ? (
-          <TextInput label="Options" description={`${hints?.options?.text ?? 'As after the question mark of a URL.'} Do not enter secrets here.`} placeholder={hints?.options?.example ?? 'name=value&name=value'} {...fieldProps('options')} onChange={(e) => change({ options: e.currentTarget.value })} />
+          <TextInput
+            label="Options"
+            description={`${hints?.options?.text ?? 'As after the question mark of a URL.'} Do not enter secrets here.`}
+            placeholder={hints?.options?.example ?? 'name=value&name=value'}
+            {...fieldProps('options')}
+            onChange={(e) => change({ options: e.currentTarget.value })}
+          />
         ) : null}
-        <NativeSelect label="Encryption" data={[...encryptions]} value={form.tls} onChange={(e) => change({ tls: e.currentTarget.value as Draft['tls'] })} />
+        <NativeSelect
+          label="Encryption"
+          data={[...encryptions]}
+          value={form.tls}
+          onChange={(e) => change({ tls: e.currentTarget.value as Draft['tls'] })}
+        />
         {form.tls === 'verify' ? (
-          <Textarea label="CA certificate" description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary." value={form.ca} onChange={(e) => change({ ca: e.currentTarget.value })} autosize minRows={1} maxRows={6} spellCheck={false} />
+          <Textarea
+            label="CA certificate"
+            description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary."
+            value={form.ca}
+            onChange={(e) => change({ ca: e.currentTarget.value })}
+            autosize
+            minRows={1}
+            maxRows={6}
+            spellCheck={false}
+          />
         ) : null}
         {fields}
         {/* Only the engines with named databases are copied with dump tools. */}
         {needsDatabase ? (
-          <Checkbox label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server." checked={form.trusted} onChange={(e) => change({ trusted: e.currentTarget.checked })} />
+          <Checkbox
+            label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server."
+            checked={form.trusted}
+            onChange={(e) => change({ trusted: e.currentTarget.checked })}
+          />
         ) : null}
         <Sentence
           tone="idle"
@@ -82,7 +163,14 @@ export function Configure({ engine, profile, draft, fields, error, busy, onCheck
         >
           The checks change nothing. For a large schema, they can take minutes.
         </Sentence>
-        <DialogFooter error={problem?.field && ['host', 'port', 'database', 'user', 'options'].includes(problem.field) ? undefined : error}>
+        <DialogFooter
+          error={
+            problem?.field &&
+            ['host', 'port', 'database', 'user', 'options'].includes(problem.field)
+              ? undefined
+              : error
+          }
+        >
           <Button variant="default" onClick={onClose}>
             Cancel
           </Button>

@@ -15,7 +15,19 @@ import { Upload } from './Upload';
 import { Validation } from './Validation';
 
 /** Migrates a database or imports a dump in three steps: the source, the server's checks, and the progress. */
-export function MigrateDialog({ project, cluster, profile, dump = false, onClose }: { project: string; cluster: Cluster; profile?: MigrationProfile; dump?: boolean; onClose: () => void }) {
+export function MigrateDialog({
+  project,
+  cluster,
+  profile,
+  dump = false,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  profile?: MigrationProfile;
+  dump?: boolean;
+  onClose: () => void;
+}) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   const [isDump, setIsDump] = useState(dump);
   const [draft, setDraft] = useState<Draft>(empty);
@@ -31,7 +43,10 @@ export function MigrateDialog({ project, cluster, profile, dump = false, onClose
   const check = useCheckMigration(project);
   const start = useStartMigration(project);
   // Without a source, the server loads the uploaded dump.
-  const request = (d: Draft) => ({ ...(isDump ? { cluster: cluster.name } : requestOf(cluster.name, d)), ...optionsFor(choices, profile) });
+  const request = (d: Draft) => ({
+    ...(isDump ? { cluster: cluster.name } : requestOf(cluster.name, d)),
+    ...optionsFor(choices, profile),
+  });
   const toDump = () => {
     check.reset();
     setIsDump(true);
@@ -47,25 +62,83 @@ export function MigrateDialog({ project, cluster, profile, dump = false, onClose
     if (!plan) return;
     const order = { key, hash: plan.hash, body: request(draft) };
     // 412 means that the checks give another result by now. They run again, so that the user reads it first.
-    start.mutate(order, { onSuccess: (o) => setOperationId((o as Operation).id), onError: (e) => void (isProblem(e, 412) && runChecks(draft)) });
+    start.mutate(order, {
+      onSuccess: (o) => setOperationId((o as Operation).id),
+      onError: (e) => void (isProblem(e, 412) && runChecks(draft)),
+    });
   };
   // The fields cannot change during a check, as its plan is for the choices that were sent.
-  const fields = <ChoiceFields profile={profile} choices={choices} onChange={check.isPending ? () => undefined : setChoices} />;
+  const fields = (
+    <ChoiceFields
+      profile={profile}
+      choices={choices}
+      onChange={check.isPending ? () => undefined : setChoices}
+    />
+  );
   const step = operation ? 2 : plan ? 1 : 0;
   return (
-    <Modal opened onClose={onClose} title={`${isDump ? 'Import a dump' : 'Migrate a database'} into ${cluster.name}`} size={720} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
-      <Stepper active={step} size="sm" iconSize={small ? 24 : undefined} styles={small ? { separator: { marginInline: 4 } } : undefined} allowNextStepsSelect={false}>
+    <Modal
+      opened
+      onClose={onClose}
+      title={`${isDump ? 'Import a dump' : 'Migrate a database'} into ${cluster.name}`}
+      size={720}
+      fullScreen={small}
+      closeOnClickOutside={false}
+      closeButtonProps={{ 'aria-label': 'Close' }}
+      data-modal-content
+    >
+      <Stepper
+        active={step}
+        size="sm"
+        iconSize={small ? 24 : undefined}
+        styles={small ? { separator: { marginInline: 4 } } : undefined}
+        allowNextStepsSelect={false}
+      >
         <Stepper.Step label={isDump ? 'Upload' : 'Configure'}>
           {isDump ? (
-            <Upload project={project} cluster={cluster.name} formats={profile?.dump_formats} fields={fields} error={check.error} busy={check.isPending} onUploaded={() => runChecks(draft)} onClose={onClose} />
+            <Upload
+              project={project}
+              cluster={cluster.name}
+              formats={profile?.dump_formats}
+              fields={fields}
+              error={check.error}
+              busy={check.isPending}
+              onUploaded={() => runChecks(draft)}
+              onClose={onClose}
+            />
           ) : (
-            <Configure engine={cluster.engine} profile={profile} draft={draft} fields={fields} error={check.error} busy={check.isPending} onCheck={runChecks} onDump={toDump} onClose={onClose} />
+            <Configure
+              engine={cluster.engine}
+              profile={profile}
+              draft={draft}
+              fields={fields}
+              error={check.error}
+              busy={check.isPending}
+              onCheck={runChecks}
+              onDump={toDump}
+              onClose={onClose}
+            />
           )}
         </Stepper.Step>
         <Stepper.Step label="Validation">
-          {plan ? <Validation plan={plan} isDump={isDump} into={request(draft).into} error={start.error} busy={check.isPending || start.isPending} onBack={() => setPlan(undefined)} onAgain={() => runChecks(draft)} onStart={begin} /> : null}
+          {plan ? (
+            <Validation
+              plan={plan}
+              isDump={isDump}
+              into={request(draft).into}
+              error={start.error}
+              busy={check.isPending || start.isPending}
+              onBack={() => setPlan(undefined)}
+              onAgain={() => runChecks(draft)}
+              onStart={begin}
+            />
+          ) : null}
         </Stepper.Step>
-        <Stepper.Step label={isDump ? 'Import' : 'Migration'}>{operation ? <Progress project={project} cluster={cluster.name} id={operation} onClose={onClose} /> : null}</Stepper.Step>
+        <Stepper.Step label={isDump ? 'Import' : 'Migration'}>
+          {operation ? (
+            <Progress project={project} cluster={cluster.name} id={operation} onClose={onClose} />
+          ) : null}
+        </Stepper.Step>
       </Stepper>
     </Modal>
   );

@@ -15,13 +15,31 @@ import { useCutOver } from '../queries';
  * The last step of a migration: its progress, the cutover button and its result. The migration continues if the dialog is closed, and the
  * cluster's banner then shows it.
  */
-export function Progress({ project, cluster, id, onClose }: { project: string; cluster: string; id: string; onClose: () => void }) {
+export function Progress({
+  project,
+  cluster,
+  id,
+  onClose,
+}: {
+  project: string;
+  cluster: string;
+  id: string;
+  onClose: () => void;
+}) {
   const query = useQuery(operationQuery(project, id));
   const cutOver = useCutOver(project, cluster);
   return (
     <Loaded query={query} things="the migration">
       {(operation) => {
-        const { notes, allow: allowWritesStatement, paused, arrived, source, database, users } = resultOf(operation);
+        const {
+          notes,
+          allow: allowWritesStatement,
+          paused,
+          arrived,
+          source,
+          database,
+          users,
+        } = resultOf(operation);
         return (
           <Stack gap="md">
             <OperationSteps project={project} operation={operation} />
@@ -30,27 +48,49 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
                 tone={cutoverFailed(operation) ? 'warn' : 'good'}
                 banner
                 action={
-                  <Button size="compact-md" loading={cutOver.isPending} onClick={() => cutOver.mutate(newKey())}>
+                  <Button
+                    size="compact-md"
+                    loading={cutOver.isPending}
+                    onClick={() => cutOver.mutate(newKey())}
+                  >
                     Cut over
                   </Button>
                 }
               >
-                <Message text={operation.sentence} actions={operation.actions} /> When you cut over, the source becomes read-only and stays read-only, and {cluster} accepts connections about a second later.
+                <Message text={operation.sentence} actions={operation.actions} /> When you cut over,
+                the source becomes read-only and stays read-only, and {cluster} accepts connections
+                about a second later.
               </Sentence>
             ) : null}
-            {operation.status === 'succeeded' && arrived ? <Sentence tone="good">{arrived}</Sentence> : null}
-            {operation.status === 'succeeded' && database ? <Sentence tone="good">The data is in the database {database}. Use that name in the connection URL.</Sentence> : null}
-            {operation.status === 'succeeded' && users ? <Sentence tone="good">New database users: {users}. Their new passwords are under Security, Users.</Sentence> : null}
+            {operation.status === 'succeeded' && arrived ? (
+              <Sentence tone="good">{arrived}</Sentence>
+            ) : null}
+            {operation.status === 'succeeded' && database ? (
+              <Sentence tone="good">
+                The data is in the database {database}. Use that name in the connection URL.
+              </Sentence>
+            ) : null}
+            {operation.status === 'succeeded' && users ? (
+              <Sentence tone="good">
+                New database users: {users}. Their new passwords are under Security, Users.
+              </Sentence>
+            ) : null}
             {notes.map((note) => (
               <Sentence key={note} tone="warn">
                 <Message text={note} />
               </Sentence>
             ))}
-            {operation.status === 'succeeded' && source ? <Sentence tone="good">Done. Point your applications to the address under Connect in the overview. {source}</Sentence> : null}
+            {operation.status === 'succeeded' && source ? (
+              <Sentence tone="good">
+                Done. Point your applications to the address under Connect in the overview. {source}
+              </Sentence>
+            ) : null}
             {operation.status === 'succeeded' && allowWritesStatement ? (
               <>
                 <Sentence tone="good">
-                  Done. {paused === undefined ? '' : `Writes were paused for ${duration(paused)}. `}Point your applications to the address under Connect in the overview. The old database is read-only. To allow writes there again, run:
+                  Done. {paused === undefined ? '' : `Writes were paused for ${duration(paused)}. `}
+                  Point your applications to the address under Connect in the overview. The old
+                  database is read-only. To allow writes there again, run:
                 </Sentence>
                 <CopyField value={allowWritesStatement} what="the statement" multiline wraps />
               </>

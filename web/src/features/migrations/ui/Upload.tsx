@@ -18,7 +18,16 @@ interface Props {
   onClose: () => void;
 }
 
-export function Upload({ project, cluster, formats, fields, error, busy, onUploaded, onClose }: Props) {
+export function Upload({
+  project,
+  cluster,
+  formats,
+  fields,
+  error,
+  busy,
+  onUploaded,
+  onClose,
+}: Props) {
   const [file, setFile] = useState<File | null>(null);
   const [tried, setTried] = useState(false);
   const { upload, sent } = useUploadDump(project, cluster);
@@ -40,10 +49,15 @@ export function Upload({ project, cluster, formats, fields, error, busy, onUploa
           error={tried && !file ? 'Choose a file.' : undefined}
         />
         {upload.isPending ? null : fields}
-        <Sentence tone="idle">The database in {cluster} must be empty. Nothing is loaded until you start the import.</Sentence>
+        <Sentence tone="idle">
+          The database in {cluster} must be empty. Nothing is loaded until you start the import.
+        </Sentence>
         {upload.isPending && file ? (
           <div>
-            <Progress value={(sent / Math.max(file.size, 1)) * 100} aria-label="Upload, percent done" />
+            <Progress
+              value={(sent / Math.max(file.size, 1)) * 100}
+              aria-label="Upload, percent done"
+            />
             <Text size="sm" c="dimmed" mt={4}>
               Uploaded {bytes(sent)} of {bytes(file.size)}. Closing this dialog cancels the upload.
             </Text>

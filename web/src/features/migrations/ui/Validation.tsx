@@ -18,12 +18,15 @@ interface Props {
 }
 
 export function Validation({ plan, isDump, into, error, busy, onBack, onAgain, onStart }: Props) {
-  const importEffect = into ? `The dump is loaded into the database ${into}. If the import fails, only that database is cleared.` : `${plan.cluster} accepts no connections during the import. If the import fails, the cluster stays empty.`;
+  const importEffect = into
+    ? `The dump is loaded into the database ${into}. If the import fails, only that database is cleared.`
+    : `${plan.cluster} accepts no connections during the import. If the import fails, the cluster stays empty.`;
   return (
     <Stack gap="md">
       {sorted(plan.checks).map((check) => (
         <Sentence key={`${check.name} ${check.detail}`} tone={checkTone(check)}>
-          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>: <WithCommands text={withoutFlags(check.detail)} />
+          <strong>{check.name.charAt(0).toUpperCase() + check.name.slice(1)}</strong>:{' '}
+          <WithCommands text={withoutFlags(check.detail)} />
           {check.fix ? (
             <Text size="sm" c="dimmed">
               <Message text={withoutFlags(check.fix)} />

@@ -23,7 +23,17 @@ import { planName } from '../model';
 import classes from './NodeDrawer.module.css';
 
 /** The drawer with the details and the recent log of the node `name`. It is closed if there is no name. */
-export function NodeDrawer({ project, cluster, name, onClose }: { project: string; cluster: Cluster; name?: string; onClose: () => void }) {
+export function NodeDrawer({
+  project,
+  cluster,
+  name,
+  onClose,
+}: {
+  project: string;
+  cluster: Cluster;
+  name?: string;
+  onClose: () => void;
+}) {
   const node = cluster.nodes.find((n) => n.name === name);
   return (
     <Drawer opened={name !== undefined} onClose={onClose} title={name ?? ''} wide>
@@ -38,11 +48,20 @@ export function NodeDrawer({ project, cluster, name, onClose }: { project: strin
   );
 }
 
-function NodeDetails({ project, cluster, node: n }: { project: string; cluster: Cluster; node: Node }) {
+function NodeDetails({
+  project,
+  cluster,
+  node: n,
+}: {
+  project: string;
+  cluster: Cluster;
+  node: Node;
+}) {
   const { data: metrics } = useQuery(nodeMetricsQuery(project, cluster.name, n.name));
   const hosts = useHosts(project);
   const none = 'No measurement yet';
-  const size = (value?: number) => (value === undefined ? <Unknown why={none} /> : engineBytes(value));
+  const size = (value?: number) =>
+    value === undefined ? <Unknown why={none} /> : engineBytes(value);
   return (
     <Stack gap="lg">
       {n.status_reason ? (
@@ -52,7 +71,16 @@ function NodeDetails({ project, cluster, node: n }: { project: string; cluster: 
       ) : null}
       <Facts
         facts={[
-          ['Status', <StatusBadge key="s" noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />],
+          [
+            'Status',
+            <StatusBadge
+              key="s"
+              noun="node"
+              status={n.status}
+              look={nodeLook(n)}
+              observedAt={n.observed_at}
+            />,
+          ],
           ['Role', roleText(cluster, n)],
           ['Lag', <Lag key="l" node={n} />],
           ['Host', placeText(hosts, n.host)],
@@ -61,7 +89,10 @@ function NodeDetails({ project, cluster, node: n }: { project: string; cluster: 
           ['Disk', size(metrics?.data_bytes)],
           ['Free on the host', size(metrics?.disk_free_bytes)],
           ['Connections', metrics?.connections ?? n.connections ?? <Unknown key="c" why={none} />],
-          ['Log position', n.position ? <code key="p">{n.position}</code> : <Unknown key="p" why="Not reported" />],
+          [
+            'Log position',
+            n.position ? <code key="p">{n.position}</code> : <Unknown key="p" why="Not reported" />,
+          ],
           ['Last contact', <Time key="h" at={n.observed_at} as="age" />],
           ['Created', <Time key="a" at={n.created_at} />],
         ]}
@@ -81,7 +112,9 @@ function Logs({ project, cluster, node }: { project: string; cluster: string; no
   const query = useQuery(logQuery({ project, cluster, node }, {}, 300, follow));
   const logElement = useRef<HTMLPreElement>(null);
   const allLines = query.data?.entries.map((entry) => entry.text) ?? [];
-  const lines = text ? allLines.filter((l) => l.toLowerCase().includes(text.toLowerCase())) : allLines;
+  const lines = text
+    ? allLines.filter((l) => l.toLowerCase().includes(text.toLowerCase()))
+    : allLines;
   useEffect(() => {
     if (follow) logElement.current?.scrollTo({ top: logElement.current.scrollHeight });
   }, [follow, query.data]);
@@ -89,9 +122,25 @@ function Logs({ project, cluster, node }: { project: string; cluster: string; no
     <section aria-label={`Log of ${node}`}>
       <Group gap="sm" mb="sm">
         <h3 className={classes.head}>Log</h3>
-        <TextInput size="xs" aria-label="Search the log" placeholder="Search" value={text} onChange={(e) => setText(e.currentTarget.value)} />
-        <Switch size="xs" label="Follow" checked={follow} onChange={(e) => setFollow(e.currentTarget.checked)} />
-        <Switch size="xs" label="Wrap" checked={wrap} onChange={(e) => setWrap(e.currentTarget.checked)} />
+        <TextInput
+          size="xs"
+          aria-label="Search the log"
+          placeholder="Search"
+          value={text}
+          onChange={(e) => setText(e.currentTarget.value)}
+        />
+        <Switch
+          size="xs"
+          label="Follow"
+          checked={follow}
+          onChange={(e) => setFollow(e.currentTarget.checked)}
+        />
+        <Switch
+          size="xs"
+          label="Wrap"
+          checked={wrap}
+          onChange={(e) => setWrap(e.currentTarget.checked)}
+        />
         <CopyButton value={lines.join('\n')} what="the log" />
       </Group>
       {query.isPending ? (
@@ -99,11 +148,22 @@ function Logs({ project, cluster, node }: { project: string; cluster: string; no
       ) : query.isError && !query.data ? (
         <ErrorCard error={query.error} things="the log" retry={() => void query.refetch()} />
       ) : (
-        <pre ref={logElement} className={classes.log} data-wrap={wrap || undefined} tabIndex={0} aria-label={`Log lines of ${node}`}>
+        <pre
+          ref={logElement}
+          className={classes.log}
+          data-wrap={wrap || undefined}
+          tabIndex={0}
+          aria-label={`Log lines of ${node}`}
+        >
           {lines.length > 0 ? lines.join('\n') : text ? 'No matching lines.' : 'The log is empty.'}
         </pre>
       )}
-      <LinkButton mt="sm" size="xs" to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(cluster)}/logs`} search={{ node }}>
+      <LinkButton
+        mt="sm"
+        size="xs"
+        to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(cluster)}/logs`}
+        search={{ node }}
+      >
         Search the whole log
       </LinkButton>
     </section>

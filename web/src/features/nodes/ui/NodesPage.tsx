@@ -34,24 +34,42 @@ const VIEWS = [
 
 /** The page that shows the nodes of a cluster with their roles, lag and usage, as a table or as a topology drawing. */
 export function NodesPage() {
-  const { project, cluster: name } = useParams({ from: '/shell/p/$project/clusters/$cluster/nodes' });
+  const { project, cluster: name } = useParams({
+    from: '/shell/p/$project/clusters/$cluster/nodes',
+  });
   const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/nodes' });
   const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/nodes' });
   const { data: cluster } = useQuery(clusterQuery(project, name));
   const open = useDialog();
   useTitle(name, 'Nodes');
-  const change = (part: typeof search, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const change = (part: typeof search, replace = true) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const toggleView = () => change({ view: search.view ? undefined : 'topology' });
   useKeys({ e: toggleView });
-  const showMetrics = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/metrics', params: { project, cluster: name }, search: clean({ without: cluster?.nodes.map((n) => n.name).filter((n) => n !== node) }) });
-  const showLogs = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/logs', params: { project, cluster: name }, search: { node } });
+  const showMetrics = (node: string) =>
+    void navigate({
+      to: '/p/$project/clusters/$cluster/metrics',
+      params: { project, cluster: name },
+      search: clean({ without: cluster?.nodes.map((n) => n.name).filter((n) => n !== node) }),
+    });
+  const showLogs = (node: string) =>
+    void navigate({
+      to: '/p/$project/clusters/$cluster/logs',
+      params: { project, cluster: name },
+      search: { node },
+    });
   const hosts = useHosts(project);
   const menu = useNodeMenu(cluster, hosts.length > 1, showLogs, showMetrics);
   const { usage } = useUsage(project, name, cluster?.nodes ?? []);
   if (!cluster) return null;
   const openDrawer = (n: Node) => change({ node: n.name }, false);
   const link = (n: Node) => (
-    <Link from="/p/$project/clusters/$cluster/nodes" to="." search={(before) => ({ ...before, node: n.name })} className={classes.name}>
+    <Link
+      from="/p/$project/clusters/$cluster/nodes"
+      to="."
+      search={(before) => ({ ...before, node: n.name })}
+      className={classes.name}
+    >
       {n.name}
     </Link>
   );
@@ -59,12 +77,29 @@ export function NodesPage() {
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm">
-        <ViewTabs label="Views" views={VIEWS} value={search.view} onChange={(view) => change({ view })} />
+        <ViewTabs
+          label="Views"
+          views={VIEWS}
+          value={search.view}
+          onChange={(view) => change({ view })}
+        />
         <Group gap="sm">
-          <ActButton needs="admin" variant="default" blocked={!['running', 'degraded'].includes(cluster.status) && `${cluster.name} is not running.`} onClick={() => open({ what: 'resize' })}>
+          <ActButton
+            needs="admin"
+            variant="default"
+            blocked={
+              !['running', 'degraded'].includes(cluster.status) && `${cluster.name} is not running.`
+            }
+            onClick={() => open({ what: 'resize' })}
+          >
             Resize…
           </ActButton>
-          <ActButton needs="admin" variant="default" blocked={resyncBlocked(cluster)} onClick={() => open({ what: 'resync' })}>
+          <ActButton
+            needs="admin"
+            variant="default"
+            blocked={resyncBlocked(cluster)}
+            onClick={() => open({ what: 'resync' })}
+          >
             Resync…
           </ActButton>
         </Group>
@@ -107,17 +142,38 @@ export function NodesPage() {
         />
       )}
       {timeline && !timeline.under_way ? <TakeoverTimeline timeline={timeline} /> : null}
-      <NodeDrawer project={project} cluster={cluster} name={search.node} onClose={() => change({ node: undefined })} />
+      <NodeDrawer
+        project={project}
+        cluster={cluster}
+        name={search.node}
+        onClose={() => change({ node: undefined })}
+      />
     </Stack>
   );
 }
 
 /** Returns the columns of the node table. The plan has a column only if the nodes differ in it. */
-function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => ReactNode, usage: (n: Node) => NodeUsage): Column<Node>[] {
-  const usageColumn = (head: Resource): Column<Node> => ({ id: head.toLowerCase(), head, number: true, sort: (n) => usage(n)[head]?.share, cell: (n) => <UsageText usage={usage(n)[head]} /> });
+function columns(
+  cluster: Cluster,
+  hosts: readonly Host[],
+  link: (n: Node) => ReactNode,
+  usage: (n: Node) => NodeUsage,
+): Column<Node>[] {
+  const usageColumn = (head: Resource): Column<Node> => ({
+    id: head.toLowerCase(),
+    head,
+    number: true,
+    sort: (n) => usage(n)[head]?.share,
+    cell: (n) => <UsageText usage={usage(n)[head]} />,
+  });
   return [
     { id: 'name', head: 'Name', name: true, text: (n) => n.name, cell: link },
-    { id: 'role', head: 'Role', sort: (n) => `${n.shard ?? ''} ${n.role}`, cell: (n) => roleText(cluster, n) },
+    {
+      id: 'role',
+      head: 'Role',
+      sort: (n) => `${n.shard ?? ''} ${n.role}`,
+      cell: (n) => roleText(cluster, n),
+    },
     {
       id: 'status',
       head: 'Status',
@@ -126,12 +182,27 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       sort: (n) => trouble(nodeLook(n).tone),
       cell: (n) => (
         <>
-          <StatusBadge noun="node" status={n.status} look={nodeLook(n)} observedAt={n.observed_at} />
-          {n.status_reason ? <span className={classes.reason}><Message text={n.status_reason} actions={n.status_reason_actions} /></span> : null}
+          <StatusBadge
+            noun="node"
+            status={n.status}
+            look={nodeLook(n)}
+            observedAt={n.observed_at}
+          />
+          {n.status_reason ? (
+            <span className={classes.reason}>
+              <Message text={n.status_reason} actions={n.status_reason_actions} />
+            </span>
+          ) : null}
         </>
       ),
     },
-    { id: 'lag', head: 'Lag', number: true, sort: (n) => n.lag_bytes, cell: (n) => <Lag node={n} /> },
+    {
+      id: 'lag',
+      head: 'Lag',
+      number: true,
+      sort: (n) => n.lag_bytes,
+      cell: (n) => <Lag node={n} />,
+    },
     {
       id: 'host',
       head: 'Host',
@@ -139,21 +210,34 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
       text: (n) => `${placeText(hosts, n.host)} ${n.address}:${n.port}`,
       cell: (n) => (
         <>
-          {placeText(hosts, n.host)} <code className={classes.address}>{`${n.address}:${n.port}`}</code>
+          {placeText(hosts, n.host)}{' '}
+          <code className={classes.address}>{`${n.address}:${n.port}`}</code>
         </>
       ),
     },
-    ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n)) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
+    ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n))
+      ? [{ id: 'plan', head: 'Plan', cell: planName }]
+      : []),
     usageColumn('CPU'),
     usageColumn('Memory'),
     usageColumn('Disk'),
     usageColumn('Connections'),
-    { id: 'age', head: 'Created', sort: (n) => n.created_at, cell: (n) => <Time at={n.created_at} as="age" /> },
+    {
+      id: 'age',
+      head: 'Created',
+      sort: (n) => n.created_at,
+      cell: (n) => <Time at={n.created_at} as="age" />,
+    },
   ];
 }
 
 /** Returns a function that builds the menu of a node, with the items that the user's role allows. */
-function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, showLogs: (node: string) => void, showMetrics: (node: string) => void) {
+function useNodeMenu(
+  cluster: Cluster | undefined,
+  severalHosts: boolean,
+  showLogs: (node: string) => void,
+  showMetrics: (node: string) => void,
+) {
   const open = useDialog();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   return (n: Node): MenuItem[] => {
@@ -168,8 +252,14 @@ function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, showLo
         onClick: () => open({ what: 'promote', node: n.name }),
       },
       operator && { label: 'Restart…', onClick: () => open({ what: 'reboot', node: n.name }) },
-      admin && severalHosts && { label: 'Move…', onClick: () => open({ what: 'move', node: n.name }) },
-      admin && { label: 'Remove…', danger: true, blocked: removeBlocked(cluster, n), onClick: () => open({ what: 'remove', node: n.name }) },
+      admin &&
+        severalHosts && { label: 'Move…', onClick: () => open({ what: 'move', node: n.name }) },
+      admin && {
+        label: 'Remove…',
+        danger: true,
+        blocked: removeBlocked(cluster, n),
+        onClick: () => open({ what: 'remove', node: n.name }),
+      },
     ];
     return items.filter((i) => i !== false);
   };

@@ -11,7 +11,13 @@ export function TakeoverTimeline({ timeline: t }: { timeline: FailoverTimeline }
   const open = t.steps.findIndex((step) => typeof step.seconds !== 'number');
   const total = t.steps.reduce((sum, step) => sum + (step.seconds ?? 0), 0);
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label={t.under_way ? 'Failover in progress' : 'Last failover'}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label={t.under_way ? 'Failover in progress' : 'Last failover'}
+    >
       <Stack gap="sm">
         <Text role="status">
           <strong>{t.under_way ? 'Failover in progress' : 'Last failover'}:</strong> from {t.from}
@@ -28,15 +34,33 @@ export function TakeoverTimeline({ timeline: t }: { timeline: FailoverTimeline }
             const isRunning = t.under_way && n === open;
             const pending = t.under_way ? 'Not started' : 'Duration unknown';
             return (
-              <Timeline.Item key={step.title} title={step.title} bullet={isRunning ? <Loader size={12} /> : typeof step.seconds === 'number' ? <IconCheck size={12} aria-hidden /> : undefined}>
+              <Timeline.Item
+                key={step.title}
+                title={step.title}
+                bullet={
+                  isRunning ? (
+                    <Loader size={12} />
+                  ) : typeof step.seconds === 'number' ? (
+                    <IconCheck size={12} aria-hidden />
+                  ) : undefined
+                }
+              >
                 <Text size="sm" c="dimmed">
-                  {typeof step.seconds === 'number' ? seconds(step.seconds) : isRunning ? 'In progress' : pending}
+                  {typeof step.seconds === 'number'
+                    ? seconds(step.seconds)
+                    : isRunning
+                      ? 'In progress'
+                      : pending}
                 </Text>
               </Timeline.Item>
             );
           })}
         </Timeline>
-        {t.lost ? <Text><Message text={t.lost} /></Text> : null}
+        {t.lost ? (
+          <Text>
+            <Message text={t.lost} />
+          </Text>
+        ) : null}
       </Stack>
     </Card>
   );

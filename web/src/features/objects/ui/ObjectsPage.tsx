@@ -29,7 +29,14 @@ function Objects({ project, cluster, has }: TabProps) {
   const query = useQuery(objectsQuery(project, cluster.name, filter));
   return (
     <Stack gap="md">
-      <TextInput type="search" aria-label="Filter by name" placeholder="Filter by name" maw={280} value={typed} onChange={(event) => setTyped(event.currentTarget.value)} />
+      <TextInput
+        type="search"
+        aria-label="Filter by name"
+        placeholder="Filter by name"
+        maw={280}
+        value={typed}
+        onChange={(event) => setTyped(event.currentTarget.value)}
+      />
       <Loaded query={query} things={`the ${things}`}>
         {(found) => (
           <>
@@ -52,21 +59,58 @@ function Lists({ found, isFiltered }: { found: ClusterObjects; isFiltered: boole
   const empty = (things: string) => emptyText(things, isFiltered, found.warnings.length === 0);
   const partial = found.omitted > 0;
   if (found.kind === 'queues') {
-    return <List caption="Queues" rows={found.queues} columns={QUEUE_COLUMNS} names={(queue) => [queue.name, queue.vhost]} summary={queueSummary} empty={empty('queues')} partial={partial} />;
+    return (
+      <List
+        caption="Queues"
+        rows={found.queues}
+        columns={QUEUE_COLUMNS}
+        names={(queue) => [queue.name, queue.vhost]}
+        summary={queueSummary}
+        empty={empty('queues')}
+        partial={partial}
+      />
+    );
   }
   if (found.kind === 'indices') {
-    return <List caption="Indices" rows={found.indices} columns={INDEX_COLUMNS} names={(index) => [index.name]} summary={indexSummary} badge={healthBadge} empty={empty('indices')} partial={partial} />;
+    return (
+      <List
+        caption="Indices"
+        rows={found.indices}
+        columns={INDEX_COLUMNS}
+        names={(index) => [index.name]}
+        summary={indexSummary}
+        badge={healthBadge}
+        empty={empty('indices')}
+        partial={partial}
+      />
+    );
   }
   return (
     <>
       <Title order={2} fz="1rem" fw={600}>
         Consumer lag
       </Title>
-      <List caption="Consumer lag" rows={found.consumer_lags} columns={LAG_COLUMNS} names={(lag) => [lag.group, lag.topic]} summary={lagSummary} empty={empty('consumer groups')} partial={found.omitted_lags > 0} />
+      <List
+        caption="Consumer lag"
+        rows={found.consumer_lags}
+        columns={LAG_COLUMNS}
+        names={(lag) => [lag.group, lag.topic]}
+        summary={lagSummary}
+        empty={empty('consumer groups')}
+        partial={found.omitted_lags > 0}
+      />
       <Title order={2} fz="1rem" fw={600}>
         Topics
       </Title>
-      <List caption="Topics" rows={found.topics} columns={TOPIC_COLUMNS} names={(topic) => [topic.name]} summary={topicSummary} empty={empty('topics')} partial={partial} />
+      <List
+        caption="Topics"
+        rows={found.topics}
+        columns={TOPIC_COLUMNS}
+        names={(topic) => [topic.name]}
+        summary={topicSummary}
+        empty={empty('topics')}
+        partial={partial}
+      />
     </>
   );
 }

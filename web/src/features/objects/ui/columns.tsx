@@ -9,8 +9,17 @@ import { Unknown } from '~/shared/ui/Time';
 import { healthRank, isKnown, type Figure } from '../model';
 import classes from './Objects.module.css';
 
-function text<T>(id: string, head: string, value: (row: T) => string | null | undefined): Column<T> {
-  return { id, head, text: value, cell: (row) => <span className={classes.name}>{value(row) ?? <Unknown why="Unknown" />}</span> };
+function text<T>(
+  id: string,
+  head: string,
+  value: (row: T) => string | null | undefined,
+): Column<T> {
+  return {
+    id,
+    head,
+    text: value,
+    cell: (row) => <span className={classes.name}>{value(row) ?? <Unknown why="Unknown" />}</span>,
+  };
 }
 
 function figure<T>(id: string, head: string, value: (row: T) => Figure): Column<T> {
@@ -27,7 +36,9 @@ const HEALTH: EnumTable<NonNullable<IndexStats['health']>, Look> = {
   green: { word: 'Green', tone: 'good', icon: IconCircleCheck },
 };
 
-export const healthBadge = (index: IndexStats) => <Badge look={entryOf(HEALTH, index.health ?? '') ?? unknownLook(index.health ?? 'unknown')} />;
+export const healthBadge = (index: IndexStats) => (
+  <Badge look={entryOf(HEALTH, index.health ?? '') ?? unknownLook(index.health ?? 'unknown')} />
+);
 
 export const TOPIC_COLUMNS: Column<TopicStats>[] = [
   text('name', 'Topic', (topic) => topic.name),
@@ -60,7 +71,13 @@ export const INDEX_COLUMNS: Column<IndexStats>[] = [
   { id: 'health', head: 'Health', sort: healthRank, cell: healthBadge },
   text('state', 'State', (index) => (index.closed ? 'closed' : 'open')),
   figure('documents', 'Documents', (index) => index.documents),
-  { id: 'size', head: 'Size with replicas', number: true, sort: (index) => index.size_bytes, cell: (index) => <Bytes value={index.size_bytes} /> },
+  {
+    id: 'size',
+    head: 'Size with replicas',
+    number: true,
+    sort: (index) => index.size_bytes,
+    cell: (index) => <Bytes value={index.size_bytes} />,
+  },
   figure('shards', 'Shards', (index) => index.shards),
   figure('replicas', 'Replicas', (index) => index.replicas),
 ];

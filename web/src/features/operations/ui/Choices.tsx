@@ -9,7 +9,13 @@ import { choices, title } from '../model';
 import { useChoose, type Choice } from '../queries';
 import { INTERRUPT_EFFECT } from '../remedies';
 
-const LABELS: Record<Choice, string> = { cancel: 'Cancel and undo', 'force-cancel': 'Interrupt…', retry: 'Retry step', skip: 'Skip step…', abandon: 'Abandon…' };
+const LABELS: Record<Choice, string> = {
+  cancel: 'Cancel and undo',
+  'force-cancel': 'Interrupt…',
+  retry: 'Retry step',
+  skip: 'Skip step…',
+  abandon: 'Abandon…',
+};
 const verb = (choice: Choice) => LABELS[choice].replace('…', '');
 
 /** These need a confirmation and the role admin. */
@@ -30,7 +36,8 @@ function consequences(choice: Drastic, o: Operation): string {
 export function Choices({ project, operation: o }: { project: string; operation: Operation }) {
   const choose = useChoose(project);
   const [confirming, setConfirming] = useState<Drastic>();
-  const run = (choice: Choice) => choose.mutate({ id: o.id, choice }, { onSuccess: () => setConfirming(undefined) });
+  const run = (choice: Choice) =>
+    choose.mutate({ id: o.id, choice }, { onSuccess: () => setConfirming(undefined) });
   return (
     <>
       {confirming ? null : <ActError error={choose.error} />}

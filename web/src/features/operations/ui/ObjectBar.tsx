@@ -48,7 +48,8 @@ export function ObjectBar({ project, cluster, id, result, action, others }: Prop
   const inDrawer = operations.find((o) => o.id === opened);
   const close = (o: Operation) => {
     // The user's other ended operations are dismissed too, or closing one result would bring up the one before.
-    for (const other of operations) if (other === o || (isMine(other.id) && !active(other))) dismissed.add(other.id);
+    for (const other of operations)
+      if (other === o || (isMine(other.id) && !active(other))) dismissed.add(other.id);
     rerender((n) => n + 1);
   };
   const bar = (o: Operation): Banner => ({
@@ -77,11 +78,19 @@ export function ObjectBar({ project, cluster, id, result, action, others }: Prop
       />
     ),
   });
-  const banners = [...barsOf(operations, serverNow(), dismissed, isMine).map(bar), ...others].toSorted((a, b) => Number(b.urgent ?? false) - Number(a.urgent ?? false));
+  const banners = [
+    ...barsOf(operations, serverNow(), dismissed, isMine).map(bar),
+    ...others,
+  ].toSorted((a, b) => Number(b.urgent ?? false) - Number(a.urgent ?? false));
   if (expanded && banners.length < 2) setExpanded(false);
   const more =
     banners.length > 1 ? (
-      <Button variant="default" size="compact-sm" aria-expanded={expanded} onClick={() => setExpanded(!expanded)}>
+      <Button
+        variant="default"
+        size="compact-sm"
+        aria-expanded={expanded}
+        onClick={() => setExpanded(!expanded)}
+      >
         {expanded ? 'Show less' : `${banners.length - 1} more`}
       </Button>
     ) : null;
@@ -90,7 +99,11 @@ export function ObjectBar({ project, cluster, id, result, action, others }: Prop
       {banners.slice(0, expanded ? undefined : 1).map((b, n) => (
         <Fragment key={b.key}>{b.render(n === 0 ? more : null)}</Fragment>
       ))}
-      <Drawer opened={inDrawer !== undefined} onClose={() => setOpened(undefined)} title={inDrawer ? title(inDrawer) : ''}>
+      <Drawer
+        opened={inDrawer !== undefined}
+        onClose={() => setOpened(undefined)}
+        title={inDrawer ? title(inDrawer) : ''}
+      >
         {inDrawer ? <OperationSteps project={project} operation={inDrawer} /> : null}
       </Drawer>
     </>

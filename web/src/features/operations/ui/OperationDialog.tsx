@@ -18,14 +18,25 @@ interface Props {
 /** Follows an operation that a dialog has started. Closing does not cancel it. */
 export function OperationDialog({ project, operation, onEnd, onClose, children }: Props) {
   // Polled as well, as an event can arrive before the response that started the operation.
-  const { data = operation, error } = useQuery({ ...operationQuery(project, operation.id), refetchInterval: ({ state }) => (!state.data || active(state.data) ? 2000 : false) });
+  const { data = operation, error } = useQuery({
+    ...operationQuery(project, operation.id),
+    refetchInterval: ({ state }) => (!state.data || active(state.data) ? 2000 : false),
+  });
   const running = active(data);
   const ended = useEffectEvent(() => onEnd?.());
   useEffect(() => {
     if (!running) ended();
   }, [running]);
   return (
-    <ConfirmDialog opened onClose={onClose} title={title(data)} action="Close" error={error} onConfirm={onClose} result>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={title(data)}
+      action="Close"
+      error={error}
+      onConfirm={onClose}
+      result
+    >
       <OperationSteps project={project} operation={data} />
       {children}
     </ConfirmDialog>

@@ -16,7 +16,13 @@ import { Choices } from './Choices';
 import { Remedies } from './Remedies';
 
 /** All of one operation: its steps, and what can be decided about it. */
-export function OperationSteps({ project, operation: o }: { project: string; operation: Operation }) {
+export function OperationSteps({
+  project,
+  operation: o,
+}: {
+  project: string;
+  operation: Operation;
+}) {
   const failure = failureOf(o);
   return (
     <Stack gap="md">
@@ -24,7 +30,8 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
         <StatusBadge noun="operation" status={o.status} />
         <Text size="sm" c="dimmed">
           {progress(o) ? `${progress(o)}, ` : ''}
-          <Elapsed from={o.created_at} to={o.finished_at} />, by {actorName(o.requested_by)}, <Time at={o.created_at} />
+          <Elapsed from={o.created_at} to={o.finished_at} />, by {actorName(o.requested_by)},{' '}
+          <Time at={o.created_at} />
         </Text>
       </Group>
       {failure ? (
@@ -36,7 +43,9 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
       <RoleGate needs="operator">
         <Choices project={project} operation={o} />
       </RoleGate>
-      {o.cluster && (o.status === 'stuck' || o.status === 'failed') ? <ClusterRemedies project={project} cluster={o.cluster} id={o.id} /> : null}
+      {o.cluster && (o.status === 'stuck' || o.status === 'failed') ? (
+        <ClusterRemedies project={project} cluster={o.cluster} id={o.id} />
+      ) : null}
       <Text size="xs" c="dimmed">
         Operation ID: <code>{o.id}</code>
       </Text>
@@ -45,7 +54,17 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
 }
 
 /** Without the decisions about the operation itself, whose buttons stand above. */
-function ClusterRemedies({ project, cluster, id }: { project: string; cluster: string; id: string }) {
+function ClusterRemedies({
+  project,
+  cluster,
+  id,
+}: {
+  project: string;
+  cluster: string;
+  id: string;
+}) {
   const { data = [] } = useQuery(operationRemediesQuery(project, id));
-  return <Remedies project={project} cluster={cluster} remedies={data.filter((r) => r.target !== id)} />;
+  return (
+    <Remedies project={project} cluster={cluster} remedies={data.filter((r) => r.target !== id)} />
+  );
 }

@@ -45,7 +45,17 @@ const EMPTY_TEXTS: Record<Part, string> = {
 };
 
 const link = (o: Operation) => (
-  <Anchor fw={500} renderRoot={(props) => <Link from="/p/$project/operations" to="." search={(before) => ({ ...before, op: o.id })} {...props} />}>
+  <Anchor
+    fw={500}
+    renderRoot={(props) => (
+      <Link
+        from="/p/$project/operations"
+        to="."
+        search={(before) => ({ ...before, op: o.id })}
+        {...props}
+      />
+    )}
+  >
     {kindTitle(o)}
   </Anchor>
 );
@@ -61,8 +71,12 @@ export function OperationsPage() {
   useTitle('Operations', project);
   const listed = useInfiniteQuery(allOperationsQuery(project));
   const running = useQuery(activeOperationsQuery(project));
-  const all = useMemo(() => merged(running.data?.items ?? [], listed.data?.pages.flatMap((p) => p.items) ?? []), [running.data, listed.data]);
-  const change = (part: Partial<OperationsSearch>, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const all = useMemo(
+    () => merged(running.data?.items ?? [], listed.data?.pages.flatMap((p) => p.items) ?? []),
+    [running.data, listed.data],
+  );
+  const change = (part: Partial<OperationsSearch>, replace = true) =>
+    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const show = search.show ?? 'running';
   // Active operations are always loaded completely, so only the other views can have more pages.
   const hasOlder = show !== 'running' && show !== 'decision' && listed.hasNextPage;
@@ -85,7 +99,11 @@ export function OperationsPage() {
                   ) : null
                 }
               >
-                {hasOlder ? 'No match among the loaded operations. Load more to search older operations.' : search.kind || search.cluster || search.who ? 'No operations match these filters.' : EMPTY_TEXTS[show]}
+                {hasOlder
+                  ? 'No match among the loaded operations. Load more to search older operations.'
+                  : search.kind || search.cluster || search.who
+                    ? 'No operations match these filters.'
+                    : EMPTY_TEXTS[show]}
               </EmptyState>
             ) : (
               <DataTable
@@ -115,7 +133,11 @@ export function OperationsPage() {
             )}
             {hasOlder ? (
               <Group gap="sm">
-                <Button variant="default" loading={listed.isFetchingNextPage} onClick={() => void listed.fetchNextPage()}>
+                <Button
+                  variant="default"
+                  loading={listed.isFetchingNextPage}
+                  onClick={() => void listed.fetchNextPage()}
+                >
                   Load more
                 </Button>
                 <Text size="sm" c="dimmed">
@@ -140,21 +162,52 @@ interface FiltersProps {
 /** The tabs of the views, with the numbers of running and stuck operations. */
 function Parts({ all, search, change }: FiltersProps) {
   const views = parts.map(({ part, label }) => {
-    const number = part === 'running' || part === 'decision' ? all.filter((o) => partOf(o) === part).length : 0;
+    const number =
+      part === 'running' || part === 'decision' ? all.filter((o) => partOf(o) === part).length : 0;
     return [part, number > 0 ? `${label} ${number}` : label] as const;
   });
-  return <ViewTabs<Part> label="Views" views={views} value={search.show ?? 'running'} onChange={(part) => change({ show: part === 'running' ? undefined : part })} />;
+  return (
+    <ViewTabs<Part>
+      label="Views"
+      views={views}
+      value={search.show ?? 'running'}
+      onChange={(part) => change({ show: part === 'running' ? undefined : part })}
+    />
+  );
 }
 
 function Filters({ all, search, change }: FiltersProps) {
-  const unique = (of: (o: Operation) => string | null | undefined) => [...new Set(all.map(of).filter((v) => v !== null && v !== undefined))].toSorted();
-  const options = (values: string[], label: (v: string) => string = (v) => v) => values.map((value) => ({ value, label: label(value) }));
+  const unique = (of: (o: Operation) => string | null | undefined) =>
+    [...new Set(all.map(of).filter((v) => v !== null && v !== undefined))].toSorted();
+  const options = (values: string[], label: (v: string) => string = (v) => v) =>
+    values.map((value) => ({ value, label: label(value) }));
   const kindLabel = (kind: string) => kindTitle(all.find((o) => o.kind === kind) ?? { kind });
   return (
     <Group gap="sm">
-      <FilterMenu label="Kind" value={search.kind} options={options(unique((o) => o.kind), kindLabel)} onChange={(kind) => change({ kind })} />
-      <FilterMenu label="Cluster" value={search.cluster} options={options(unique((o) => o.cluster))} onChange={(cluster) => change({ cluster })} />
-      <FilterMenu label="Started by" value={search.who} options={options(unique((o) => o.requested_by), actorName)} onChange={(who) => change({ who })} />
+      <FilterMenu
+        label="Kind"
+        value={search.kind}
+        options={options(
+          unique((o) => o.kind),
+          kindLabel,
+        )}
+        onChange={(kind) => change({ kind })}
+      />
+      <FilterMenu
+        label="Cluster"
+        value={search.cluster}
+        options={options(unique((o) => o.cluster))}
+        onChange={(cluster) => change({ cluster })}
+      />
+      <FilterMenu
+        label="Started by"
+        value={search.who}
+        options={options(
+          unique((o) => o.requested_by),
+          actorName,
+        )}
+        onChange={(who) => change({ who })}
+      />
     </Group>
   );
 }
@@ -162,26 +215,78 @@ function Filters({ all, search, change }: FiltersProps) {
 /** Shows the progress of an active operation, or how it ended. */
 function ProgressOrOutcome({ operation: o }: { operation: Operation }) {
   const failure = failureOf(o);
-  if (failure) return <span className={classes.error}><Message {...failure} /></span>;
-  if (!active(o)) return o.finished_at ? <>Finished <Time at={o.finished_at} /></> : <Unknown why="No end time" />;
-  const text = [progress(o), plainText(o.sentence, o.actions) || currentStep(o), o.percent > 0 ? `${o.percent} %` : ''].filter(Boolean).join(', ');
+  if (failure)
+    return (
+      <span className={classes.error}>
+        <Message {...failure} />
+      </span>
+    );
+  if (!active(o))
+    return o.finished_at ? (
+      <>
+        Finished <Time at={o.finished_at} />
+      </>
+    ) : (
+      <Unknown why="No end time" />
+    );
+  const text = [
+    progress(o),
+    plainText(o.sentence, o.actions) || currentStep(o),
+    o.percent > 0 ? `${o.percent} %` : '',
+  ]
+    .filter(Boolean)
+    .join(', ');
   return <span className={classes.at}>{text}</span>;
 }
 
 const columns: Column<Operation>[] = [
   { id: 'what', head: 'Operation', width: 160, text: (o) => kindTitle(o), cell: link },
-  { id: 'cluster', head: 'Cluster', name: true, cell: (o) => o.cluster ?? <Unknown why="Not related to a cluster" /> },
-  { id: 'status', head: 'Status', sort: (o) => trouble(lookOf('operation', o.status).tone), cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
+  {
+    id: 'cluster',
+    head: 'Cluster',
+    name: true,
+    cell: (o) => o.cluster ?? <Unknown why="Not related to a cluster" />,
+  },
+  {
+    id: 'status',
+    head: 'Status',
+    sort: (o) => trouble(lookOf('operation', o.status).tone),
+    cell: (o) => <StatusBadge noun="operation" status={o.status} />,
+  },
   { id: 'at', head: 'Progress', width: 240, cell: (o) => <ProgressOrOutcome operation={o} /> },
-  { id: 'took', head: 'Duration', number: true, sort: (o) => between(o.created_at, o.finished_at), cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
-  { id: 'began', head: 'Started', sort: (o) => parse(o.created_at), cell: (o) => <Time at={o.created_at} /> },
+  {
+    id: 'took',
+    head: 'Duration',
+    number: true,
+    sort: (o) => between(o.created_at, o.finished_at),
+    cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} />,
+  },
+  {
+    id: 'began',
+    head: 'Started',
+    sort: (o) => parse(o.created_at),
+    cell: (o) => <Time at={o.created_at} />,
+  },
   { id: 'who', head: 'Started by', width: 170, cell: (o) => actorName(o.requested_by) },
 ];
 
-function OperationDrawer({ project, id, onClose }: { project: string; id?: string; onClose: () => void }) {
+function OperationDrawer({
+  project,
+  id,
+  onClose,
+}: {
+  project: string;
+  id?: string;
+  onClose: () => void;
+}) {
   const query = useQuery({ ...operationQuery(project, id ?? ''), enabled: id !== undefined });
   return (
-    <Drawer opened={id !== undefined} onClose={onClose} title={query.data ? title(query.data) : 'Operation'} wide>
+    <Drawer
+      opened={id !== undefined}
+      onClose={onClose}
+      title={query.data ? title(query.data) : 'Operation'}
+      wide
+    >
       <Loaded query={query} things="this operation">
         {(o) => <OperationSteps project={project} operation={o} />}
       </Loaded>

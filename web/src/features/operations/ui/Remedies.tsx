@@ -22,21 +22,25 @@ interface Props {
 }
 
 /** Identifies a remedy across reloads of the list. A restore to a point in time differs from the restore of a backup. */
-const keyOf = (r: Remedy) => `${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`;
+const keyOf = (r: Remedy) =>
+  `${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`;
 
 /** The server's next steps for an unhealthy cluster, with the least loss first. They are alternatives, so they have no numbers. */
 export function Remedies({ project, cluster, remedies }: Props) {
   const perform = usePerformRemedy(project, cluster);
   // The dialog keeps the remedy as it was shown, so that the server refuses a loss that has grown since.
   const [confirming, setConfirming] = useState<Remedy>();
-  const run = (remedy: Remedy) => perform.mutate({ remedy, key: newKey() }, { onSuccess: () => setConfirming(undefined) });
+  const run = (remedy: Remedy) =>
+    perform.mutate({ remedy, key: newKey() }, { onSuccess: () => setConfirming(undefined) });
   const ask = (remedy?: Remedy) => {
     perform.reset();
     setConfirming(remedy);
   };
   const error = confirming ? undefined : perform.error;
   // An error is shown at the remedy that was pressed, because the end of the list may be out of view on a phone.
-  const pressed = remedies.find((r) => perform.variables && keyOf(r) === keyOf(perform.variables.remedy));
+  const pressed = remedies.find(
+    (r) => perform.variables && keyOf(r) === keyOf(perform.variables.remedy),
+  );
   // Returns the button of a remedy, or `null` if the dashboard cannot perform it. Its command is shown then.
   const action = (r: Remedy) => {
     const button = buttonOf(r);
@@ -50,8 +54,20 @@ export function Remedies({ project, cluster, remedies }: Props) {
     if (!button) return null;
     const needsDialog = needsConfirmation(r);
     return (
-      <RoleGate needs={button.needs} otherwise={<Text size="sm" c="dimmed">Requires the {button.needs} role</Text>}>
-        <ActButton size="compact-sm" variant="default" loading={perform.isPending} onClick={() => (needsDialog ? ask(r) : run(r))}>
+      <RoleGate
+        needs={button.needs}
+        otherwise={
+          <Text size="sm" c="dimmed">
+            Requires the {button.needs} role
+          </Text>
+        }
+      >
+        <ActButton
+          size="compact-sm"
+          variant="default"
+          loading={perform.isPending}
+          onClick={() => (needsDialog ? ask(r) : run(r))}
+        >
           {needsDialog ? `${button.label}…` : button.label}
         </ActButton>
       </RoleGate>
@@ -73,16 +89,27 @@ export function Remedies({ project, cluster, remedies }: Props) {
                 <Stack gap={4}>
                   <Group justify="space-between" gap="xs">
                     <Text fw={500}>
-                      <WithCommands text={r.title} actions={quotedIn(r.title, r.actions)} cluster={cluster} />
+                      <WithCommands
+                        text={r.title}
+                        actions={quotedIn(r.title, r.actions)}
+                        cluster={cluster}
+                      />
                     </Text>
                     {action(r)}
                   </Group>
                   {r.reason || losesData(r) ? (
                     <Text size="sm">
-                      <Message text={r.reason} actions={quotedIn(r.reason, r.actions)} cluster={cluster} /> <Loss remedy={r} />
+                      <Message
+                        text={r.reason}
+                        actions={quotedIn(r.reason, r.actions)}
+                        cluster={cluster}
+                      />{' '}
+                      <Loss remedy={r} />
                     </Text>
                   ) : null}
-                  {r.command && !action(r) ? <CopyField command value={r.command} what="command" /> : null}
+                  {r.command && !action(r) ? (
+                    <CopyField command value={r.command} what="command" />
+                  ) : null}
                   {r === pressed ? <ActError error={error} /> : null}
                 </Stack>
               </li>
@@ -104,7 +131,12 @@ export function Remedies({ project, cluster, remedies }: Props) {
           onConfirm={() => run(confirming)}
         >
           <p style={{ margin: 0 }}>
-            <Message text={confirming.reason} actions={quotedIn(confirming.reason, confirming.actions)} cluster={cluster} /> {buttonOf(confirming)?.effect}
+            <Message
+              text={confirming.reason}
+              actions={quotedIn(confirming.reason, confirming.actions)}
+              cluster={cluster}
+            />{' '}
+            {buttonOf(confirming)?.effect}
           </p>
           {losesData(confirming) ? (
             <Sentence tone={confirming.loss === 'none' ? 'idle' : 'warn'}>
@@ -119,8 +151,10 @@ export function Remedies({ project, cluster, remedies }: Props) {
 
 /** Says which writes a remedy loses. */
 function Loss({ remedy: r }: { remedy: Remedy }) {
-  if (r.loss === 'none') return r.action === 'wait' || r.action === 'manual' ? null : 'This step loses no writes.';
-  if (r.loss !== 'after' || !r.loses_after) return <strong>Writes may be lost; how many is unknown.</strong>;
+  if (r.loss === 'none')
+    return r.action === 'wait' || r.action === 'manual' ? null : 'This step loses no writes.';
+  if (r.loss !== 'after' || !r.loses_after)
+    return <strong>Writes may be lost; how many is unknown.</strong>;
   return (
     <strong>
       Writes after <Time at={r.loses_after} /> are lost.

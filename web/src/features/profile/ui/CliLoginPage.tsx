@@ -31,7 +31,21 @@ export function CliLoginPage() {
             }}
           >
             <Stack gap="md">
-              <TextInput label="Code" description={<>The code that <code>mainstay login</code> shows in your terminal</>} value={code} onChange={(e) => setCode(e.currentTarget.value)} autoComplete="off" autoCapitalize="characters" spellCheck={false} required withAsterisk={false} />
+              <TextInput
+                label="Code"
+                description={
+                  <>
+                    The code that <code>mainstay login</code> shows in your terminal
+                  </>
+                }
+                value={code}
+                onChange={(e) => setCode(e.currentTarget.value)}
+                autoComplete="off"
+                autoCapitalize="characters"
+                spellCheck={false}
+                required
+                withAsterisk={false}
+              />
               <ActError error={find.error} />
               <ActButton type="submit" loading={find.isPending} style={{ alignSelf: 'flex-start' }}>
                 Continue
@@ -50,7 +64,13 @@ function Decide({ login }: { login: CliLogin }) {
   if (act.isSuccess) {
     return (
       <div role="status">
-        {act.variables === 'approve' ? <Sentence tone="good">The login is approved. Return to your terminal. You can end its session under Profile.</Sentence> : <Sentence tone="idle">The login is denied.</Sentence>}
+        {act.variables === 'approve' ? (
+          <Sentence tone="good">
+            The login is approved. Return to your terminal. You can end its session under Profile.
+          </Sentence>
+        ) : (
+          <Sentence tone="idle">The login is denied.</Sentence>
+        )}
       </div>
     );
   }
@@ -65,7 +85,10 @@ function Decide({ login }: { login: CliLogin }) {
         ]}
       />
       <Text>This command line will act as {me?.name}, with all of your roles.</Text>
-      <Sentence tone="warn">Approve only if you ran the command yourself just now. If somebody sent you this code, deny it.</Sentence>
+      <Sentence tone="warn">
+        Approve only if you ran the command yourself just now. If somebody sent you this code, deny
+        it.
+      </Sentence>
       <ActError error={act.error} />
       <Group gap="sm">
         <ActButton variant="default" disabled={act.isPending} onClick={() => act.mutate('deny')}>

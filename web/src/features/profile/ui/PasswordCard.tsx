@@ -41,11 +41,37 @@ export function PasswordCard() {
         }}
       >
         <Stack gap="md">
-          <PasswordInput label="Current password" value={current} onChange={(e) => setCurrent(e.currentTarget.value)} error={problem?.field === 'current' ? problem.detail : undefined} autoComplete="current-password" visibilityToggleButtonProps={show} />
-          <PasswordInput label="New password" description="12 characters or more" value={next} onChange={(e) => setNext(e.currentTarget.value)} error={(tried ? short : undefined) ?? (problem?.field === 'new' ? problem.detail : undefined)} autoComplete="new-password" visibilityToggleButtonProps={show} />
+          <PasswordInput
+            label="Current password"
+            value={current}
+            onChange={(e) => setCurrent(e.currentTarget.value)}
+            error={problem?.field === 'current' ? problem.detail : undefined}
+            autoComplete="current-password"
+            visibilityToggleButtonProps={show}
+          />
+          <PasswordInput
+            label="New password"
+            description="12 characters or more"
+            value={next}
+            onChange={(e) => setNext(e.currentTarget.value)}
+            error={
+              (tried ? short : undefined) ?? (problem?.field === 'new' ? problem.detail : undefined)
+            }
+            autoComplete="new-password"
+            visibilityToggleButtonProps={show}
+          />
           {problem?.field ? null : <ActError error={act.error} />}
-          {act.data ? <Sentence tone="good">Password changed; {count(act.data.ended, 'other session')} ended.</Sentence> : null}
-          <ActButton type="submit" variant="default" loading={act.isPending} style={{ alignSelf: 'flex-start' }}>
+          {act.data ? (
+            <Sentence tone="good">
+              Password changed; {count(act.data.ended, 'other session')} ended.
+            </Sentence>
+          ) : null}
+          <ActButton
+            type="submit"
+            variant="default"
+            loading={act.isPending}
+            style={{ alignSelf: 'flex-start' }}
+          >
             Change password
           </ActButton>
         </Stack>

@@ -15,8 +15,16 @@ export function PersonCard({ me }: { me: { name: string; email?: string | null }
   const act = usePatchMe();
   const moved = email.trim() !== (me.email ?? '');
   const changed = name.trim() !== me.name || moved;
-  const faultOf = (field: string) => (isProblem(act.error, 422) && act.error.field === field ? act.error.detail : undefined);
-  const save = () => act.mutate({ ...(name.trim() === me.name ? {} : { name: name.trim() }), ...(moved ? { email: email.trim(), password } : {}) }, { onSuccess: () => setPassword('') });
+  const faultOf = (field: string) =>
+    isProblem(act.error, 422) && act.error.field === field ? act.error.detail : undefined;
+  const save = () =>
+    act.mutate(
+      {
+        ...(name.trim() === me.name ? {} : { name: name.trim() }),
+        ...(moved ? { email: email.trim(), password } : {}),
+      },
+      { onSuccess: () => setPassword('') },
+    );
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Account">
       <h2 className={classes.title}>Account</h2>
@@ -27,8 +35,21 @@ export function PersonCard({ me }: { me: { name: string; email?: string | null }
         }}
       >
         <Stack gap="md">
-          <TextInput label="Name" value={name} onChange={(e) => setName(e.currentTarget.value)} error={faultOf('name')} autoComplete="name" />
-          <TextInput label="E-mail" type="email" value={email} onChange={(e) => setEmail(e.currentTarget.value)} error={faultOf('email')} autoComplete="email" />
+          <TextInput
+            label="Name"
+            value={name}
+            onChange={(e) => setName(e.currentTarget.value)}
+            error={faultOf('name')}
+            autoComplete="name"
+          />
+          <TextInput
+            label="E-mail"
+            type="email"
+            value={email}
+            onChange={(e) => setEmail(e.currentTarget.value)}
+            error={faultOf('email')}
+            autoComplete="email"
+          />
           {moved ? (
             <PasswordInput
               label="Password"
@@ -42,7 +63,13 @@ export function PersonCard({ me }: { me: { name: string; email?: string | null }
           ) : null}
           {isProblem(act.error, 422) && act.error.field ? null : <ActError error={act.error} />}
           {act.isSuccess && !changed ? <Sentence tone="good">Saved.</Sentence> : null}
-          <ActButton type="submit" variant="default" loading={act.isPending} disabled={!changed} style={{ alignSelf: 'flex-start' }}>
+          <ActButton
+            type="submit"
+            variant="default"
+            loading={act.isPending}
+            disabled={!changed}
+            style={{ alignSelf: 'flex-start' }}
+          >
             Apply
           </ActButton>
         </Stack>

@@ -31,7 +31,10 @@ export function ProfilePage() {
                 <SessionsCard />
               </>
             ) : (
-              <Sentence tone="idle">You are signed in with the API token {me.name}, which has no password and no sessions.</Sentence>
+              <Sentence tone="idle">
+                You are signed in with the API token {me.name}, which has no password and no
+                sessions.
+              </Sentence>
             )}
             <AppearanceCard />
           </div>
@@ -52,7 +55,12 @@ const zone = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 /** The appearance settings, which are saved only in this browser. */
 function AppearanceCard() {
   const { colorScheme, setColorScheme } = useMantineColorScheme();
-  const [compact, hour12, singleKeys, screenReader] = [usePreference('compact'), usePreference('hour12'), usePreference('singleKeys'), usePreference('screenReader')];
+  const [compact, hour12, singleKeys, screenReader] = [
+    usePreference('compact'),
+    usePreference('hour12'),
+    usePreference('singleKeys'),
+    usePreference('screenReader'),
+  ];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Appearance">
       <h2 className={classes.title}>Appearance</h2>
@@ -67,12 +75,30 @@ function AppearanceCard() {
             { value: 'auto', label: 'System' },
           ]}
         />
-        <Switch label="Compact rows" checked={compact} onChange={(e) => prefer({ compact: e.currentTarget.checked })} />
-        <Switch label="24-hour clock" checked={!hour12} onChange={(e) => prefer({ hour12: !e.currentTarget.checked })} />
-        <Switch label="Single-key shortcuts" description="For example g c, j, k and b" checked={singleKeys} onChange={(e) => prefer({ singleKeys: e.currentTarget.checked })} />
-        <Switch label="Screen reader mode in the terminal" checked={screenReader} onChange={(e) => prefer({ screenReader: e.currentTarget.checked })} />
+        <Switch
+          label="Compact rows"
+          checked={compact}
+          onChange={(e) => prefer({ compact: e.currentTarget.checked })}
+        />
+        <Switch
+          label="24-hour clock"
+          checked={!hour12}
+          onChange={(e) => prefer({ hour12: !e.currentTarget.checked })}
+        />
+        <Switch
+          label="Single-key shortcuts"
+          description="For example g c, j, k and b"
+          checked={singleKeys}
+          onChange={(e) => prefer({ singleKeys: e.currentTarget.checked })}
+        />
+        <Switch
+          label="Screen reader mode in the terminal"
+          checked={screenReader}
+          onChange={(e) => prefer({ screenReader: e.currentTarget.checked })}
+        />
         <Text size="sm" c="dimmed">
-          Times are shown in {zone}, the time zone of this browser. These settings are saved in this browser only.
+          Times are shown in {zone}, the time zone of this browser. These settings are saved in this
+          browser only.
         </Text>
       </Stack>
     </Card>

@@ -9,7 +9,12 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
-import { secondFactorQuery, useConfirmSecondFactor, useDisableSecondFactor, useSetUpSecondFactor } from '../queries';
+import {
+  secondFactorQuery,
+  useConfirmSecondFactor,
+  useDisableSecondFactor,
+  useSetUpSecondFactor,
+} from '../queries';
 import classes from './Profile.module.css';
 
 const FEW_RECOVERY_CODES = 3;
@@ -21,7 +26,15 @@ export function SecondFactorCard() {
     <Card withBorder padding="md" radius="md" component="section" aria-label="Second factor">
       <h2 className={classes.title}>Second factor</h2>
       <Loaded query={query} things="your second factor">
-        {(factor) => (factor.has_password ? <Manage factor={factor} /> : <Sentence tone="idle">You have no password here, so Mainstay asks for no second factor.</Sentence>)}
+        {(factor) =>
+          factor.has_password ? (
+            <Manage factor={factor} />
+          ) : (
+            <Sentence tone="idle">
+              You have no password here, so Mainstay asks for no second factor.
+            </Sentence>
+          )
+        }
       </Loaded>
     </Card>
   );
@@ -35,18 +48,27 @@ function Manage({ factor }: { factor: SecondFactor }) {
     <Stack gap="md">
       {factor.enabled ? (
         <Sentence tone={few ? 'warn' : 'good'}>
-          Your password needs a code of your authenticator app. You have {count(factor.recovery_codes_left, 'recovery code')} left.
+          Your password needs a code of your authenticator app. You have{' '}
+          {count(factor.recovery_codes_left, 'recovery code')} left.
           {few ? ' Replace the second factor to get new ones.' : ''}
         </Sentence>
       ) : (
-        <Sentence tone="idle">{factor.required ? 'You must set up a second factor to sign in with your password.' : 'Your password alone signs you in.'}</Sentence>
+        <Sentence tone="idle">
+          {factor.required
+            ? 'You must set up a second factor to sign in with your password.'
+            : 'Your password alone signs you in.'}
+        </Sentence>
       )}
       <Group gap="sm">
         <ActButton variant="default" onClick={() => setDialog('set-up')}>
           {factor.enabled ? 'Replace…' : 'Set up…'}
         </ActButton>
         {factor.enabled ? (
-          <ActButton variant="default" blocked={factor.required && 'An administrator requires a second factor.'} onClick={() => setDialog('disable')}>
+          <ActButton
+            variant="default"
+            blocked={factor.required && 'An administrator requires a second factor.'}
+            onClick={() => setDialog('disable')}
+          >
             Disable…
           </ActButton>
         ) : null}
@@ -57,9 +79,11 @@ function Manage({ factor }: { factor: SecondFactor }) {
   );
 }
 
-const faultOf = (error: unknown, field: string) => (isProblem(error, 422) && error.field === field ? error.detail : undefined);
+const faultOf = (error: unknown, field: string) =>
+  isProblem(error, 422) && error.field === field ? error.detail : undefined;
 /** Returns the error unless it is shown at the password or the code field. */
-const otherThanFields = (error: unknown) => (faultOf(error, 'password') || faultOf(error, 'code') ? undefined : error);
+const otherThanFields = (error: unknown) =>
+  faultOf(error, 'password') || faultOf(error, 'code') ? undefined : error;
 
 /** What proves the user's identity before a change: the password and, if there is a second factor, its current code. */
 interface Proof {
@@ -67,7 +91,17 @@ interface Proof {
   code: string;
 }
 
-function ProofFields({ proof, onChange, withCode, error }: { proof: Proof; onChange: (proof: Proof) => void; withCode: boolean; error: unknown }) {
+function ProofFields({
+  proof,
+  onChange,
+  withCode,
+  error,
+}: {
+  proof: Proof;
+  onChange: (proof: Proof) => void;
+  withCode: boolean;
+  error: unknown;
+}) {
   return (
     <>
       <PasswordInput
@@ -78,7 +112,13 @@ function ProofFields({ proof, onChange, withCode, error }: { proof: Proof; onCha
         autoComplete="current-password"
         visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
       />
-      {withCode ? <CodeInput value={proof.code} onChange={(code) => onChange({ ...proof, code })} error={faultOf(error, 'code')} /> : null}
+      {withCode ? (
+        <CodeInput
+          value={proof.code}
+          onChange={(code) => onChange({ ...proof, code })}
+          error={faultOf(error, 'code')}
+        />
+      ) : null}
     </>
   );
 }
@@ -88,8 +128,18 @@ function SetUpDialog({ replaces, onClose }: { replaces: boolean; onClose: () => 
   const act = useSetUpSecondFactor();
   if (act.data) return <FirstCodeDialog setup={act.data} onClose={onClose} />;
   return (
-    <ConfirmDialog opened onClose={onClose} title={replaces ? 'Replace the second factor' : 'Set up a second factor'} action="Continue" busy={act.isPending} error={otherThanFields(act.error)} onConfirm={() => act.mutate(proof)}>
-      {replaces ? <Text>Your current app and recovery codes work until you confirm the new ones.</Text> : null}
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={replaces ? 'Replace the second factor' : 'Set up a second factor'}
+      action="Continue"
+      busy={act.isPending}
+      error={otherThanFields(act.error)}
+      onConfirm={() => act.mutate(proof)}
+    >
+      {replaces ? (
+        <Text>Your current app and recovery codes work until you confirm the new ones.</Text>
+      ) : null}
       <ProofFields proof={proof} onChange={setProof} withCode={replaces} error={act.error} />
     </ConfirmDialog>
   );
@@ -100,7 +150,15 @@ function FirstCodeDialog({ setup, onClose }: { setup: SecondFactorSetup; onClose
   const [code, setCode] = useState('');
   const act = useConfirmSecondFactor();
   return (
-    <ConfirmDialog opened onClose={onClose} title="Add Mainstay to your app" action="Enable second factor" busy={act.isPending} error={otherThanFields(act.error)} onConfirm={() => act.mutate(code, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Add Mainstay to your app"
+      action="Enable second factor"
+      busy={act.isPending}
+      error={otherThanFields(act.error)}
+      onConfirm={() => act.mutate(code, { onSuccess: onClose })}
+    >
       <SetupDetails setup={setup} />
       <CodeInput value={code} onChange={setCode} first error={faultOf(act.error, 'code')} />
       <Sentence tone="warn">Your other sessions will end.</Sentence>
@@ -112,7 +170,16 @@ function DisableDialog({ onClose }: { onClose: () => void }) {
   const [proof, setProof] = useState<Proof>({ password: '', code: '' });
   const act = useDisableSecondFactor();
   return (
-    <ConfirmDialog opened onClose={onClose} title="Disable the second factor" action="Disable second factor" danger busy={act.isPending} error={otherThanFields(act.error)} onConfirm={() => act.mutate(proof, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Disable the second factor"
+      action="Disable second factor"
+      danger
+      busy={act.isPending}
+      error={otherThanFields(act.error)}
+      onConfirm={() => act.mutate(proof, { onSuccess: onClose })}
+    >
       <Text>Your password alone will sign you in. Your recovery codes stop working.</Text>
       <ProofFields proof={proof} onChange={setProof} withCode error={act.error} />
     </ConfirmDialog>

@@ -25,11 +25,18 @@ export function SessionsCard() {
                   <span className={classes.grow}>
                     {browserName(s.browser)}
                     <span className={classes.detail}>
-                      {s.address} · {s.current ? 'current session' : <Time at={s.last_seen_at} as="age" />}
+                      {s.address} ·{' '}
+                      {s.current ? 'current session' : <Time at={s.last_seen_at} as="age" />}
                     </span>
                   </span>
                   {s.current ? null : (
-                    <ActButton variant="default" size="compact-sm" loading={end.isPending && end.variables === s.id} onClick={() => end.mutate(s.id)} aria-label={`End, ${browserName(s.browser)} at ${s.address}`}>
+                    <ActButton
+                      variant="default"
+                      size="compact-sm"
+                      loading={end.isPending && end.variables === s.id}
+                      onClick={() => end.mutate(s.id)}
+                      aria-label={`End, ${browserName(s.browser)} at ${s.address}`}
+                    >
                       End
                     </ActButton>
                   )}
@@ -38,7 +45,12 @@ export function SessionsCard() {
             </ul>
             <ActError error={end.error ?? others.error} />
             {items.some((s) => !s.current) ? (
-              <ActButton variant="default" loading={others.isPending} onClick={() => others.mutate()} style={{ alignSelf: 'flex-start' }}>
+              <ActButton
+                variant="default"
+                loading={others.isPending}
+                onClick={() => others.mutate()}
+                style={{ alignSelf: 'flex-start' }}
+              >
                 End all other sessions
               </ActButton>
             ) : null}

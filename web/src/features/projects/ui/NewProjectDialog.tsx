@@ -8,14 +8,21 @@ import { nameFault } from '../model';
 import { useCreateProject } from '../queries';
 
 /** For administrators: what belongs together, and who may see it. */
-export function NewProjectDialog({ taken, onClose }: { taken: readonly string[]; onClose: () => void }) {
+export function NewProjectDialog({
+  taken,
+  onClose,
+}: {
+  taken: readonly string[];
+  onClose: () => void;
+}) {
   const [name, setName] = useState('');
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
   const navigate = useNavigate();
   const act = useCreateProject();
   const fault = nameFault(name, taken);
-  const named = isProblem(act.error, 422) && act.error.field === 'name' ? act.error.detail : undefined;
+  const named =
+    isProblem(act.error, 422) && act.error.field === 'name' ? act.error.detail : undefined;
   const create = () => {
     setTried(true);
     if (fault) return;
@@ -26,9 +33,30 @@ export function NewProjectDialog({ taken, onClose }: { taken: readonly string[];
     act.mutate({ key, name }, { onSuccess });
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title="New project" action="Create project" busy={act.isPending} error={named ? undefined : act.error} focus="action" onConfirm={create}>
-      <p style={{ margin: 0 }}>A project has its own clusters, storages and members. It starts with a storage named “local” in its own directory.</p>
-      <TextInput label="Name" placeholder="lab" value={name} onChange={(e) => setName(e.currentTarget.value)} error={(tried ? fault : undefined) ?? named} autoComplete="off" spellCheck={false} data-autofocus />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="New project"
+      action="Create project"
+      busy={act.isPending}
+      error={named ? undefined : act.error}
+      focus="action"
+      onConfirm={create}
+    >
+      <p style={{ margin: 0 }}>
+        A project has its own clusters, storages and members. It starts with a storage named “local”
+        in its own directory.
+      </p>
+      <TextInput
+        label="Name"
+        placeholder="lab"
+        value={name}
+        onChange={(e) => setName(e.currentTarget.value)}
+        error={(tried ? fault : undefined) ?? named}
+        autoComplete="off"
+        spellCheck={false}
+        data-autofocus
+      />
     </ConfirmDialog>
   );
 }

@@ -7,11 +7,25 @@ import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { destroyPlanQuery, useDestroyMachine, useReloadProviders } from '../queries';
 
-export function DestroyMachineDialog({ project, machine: m, onClose }: { project: string; machine: Machine; onClose: () => void }) {
+export function DestroyMachineDialog({
+  project,
+  machine: m,
+  onClose,
+}: {
+  project: string;
+  machine: Machine;
+  onClose: () => void;
+}) {
   const act = useDestroyMachine(project, m);
   const reload = useReloadProviders();
-  const { data, error } = useQuery({ ...destroyPlanQuery(project, m.id), enabled: !act.isPending && !act.isSuccess });
-  if (act.data) return <OperationDialog project={project} operation={act.data} onEnd={reload} onClose={onClose} />;
+  const { data, error } = useQuery({
+    ...destroyPlanQuery(project, m.id),
+    enabled: !act.isPending && !act.isSuccess,
+  });
+  if (act.data)
+    return (
+      <OperationDialog project={project} operation={act.data} onEnd={reload} onClose={onClose} />
+    );
   return (
     <ConfirmDialog
       opened

@@ -36,9 +36,19 @@ const columns: Column<Machine>[] = [
     ),
   },
   { id: 'place', head: 'Provider, region and plan', cell: place },
-  { id: 'address', head: 'Address', text: (m) => m.address, cell: (m) => (m.address ? <code>{m.address}</code> : <Unknown why="No address" />) },
+  {
+    id: 'address',
+    head: 'Address',
+    text: (m) => m.address,
+    cell: (m) => (m.address ? <code>{m.address}</code> : <Unknown why="No address" />),
+  },
   { id: 'host', head: 'Host', name: true, cell: (m) => m.host ?? 'None' },
-  { id: 'price', head: 'Price', sort: (m) => m.price?.per_month, cell: (m) => monthlyText(m.price) },
+  {
+    id: 'price',
+    head: 'Price',
+    sort: (m) => m.price?.per_month,
+    cell: (m) => monthlyText(m.price),
+  },
 ];
 
 const card = (m: Machine) => (
@@ -57,22 +67,45 @@ const card = (m: Machine) => (
 export function MachinesTable({ project }: { project: string }) {
   const query = useQuery(machinesQuery(project));
   const [asked, setAsked] = useState<Machine>();
-  const menu = (m: Machine) => [{ label: 'Destroy…', danger: true, blocked: destroyBlocked(m), onClick: () => setAsked(m) }];
+  const menu = (m: Machine) => [
+    { label: 'Destroy…', danger: true, blocked: destroyBlocked(m), onClick: () => setAsked(m) },
+  ];
   return (
     <>
       <Loaded query={query} things="the machines" skeleton={<RowsSkeleton rows={2} />}>
         {({ items, warning }) => (
           <>
-            {warning ? <Sentence tone="warn"><Message text={warning} /></Sentence> : null}
+            {warning ? (
+              <Sentence tone="warn">
+                <Message text={warning} />
+              </Sentence>
+            ) : null}
             {items.length > 0 ? (
-              <DataTable caption="Machines" table="machines" rows={items} columns={columns} id={(m) => m.id} name={(m) => `machine ${m.name}`} menu={menu} card={card} />
+              <DataTable
+                caption="Machines"
+                table="machines"
+                rows={items}
+                columns={columns}
+                id={(m) => m.id}
+                name={(m) => `machine ${m.name}`}
+                menu={menu}
+                card={card}
+              />
             ) : warning ? null : (
-              <Sentence tone="idle">No machines yet. Rent one when you add a host, create a cluster or add a node.</Sentence>
+              <Sentence tone="idle">
+                No machines yet. Rent one when you add a host, create a cluster or add a node.
+              </Sentence>
             )}
           </>
         )}
       </Loaded>
-      {asked ? <DestroyMachineDialog project={project} machine={asked} onClose={() => setAsked(undefined)} /> : null}
+      {asked ? (
+        <DestroyMachineDialog
+          project={project}
+          machine={asked}
+          onClose={() => setAsked(undefined)}
+        />
+      ) : null}
     </>
   );
 }

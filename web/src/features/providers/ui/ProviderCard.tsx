@@ -10,7 +10,15 @@ import { Badge } from '~/shared/ui/StatusBadge';
 import { KINDS } from '../model';
 import { useCheckProvider } from '../queries';
 
-export function ProviderCard({ project, provider: p, onAsk }: { project: string; provider: Provider; onAsk: (what: 'edit' | 'remove') => void }) {
+export function ProviderCard({
+  project,
+  provider: p,
+  onAsk,
+}: {
+  project: string;
+  provider: Provider;
+  onAsk: (what: 'edit' | 'remove') => void;
+}) {
   const check = useCheckProvider(project, p.id);
   const items: MenuItem[] = [
     { label: 'Check', onClick: () => check.mutate() },
@@ -18,13 +26,22 @@ export function ProviderCard({ project, provider: p, onAsk }: { project: string;
     { label: 'Remove…', danger: true, divided: true, onClick: () => onAsk('remove') },
   ];
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label={`Provider ${p.name}`} style={{ overflowWrap: 'anywhere' }}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label={`Provider ${p.name}`}
+      style={{ overflowWrap: 'anywhere' }}
+    >
       <Stack gap="sm">
         <Group gap="sm" wrap="nowrap" align="flex-start">
           <Title order={3} size="h2" flex={1}>
             {p.name}
           </Title>
-          {p.experimental ? <Badge look={{ word: 'Experimental', tone: 'warn', icon: IconFlask }} /> : null}
+          {p.experimental ? (
+            <Badge look={{ word: 'Experimental', tone: 'warn', icon: IconFlask }} />
+          ) : null}
           <RowMenu name={`provider ${p.name}`} items={() => items} />
         </Group>
         <Facts
@@ -42,7 +59,11 @@ export function ProviderCard({ project, provider: p, onAsk }: { project: string;
               {asSentence(`${call.name.replace(/^./, (c) => c.toUpperCase())}: ${call.sentence}`)}
             </Sentence>
           ))}
-          {check.data?.ok ? <Sentence tone="idle">The check only reads. It does not test the permission to create machines.</Sentence> : null}
+          {check.data?.ok ? (
+            <Sentence tone="idle">
+              The check only reads. It does not test the permission to create machines.
+            </Sentence>
+          ) : null}
         </Stack>
         <ActError error={check.error} />
       </Stack>

@@ -1,5 +1,12 @@
 import { useState } from 'react';
-import { NativeSelect, NumberInput, PasswordInput, Stack, Textarea, TextInput } from '@mantine/core';
+import {
+  NativeSelect,
+  NumberInput,
+  PasswordInput,
+  Stack,
+  Textarea,
+  TextInput,
+} from '@mantine/core';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Provider } from '~/api/schema';
@@ -9,59 +16,147 @@ import { credentialsOf, keyLines, KINDS, NO_CREDENTIALS } from '../model';
 import { useAddProvider, useChangeProvider } from '../queries';
 
 /** Adds a provider, or changes `provider`. */
-export function ProviderDialog({ project, provider: existing, onClose }: { project: string; provider?: Provider; onClose: () => void }) {
+export function ProviderDialog({
+  project,
+  provider: existing,
+  onClose,
+}: {
+  project: string;
+  provider?: Provider;
+  onClose: () => void;
+}) {
   const [key] = useState(newKey);
-  const [draft, setDraft] = useState({ ...NO_CREDENTIALS, kind: existing?.kind ?? 'hetzner', name: '', endpoint: '', image: existing?.image ?? '', ssh_public_keys: existing?.ssh_public_keys.join('\n') ?? '' });
+  const [draft, setDraft] = useState({
+    ...NO_CREDENTIALS,
+    kind: existing?.kind ?? 'hetzner',
+    name: '',
+    endpoint: '',
+    image: existing?.image ?? '',
+    ssh_public_keys: existing?.ssh_public_keys.join('\n') ?? '',
+  });
   const [limit, setLimit] = useState<number | string>(existing?.max_machines ?? 10);
   const [add, change] = [useAddProvider(project), useChangeProvider(project, existing?.id ?? '')];
   const act = existing ? change : add;
-  const nameRefusal = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
+  const nameRefusal =
+    isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
   const field = (name: keyof typeof draft) => ({
     value: draft[name],
-    onChange: (e: { currentTarget: { value: string } }) => setDraft({ ...draft, [name]: e.currentTarget.value }),
+    onChange: (e: { currentTarget: { value: string } }) =>
+      setDraft({ ...draft, [name]: e.currentTarget.value }),
     autoComplete: 'off',
     spellCheck: false,
   });
   const credentials = credentialsOf(draft.kind, draft);
   const hasPrivateKey = draft.ssh_public_keys.includes('PRIVATE KEY');
-  const incomplete = limit === '' || (!existing && (!draft.name.trim() || !Object.values(credentials).every(Boolean)));
+  const incomplete =
+    limit === '' ||
+    (!existing && (!draft.name.trim() || !Object.values(credentials).every(Boolean)));
   const save = () => {
     const image = draft.image.trim();
-    const body = { ...credentials, ssh_public_keys: keyLines(draft.ssh_public_keys), max_machines: Number(limit) };
+    const body = {
+      ...credentials,
+      ssh_public_keys: keyLines(draft.ssh_public_keys),
+      max_machines: Number(limit),
+    };
     if (existing) change.mutate({ ...body, image }, { onSuccess: onClose });
-    else add.mutate({ key, body: { ...body, name: draft.name.trim(), kind: draft.kind, endpoint: draft.endpoint.trim() || undefined, image: image || undefined } }, { onSuccess: onClose });
+    else
+      add.mutate(
+        {
+          key,
+          body: {
+            ...body,
+            name: draft.name.trim(),
+            kind: draft.kind,
+            endpoint: draft.endpoint.trim() || undefined,
+            image: image || undefined,
+          },
+        },
+        { onSuccess: onClose },
+      );
   };
-  const secretHelp = existing ? 'Leave empty to keep the current one. A new one must be of the same account.' : 'Needs read and write access. Stored encrypted.';
+  const secretHelp = existing
+    ? 'Leave empty to keep the current one. A new one must be of the same account.'
+    : 'Needs read and write access. Stored encrypted.';
   return (
-    <ConfirmDialog opened onClose={onClose} title={existing ? `Edit ${existing.name}` : 'Add provider'} action={existing ? 'Save' : 'Add provider'} busy={act.isPending} error={nameRefusal ? undefined : act.error} blocked={incomplete || hasPrivateKey ? 'Complete the form.' : undefined} onConfirm={save}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={existing ? `Edit ${existing.name}` : 'Add provider'}
+      action={existing ? 'Save' : 'Add provider'}
+      busy={act.isPending}
+      error={nameRefusal ? undefined : act.error}
+      blocked={incomplete || hasPrivateKey ? 'Complete the form.' : undefined}
+      onConfirm={save}
+    >
       {existing ? null : (
         <>
-          <Sentence tone="warn">Providers are experimental: they were tested against their published API descriptions, and not with real accounts.</Sentence>
-          <NativeSelect label="Type" data={Object.entries(KINDS).map(([value, label]) => ({ value, label }))} {...field('kind')} />
+          <Sentence tone="warn">
+            Providers are experimental: they were tested against their published API descriptions,
+            and not with real accounts.
+          </Sentence>
+          <NativeSelect
+            label="Type"
+            data={Object.entries(KINDS).map(([value, label]) => ({ value, label }))}
+            {...field('kind')}
+          />
           <TextInput label="Name" placeholder="my-cloud" error={nameRefusal} {...field('name')} />
         </>
       )}
       {draft.kind === 'ec2' ? (
         <>
-          <TextInput label="Access key ID" placeholder={existing?.access_key ?? undefined} {...field('access_key')} />
-          <PasswordInput label="Secret access key" description={secretHelp} {...field('secret_key')} autoComplete="new-password" />
+          <TextInput
+            label="Access key ID"
+            placeholder={existing?.access_key ?? undefined}
+            {...field('access_key')}
+          />
+          <PasswordInput
+            label="Secret access key"
+            description={secretHelp}
+            {...field('secret_key')}
+            autoComplete="new-password"
+          />
         </>
       ) : (
-        <PasswordInput label="API token" description={secretHelp} {...field('token')} autoComplete="new-password" />
+        <PasswordInput
+          label="API token"
+          description={secretHelp}
+          {...field('token')}
+          autoComplete="new-password"
+        />
       )}
-      <NumberInput label="Machine limit" description="Mainstay never rents more machines than this." min={0} allowDecimal={false} allowNegative={false} value={limit} onChange={setLimit} />
+      <NumberInput
+        label="Machine limit"
+        description="Mainstay never rents more machines than this."
+        min={0}
+        allowDecimal={false}
+        allowNegative={false}
+        value={limit}
+        onChange={setLimit}
+      />
       <details>
         <summary>More options</summary>
         <Stack gap="md" mt="sm">
           <Textarea
             label="SSH public keys (optional)"
             description="One on each line. They let you sign in to new machines as the user admin."
-            error={hasPrivateKey ? 'This is a private key. Use the file that ends in .pub.' : undefined}
+            error={
+              hasPrivateKey ? 'This is a private key. Use the file that ends in .pub.' : undefined
+            }
             rows={2}
             {...field('ssh_public_keys')}
           />
-          {existing ? null : <TextInput label="API endpoint (optional)" description="Leave empty for the provider’s own." {...field('endpoint')} />}
-          <TextInput label="Image (optional)" description="Needs cloud-init, systemd and apt. Leave empty for the newest Debian." {...field('image')} />
+          {existing ? null : (
+            <TextInput
+              label="API endpoint (optional)"
+              description="Leave empty for the provider’s own."
+              {...field('endpoint')}
+            />
+          )}
+          <TextInput
+            label="Image (optional)"
+            description="Needs cloud-init, systemd and apt. Leave empty for the newest Debian."
+            {...field('image')}
+          />
         </Stack>
       </details>
     </ConfirmDialog>

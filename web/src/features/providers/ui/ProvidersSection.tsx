@@ -27,19 +27,32 @@ export function ProvidersSection({ project }: { project: string }) {
       <Loaded query={query} things="the providers" skeleton={<RowsSkeleton rows={1} />}>
         {(providers) =>
           providers.length === 0 ? (
-            <Text maw="72ch">No providers yet. With your account at Hetzner Cloud, DigitalOcean or Amazon EC2, Mainstay rents machines for new hosts, clusters and nodes, and sets them up. You pay the provider.</Text>
+            <Text maw="72ch">
+              No providers yet. With your account at Hetzner Cloud, DigitalOcean or Amazon EC2,
+              Mainstay rents machines for new hosts, clusters and nodes, and sets them up. You pay
+              the provider.
+            </Text>
           ) : (
             <>
               {providers.map((provider) => (
-                <ProviderCard key={provider.id} project={project} provider={provider} onAsk={(what) => setAsked({ what, provider })} />
+                <ProviderCard
+                  key={provider.id}
+                  project={project}
+                  provider={provider}
+                  onAsk={(what) => setAsked({ what, provider })}
+                />
               ))}
               <MachinesTable project={project} />
             </>
           )
         }
       </Loaded>
-      {asked?.what === 'edit' ? <ProviderDialog project={project} provider={asked.provider} onClose={onClose} /> : null}
-      {asked?.what === 'remove' && asked.provider ? <RemoveProviderDialog project={project} provider={asked.provider} onClose={onClose} /> : null}
+      {asked?.what === 'edit' ? (
+        <ProviderDialog project={project} provider={asked.provider} onClose={onClose} />
+      ) : null}
+      {asked?.what === 'remove' && asked.provider ? (
+        <RemoveProviderDialog project={project} provider={asked.provider} onClose={onClose} />
+      ) : null}
     </Stack>
   );
 }

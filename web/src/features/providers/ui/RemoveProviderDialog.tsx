@@ -5,7 +5,15 @@ import { count } from '~/shared/lib/bytes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { useRemoveProvider } from '../queries';
 
-export function RemoveProviderDialog({ project, provider: p, onClose }: { project: string; provider: Provider; onClose: () => void }) {
+export function RemoveProviderDialog({
+  project,
+  provider: p,
+  onClose,
+}: {
+  project: string;
+  provider: Provider;
+  onClose: () => void;
+}) {
   const [keep, setKeep] = useState(false);
   const act = useRemoveProvider(project, p);
   return (
@@ -21,7 +29,10 @@ export function RemoveProviderDialog({ project, provider: p, onClose }: { projec
       blocked={p.machine_count > 0 && !keep ? 'The provider still has machines.' : undefined}
       onConfirm={() => act.mutate(keep, { onSuccess: onClose })}
     >
-      <p style={{ margin: 0 }}>Mainstay deletes its copy of the credentials. Its firewall at the provider costs nothing, and stays until you delete it there.</p>
+      <p style={{ margin: 0 }}>
+        Mainstay deletes its copy of the credentials. Its firewall at the provider costs nothing,
+        and stays until you delete it there.
+      </p>
       {p.machine_count > 0 ? (
         <Checkbox
           label={`Keep ${count(p.machine_count, 'machine')} at the provider`}

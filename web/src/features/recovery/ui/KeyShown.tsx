@@ -14,15 +14,28 @@ export function save(text: string, name: string) {
 }
 
 /** A key on its way out: seen now, and gone from the page when the dialog closes. */
-export function KeyShown({ project, name, value }: { project: string; name: string; value: string }) {
+export function KeyShown({
+  project,
+  name,
+  value,
+}: {
+  project: string;
+  name: string;
+  value: string;
+}) {
   return (
     <Stack gap="sm">
       <Sentence tone="warn" banner>
-        Anyone with this file and access to a storage can read every backup of the project {project}. Keep it on another machine. Viewing it is logged.
+        Anyone with this file and access to a storage can read every backup of the project {project}
+        . Keep it on another machine. Viewing it is logged.
       </Sentence>
       <CopyField value={value} what="the recovery key" multiline wraps />
       <Group>
-        <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={() => save(value, keyFile(project, name))}>
+        <Button
+          variant="default"
+          leftSection={<IconDownload size={16} stroke={1.75} />}
+          onClick={() => save(value, keyFile(project, name))}
+        >
           Download recovery key
         </Button>
       </Group>

@@ -26,7 +26,12 @@ export function KeysCard({ project }: { project: string }) {
       <Loaded query={query} things="the recovery keys">
         {({ items, in_place, check }) => (
           <>
-            {in_place ? null : <Sentence tone="warn">The last key change is not yet applied to every backup repository: new keys may not work everywhere yet, and removed keys may still work. See Operations.</Sentence>}
+            {in_place ? null : (
+              <Sentence tone="warn">
+                The last key change is not yet applied to every backup repository: new keys may not
+                work everywhere yet, and removed keys may still work. See Operations.
+              </Sentence>
+            )}
             <ul className={classes.list}>
               {items.map((k) => (
                 <li key={k.name} className={classes.row}>
@@ -43,7 +48,14 @@ export function KeysCard({ project }: { project: string }) {
                     </span>
                   </span>
                   {owner && items.length > 1 && k.name !== 'default' ? (
-                    <Button className={classes.screen} variant="subtle" color="danger" size="compact-sm" onClick={() => setDialog({ what: 'remove', name: k.name })} aria-label={`Remove…, the key ${k.name}`}>
+                    <Button
+                      className={classes.screen}
+                      variant="subtle"
+                      color="danger"
+                      size="compact-sm"
+                      onClick={() => setDialog({ what: 'remove', name: k.name })}
+                      aria-label={`Remove…, the key ${k.name}`}
+                    >
                       Remove…
                     </Button>
                   ) : null}
@@ -52,7 +64,8 @@ export function KeysCard({ project }: { project: string }) {
             </ul>
             {check ? (
               <Sentence tone={check.ok ? 'good' : 'bad'}>
-                {check.ok ? 'Last successful key test:' : `Key test failed (${check.detail}):`} <Time at={check.at} />
+                {check.ok ? 'Last successful key test:' : `Key test failed (${check.detail}):`}{' '}
+                <Time at={check.at} />
               </Sentence>
             ) : (
               <Sentence tone="unknown">No recovery key has been tested on a backup yet.</Sentence>
@@ -72,7 +85,9 @@ export function KeysCard({ project }: { project: string }) {
       ) : null}
       {dialog?.what === 'add' ? <AddDialog project={project} onClose={close} /> : null}
       {dialog?.what === 'rotate' ? <RotateDialog project={project} onClose={close} /> : null}
-      {dialog?.what === 'remove' ? <RemoveDialog project={project} name={dialog.name} onClose={close} /> : null}
+      {dialog?.what === 'remove' ? (
+        <RemoveDialog project={project} name={dialog.name} onClose={close} />
+      ) : null}
     </Card>
   );
 }
@@ -84,16 +99,44 @@ function AddDialog({ project, onClose }: { project: string; onClose: () => void 
   const act = useAddKey(project);
   if (act.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Recovery key ${act.data.name}`} action="I have saved it" onConfirm={onClose} result>
+      <ConfirmDialog
+        opened
+        onClose={onClose}
+        title={`Recovery key ${act.data.name}`}
+        action="I have saved it"
+        onConfirm={onClose}
+        result
+      >
         <KeyShown project={project} name={act.data.name} value={act.data.key} />
       </ConfirmDialog>
     );
   }
   const blocked = nameWrong(name);
   return (
-    <ConfirmDialog opened onClose={onClose} title="Add a recovery key" action="Add key" busy={act.isPending} error={act.error} blocked={blocked} focus="action" onConfirm={() => act.mutate({ key, name })}>
-      <p style={{ margin: 0 }}>Creates an additional key that opens every backup of the project {project}, for another person or location. The key is shown once. This is recorded in the audit log.</p>
-      <TextInput label="Name" placeholder="safe-deposit" description="a-z, 0-9 and -, starting with a letter" value={name} onChange={(e) => setName(e.currentTarget.value)} autoComplete="off" spellCheck={false} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Add a recovery key"
+      action="Add key"
+      busy={act.isPending}
+      error={act.error}
+      blocked={blocked}
+      focus="action"
+      onConfirm={() => act.mutate({ key, name })}
+    >
+      <p style={{ margin: 0 }}>
+        Creates an additional key that opens every backup of the project {project}, for another
+        person or location. The key is shown once. This is recorded in the audit log.
+      </p>
+      <TextInput
+        label="Name"
+        placeholder="safe-deposit"
+        description="a-z, 0-9 and -, starting with a letter"
+        value={name}
+        onChange={(e) => setName(e.currentTarget.value)}
+        autoComplete="off"
+        spellCheck={false}
+      />
     </ConfirmDialog>
   );
 }
@@ -103,23 +146,64 @@ function RotateDialog({ project, onClose }: { project: string; onClose: () => vo
   const act = useRotateKey(project);
   if (act.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={`New recovery key of ${project}`} action="I have saved it" onConfirm={onClose} result>
+      <ConfirmDialog
+        opened
+        onClose={onClose}
+        title={`New recovery key of ${project}`}
+        action="I have saved it"
+        onConfirm={onClose}
+        result
+      >
         <KeyShown project={project} name={act.data.name} value={act.data.key} />
       </ConfirmDialog>
     );
   }
   return (
-    <ConfirmDialog opened onClose={onClose} title="Rotate the recovery key" action="Rotate key" typed={project} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(key)}>
-      <p style={{ margin: 0 }}>The key named “default” will be replaced by a new key, which is shown once. The old key stops working: replace it everywhere you have saved it.</p>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Rotate the recovery key"
+      action="Rotate key"
+      typed={project}
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(key)}
+    >
+      <p style={{ margin: 0 }}>
+        The key named “default” will be replaced by a new key, which is shown once. The old key
+        stops working: replace it everywhere you have saved it.
+      </p>
     </ConfirmDialog>
   );
 }
 
-function RemoveDialog({ project, name, onClose }: { project: string; name: string; onClose: () => void }) {
+function RemoveDialog({
+  project,
+  name,
+  onClose,
+}: {
+  project: string;
+  name: string;
+  onClose: () => void;
+}) {
   const act = useRemoveKey(project);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove the key ${name}`} action="Remove key" typed={name} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(name, { onSuccess: onClose })}>
-      <p style={{ margin: 0 }}>This key will no longer open backups of the project {project}. The other keys are not affected.</p>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove the key ${name}`}
+      action="Remove key"
+      typed={name}
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(name, { onSuccess: onClose })}
+    >
+      <p style={{ margin: 0 }}>
+        This key will no longer open backups of the project {project}. The other keys are not
+        affected.
+      </p>
     </ConfirmDialog>
   );
 }

@@ -15,7 +15,13 @@ export function OwnBackups() {
   const query = useQuery(ownBackupsQuery);
   const act = useBackUpOwn();
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label="Mainstay’s own backups">
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label="Mainstay’s own backups"
+    >
       <h2 className={classes.title}>Mainstay’s own backups</h2>
       <Loaded query={query} things="Mainstay’s own backups">
         {({ items }) => (
@@ -29,7 +35,9 @@ export function OwnBackups() {
                   </span>
                 </span>
                 {b.error ? (
-                  <Sentence tone="bad"><Message text={b.error} /></Sentence>
+                  <Sentence tone="bad">
+                    <Message text={b.error} />
+                  </Sentence>
                 ) : b.last_at ? (
                   <Sentence tone={b.late ? 'warn' : 'good'}>
                     <Time at={b.last_at} as="age" />
@@ -49,7 +57,11 @@ export function OwnBackups() {
           Back up now
         </ActButton>
       </Group>
-      {act.isSuccess ? <Sentence tone="busy">Backup requested. The list is updated when the backup is done.</Sentence> : null}
+      {act.isSuccess ? (
+        <Sentence tone="busy">
+          Backup requested. The list is updated when the backup is done.
+        </Sentence>
+      ) : null}
     </Card>
   );
 }

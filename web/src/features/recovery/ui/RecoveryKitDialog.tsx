@@ -16,10 +16,26 @@ export function RecoveryKitDialog({ onClose }: { onClose: () => void }) {
   const act = useExportControlPlaneKit();
   if (act.data) return <KitShown kit={act.data} onClose={onClose} />;
   return (
-    <ConfirmDialog opened onClose={onClose} title="Save the recovery kit" action="Continue" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ rotate, key })}>
-      <p style={{ margin: 0 }}>This one file recovers Mainstay and all clusters on an empty machine. The export is recorded in the audit log.</p>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Save the recovery kit"
+      action="Continue"
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate({ rotate, key })}
+    >
+      <p style={{ margin: 0 }}>
+        This one file recovers Mainstay and all clusters on an empty machine. The export is recorded
+        in the audit log.
+      </p>
       <Advanced>
-        <Checkbox label="Replace the key first" description="Older recovery kits no longer open the backups" checked={rotate} onChange={(e) => setRotate(e.currentTarget.checked)} />
+        <Checkbox
+          label="Replace the key first"
+          description="Older recovery kits no longer open the backups"
+          checked={rotate}
+          onChange={(e) => setRotate(e.currentTarget.checked)}
+        />
       </Advanced>
     </ConfirmDialog>
   );
@@ -44,10 +60,15 @@ function KitShown({ kit, onClose }: { kit: RecoveryKit; onClose: () => void }) {
       onConfirm={() => confirm.mutate(kit.key, { onSuccess: onClose })}
     >
       <Sentence tone="warn" banner>
-        Anyone with this file can read the secrets and backups of all projects. Keep it on another machine, and give it to administrators only.
+        Anyone with this file can read the secrets and backups of all projects. Keep it on another
+        machine, and give it to administrators only.
       </Sentence>
       <Group>
-        <Button variant="default" leftSection={<IconDownload size={16} stroke={1.75} />} onClick={download}>
+        <Button
+          variant="default"
+          leftSection={<IconDownload size={16} stroke={1.75} />}
+          onClick={download}
+        >
           Download recovery kit
         </Button>
       </Group>

@@ -34,7 +34,11 @@ export function RecoveryPage() {
   const [saving, setSaving] = useOpened('kit');
   const exportButton = (
     <span className={classes.screen}>
-      <ActButton needs="owner" variant={administrator ? 'default' : undefined} onClick={() => setExporting(true)}>
+      <ActButton
+        needs="owner"
+        variant={administrator ? 'default' : undefined}
+        onClick={() => setExporting(true)}
+      >
         Export project kit…
       </ActButton>
     </span>
@@ -64,7 +68,10 @@ export function RecoveryPage() {
           <details>
             <summary className={classes.summary}>Keys of the project {project}</summary>
             <Stack gap="md" mt="sm">
-              <Text maw="72ch">You need these only to open the backups of this project without the recovery kit, for example with restic.</Text>
+              <Text maw="72ch">
+                You need these only to open the backups of this project without the recovery kit,
+                for example with restic.
+              </Text>
               {exportButton}
               <ProjectKeys project={project} />
             </Stack>
@@ -93,7 +100,8 @@ function KitState() {
     </Sentence>
   ) : (
     <Sentence tone="bad" banner>
-      The recovery kit is not saved. If this machine is lost, you need this one file to recover Mainstay and all clusters.
+      The recovery kit is not saved. If this machine is lost, you need this one file to recover
+      Mainstay and all clusters.
     </Sentence>
   );
 }
@@ -105,7 +113,9 @@ function ProjectKitState({ project }: { project: string }) {
     <Loaded query={query} things="the project">
       {({ recovery_key_exported: isExported }) => (
         <Sentence tone={isExported ? 'good' : 'warn'} banner>
-          {isExported ? 'The key of this project was exported. Keep it on another machine.' : 'No project kit exported. If this machine is lost, only an administrator’s recovery kit opens the backups.'}
+          {isExported
+            ? 'The key of this project was exported. Keep it on another machine.'
+            : 'No project kit exported. If this machine is lost, only an administrator’s recovery kit opens the backups.'}
         </Sentence>
       )}
     </Loaded>

@@ -18,11 +18,16 @@ import classes from './Recovery.module.css';
 /** The result of one rehearsal, and what it found for each cluster. */
 export function RehearsalReport({ rehearsal: r }: { rehearsal: Rehearsal }) {
   const report = useRehearsalReport(r.id);
-  const download = () => report.mutate(undefined, { onSuccess: ({ markdown, file_name }) => save(markdown.trimEnd(), file_name) });
+  const download = () =>
+    report.mutate(undefined, {
+      onSuccess: ({ markdown, file_name }) => save(markdown.trimEnd(), file_name),
+    });
   return (
     <Stack gap="sm">
       <Sentence tone={r.passed ? 'good' : 'bad'} banner>
-        <strong>Rehearsal {r.passed ? 'passed' : 'failed'}.</strong> Started <Time at={r.started_at} />, took <Duration seconds={r.seconds} />. {tallyText(r)}. {r.error ? <Message text={r.error} actions={r.error_actions} /> : null}
+        <strong>Rehearsal {r.passed ? 'passed' : 'failed'}.</strong> Started{' '}
+        <Time at={r.started_at} />, took <Duration seconds={r.seconds} />. {tallyText(r)}.{' '}
+        {r.error ? <Message text={r.error} actions={r.error_actions} /> : null}
       </Sentence>
       {r.warnings.map((warning) => (
         <Sentence key={warning} tone="warn">
@@ -31,7 +36,8 @@ export function RehearsalReport({ rehearsal: r }: { rehearsal: Rehearsal }) {
       ))}
       {r.storage && r.control_plane_as_of ? (
         <Text size="sm">
-          Mainstay’s own data came from its backup of <Time at={r.control_plane_as_of} /> in {r.storage}.
+          Mainstay’s own data came from its backup of <Time at={r.control_plane_as_of} /> in{' '}
+          {r.storage}.
         </Text>
       ) : null}
       <ul className={classes.list} aria-label="Result for each cluster">
@@ -41,7 +47,13 @@ export function RehearsalReport({ rehearsal: r }: { rehearsal: Rehearsal }) {
       </ul>
       <ActError error={report.error} />
       <Group className={classes.screen}>
-        <ActButton variant="default" size="compact-sm" leftSection={<IconDownload size={16} stroke={1.75} />} loading={report.isPending} onClick={download}>
+        <ActButton
+          variant="default"
+          size="compact-sm"
+          leftSection={<IconDownload size={16} stroke={1.75} />}
+          loading={report.isPending}
+          onClick={download}
+        >
           Download report
         </ActButton>
       </Group>
@@ -75,7 +87,8 @@ function ClusterResult({ cluster: c }: { cluster: RehearsedCluster }) {
           <summary>Checks ({c.checks.length})</summary>
           {c.checks.map((check) => (
             <Sentence key={check.name + check.detail} tone={checkLook(check).tone}>
-              {checkName(check.name)}, {checkLook(check).word}: <WithCommands text={check.detail} actions={check.actions} />
+              {checkName(check.name)}, {checkLook(check).word}:{' '}
+              <WithCommands text={check.detail} actions={check.actions} />
             </Sentence>
           ))}
         </details>

@@ -28,7 +28,15 @@ export function Rehearsals() {
     if (isLinked && isLoaded) card.current?.scrollIntoView();
   }, [isLinked, isLoaded]);
   return (
-    <Card ref={card} withBorder padding="md" radius="md" component="section" aria-label="Recovery rehearsals" className={classes.linked}>
+    <Card
+      ref={card}
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label="Recovery rehearsals"
+      className={classes.linked}
+    >
       <h2 className={classes.title}>Recovery rehearsals</h2>
       <Loaded query={query} things="the rehearsals">
         {(standing) => <CardBody standing={standing} />}
@@ -55,7 +63,9 @@ function CardBody({ standing }: { standing: Standing }) {
         <RehearsalReport key={last.id} rehearsal={last} />
       ) : (
         <Text maw="72ch">
-          No rehearsal yet. A rehearsal recovers Mainstay and each cluster from the off-site storages into a temporary directory, checks the data, and measures the loss and the duration. It changes no cluster and no storage.
+          No rehearsal yet. A rehearsal recovers Mainstay and each cluster from the off-site
+          storages into a temporary directory, checks the data, and measures the loss and the
+          duration. It changes no cluster and no storage.
         </Text>
       )}
       <Text size="sm">
@@ -70,7 +80,12 @@ function CardBody({ standing }: { standing: Standing }) {
       </Text>
       <ActError error={start.error} />
       <Group gap="sm" className={classes.screen}>
-        <ActButton variant="default" loading={start.isPending} blocked={Boolean(standing.requested_at) && 'A rehearsal is running.'} onClick={() => start.mutate()}>
+        <ActButton
+          variant="default"
+          loading={start.isPending}
+          blocked={Boolean(standing.requested_at) && 'A rehearsal is running.'}
+          onClick={() => start.mutate()}
+        >
           Run rehearsal now
         </ActButton>
         <ActButton variant="default" onClick={() => setScheduling(true)}>
@@ -78,7 +93,9 @@ function CardBody({ standing }: { standing: Standing }) {
         </ActButton>
       </Group>
       {earlier.length > 0 ? <Earlier rehearsals={earlier} /> : null}
-      {scheduling ? <RehearsalScheduleDialog standing={standing} onClose={() => setScheduling(false)} /> : null}
+      {scheduling ? (
+        <RehearsalScheduleDialog standing={standing} onClose={() => setScheduling(false)} />
+      ) : null}
     </Stack>
   );
 }
@@ -90,7 +107,8 @@ function Earlier({ rehearsals }: { rehearsals: readonly Rehearsal[] }) {
       {rehearsals.map((r) => (
         <details key={r.id} className={classes.earlier}>
           <summary>
-            <strong>{r.passed ? 'Passed' : 'Failed'}</strong>, <Time at={r.started_at} />. {tallyText(r)}.
+            <strong>{r.passed ? 'Passed' : 'Failed'}</strong>, <Time at={r.started_at} />.{' '}
+            {tallyText(r)}.
           </summary>
           <RehearsalReport rehearsal={r} />
         </details>

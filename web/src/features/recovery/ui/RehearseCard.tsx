@@ -10,19 +10,41 @@ import { useTryKey } from '../queries';
 import classes from './Recovery.module.css';
 
 /** Tries a key as it would be tried on an empty machine: with nothing but the key and the storage. */
-export function RehearseCard({ project, storages }: { project: string; storages: readonly Storage[] }) {
+export function RehearseCard({
+  project,
+  storages,
+}: {
+  project: string;
+  storages: readonly Storage[];
+}) {
   const [storage, setStorage] = useState<string>();
   const [text, setText] = useState('');
   const look = useTryKey(project);
   const chosen = storage ?? storages[0]?.name ?? '';
-  const said = look.data && look.variables.key === text ? keySays(look.data, look.variables.storage) : undefined;
+  const said =
+    look.data && look.variables.key === text
+      ? keySays(look.data, look.variables.storage)
+      : undefined;
   const run = () => look.mutate({ key: text, storage: chosen });
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label="Test your key" className={classes.screen}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label="Test your key"
+      className={classes.screen}
+    >
       <h2 className={classes.title}>Test your key</h2>
       <Stack gap="sm">
         <Text>Check that this key can open your backups.</Text>
-        <Select label="Storage" data={storages.map((s) => s.name)} value={chosen || null} onChange={(next) => setStorage(next ?? undefined)} allowDeselect={false} />
+        <Select
+          label="Storage"
+          data={storages.map((s) => s.name)}
+          value={chosen || null}
+          onChange={(next) => setStorage(next ?? undefined)}
+          allowDeselect={false}
+        />
         <PasswordInput
           label="Recovery key"
           description="Used for this test only, not saved"
@@ -32,14 +54,25 @@ export function RehearseCard({ project, storages }: { project: string; storages:
           visibilityToggleButtonProps={{ 'aria-label': 'Show the recovery key', tabIndex: 0 }}
         />
         <Group gap="sm">
-          <FileButton onChange={(file) => void (file && textOf(file).then((t) => setText(t.trim())))}>
+          <FileButton
+            onChange={(file) => void (file && textOf(file).then((t) => setText(t.trim())))}
+          >
             {(props) => (
               <Button variant="default" {...props}>
                 Choose file
               </Button>
             )}
           </FileButton>
-          <ActButton needs="owner" variant="default" loading={look.isPending} blocked={(text.trim() === '' || !chosen) && 'Paste the recovery key, or choose the file that contains it.'} onClick={run}>
+          <ActButton
+            needs="owner"
+            variant="default"
+            loading={look.isPending}
+            blocked={
+              (text.trim() === '' || !chosen) &&
+              'Paste the recovery key, or choose the file that contains it.'
+            }
+            onClick={run}
+          >
             Check a key
           </ActButton>
         </Group>

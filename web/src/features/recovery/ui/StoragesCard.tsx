@@ -13,7 +13,12 @@ export function StoragesCard({ storages }: { storages: readonly Storage[] }) {
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Storages">
       <h2 className={classes.title}>Storages</h2>
-      {storages.length > 0 && away.length === 0 ? <Sentence tone="bad">All storages are on this machine. If the machine is lost, the backups are lost too. Add off-site storage.</Sentence> : null}
+      {storages.length > 0 && away.length === 0 ? (
+        <Sentence tone="bad">
+          All storages are on this machine. If the machine is lost, the backups are lost too. Add
+          off-site storage.
+        </Sentence>
+      ) : null}
       <Text size="sm" c="dimmed">
         Each command lists the backups that a recovery key opens in that storage.
       </Text>
@@ -23,13 +28,24 @@ export function StoragesCard({ storages }: { storages: readonly Storage[] }) {
           const Icon = off ? IconCircleCheck : IconAlertTriangle;
           return (
             <li key={s.id} className={classes.row}>
-              <Icon size={16} stroke={1.75} aria-hidden color={`var(--ms-${off ? 'good' : 'warn'}-ink)`} />
+              <Icon
+                size={16}
+                stroke={1.75}
+                aria-hidden
+                color={`var(--ms-${off ? 'good' : 'warn'}-ink)`}
+              />
               <span className={classes.grow}>
                 <strong>{s.name}</strong> · {kindTitleOf(s.kind)} {off ? '' : '· on this machine'}
                 <span className={classes.detail}>{s.location}</span>
               </span>
               <span style={{ flexBasis: '100%' }}>
-                <CopyField value={recoverCommand(s)} what={`the command for ${s.name}`} command multiline wraps />
+                <CopyField
+                  value={recoverCommand(s)}
+                  what={`the command for ${s.name}`}
+                  command
+                  multiline
+                  wraps
+                />
               </span>
             </li>
           );

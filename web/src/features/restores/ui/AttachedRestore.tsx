@@ -1,7 +1,14 @@
 import { useState } from 'react';
 import { useInfiniteQuery } from '@tanstack/react-query';
 import type { Backup, Cluster } from '~/api/schema';
-import { backupsOfQuery, lacksBackup, restorable, RestoreSteps, StepsDialog, useOlderBackups } from '~/features/backups';
+import {
+  backupsOfQuery,
+  lacksBackup,
+  restorable,
+  RestoreSteps,
+  StepsDialog,
+  useOlderBackups,
+} from '~/features/backups';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import { newestGood } from '../model';
@@ -28,11 +35,31 @@ export function AttachedRestore(props: Props) {
   );
 }
 
-function Inside({ project, cluster, backup, backups, hasMore, onClose }: Props & { backups: readonly Backup[]; hasMore: boolean }) {
-  const found = backup === 'newest' ? newestGood(backups) : backups.find((b) => b.id === backup && restorable(b));
+function Inside({
+  project,
+  cluster,
+  backup,
+  backups,
+  hasMore,
+  onClose,
+}: Props & { backups: readonly Backup[]; hasMore: boolean }) {
+  const found =
+    backup === 'newest'
+      ? newestGood(backups)
+      : backups.find((b) => b.id === backup && restorable(b));
   // A backup that completes meanwhile must not change the commands of a restore that has begun.
   const [chosen, setChosen] = useState(found);
   if (!chosen && found) setChosen(found);
-  if (!chosen && hasMore) return <EmptyState>No backup to restore was found among the latest {backups.length}. Older backups are not loaded yet.</EmptyState>;
-  return chosen ? <RestoreSteps project={project} backup={chosen} onDone={onClose} /> : <EmptyState>Nothing to restore: no complete backup of {cluster.name} was found.</EmptyState>;
+  if (!chosen && hasMore)
+    return (
+      <EmptyState>
+        No backup to restore was found among the latest {backups.length}. Older backups are not
+        loaded yet.
+      </EmptyState>
+    );
+  return chosen ? (
+    <RestoreSteps project={project} backup={chosen} onDone={onClose} />
+  ) : (
+    <EmptyState>Nothing to restore: no complete backup of {cluster.name} was found.</EmptyState>
+  );
 }

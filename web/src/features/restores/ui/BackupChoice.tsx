@@ -22,7 +22,12 @@ export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }:
       <Group grow align="flex-start" preventGrowOverflow={false}>
         <Select
           label="Backup"
-          data={able.map((b) => ({ value: b.id, label: [nameOf(b, serverNow(), clock), b.contents, b.description].filter(Boolean).join(', ') }))}
+          data={able.map((b) => ({
+            value: b.id,
+            label: [nameOf(b, serverNow(), clock), b.contents, b.description]
+              .filter(Boolean)
+              .join(', '),
+          }))}
           value={chosen?.id ?? null}
           onChange={(id) => {
             const found = able.find((b) => b.id === id);
@@ -32,7 +37,12 @@ export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }:
         />
         <Select
           label="Read from"
-          data={[{ value: '', label: 'Automatic' }, ...(chosen?.copies ?? []).filter((c) => c.status === 'completed').map((c) => ({ value: c.storage, label: c.storage }))]}
+          data={[
+            { value: '', label: 'Automatic' },
+            ...(chosen?.copies ?? [])
+              .filter((c) => c.status === 'completed')
+              .map((c) => ({ value: c.storage, label: c.storage })),
+          ]}
           value={storage ?? ''}
           onChange={(next) => setStorage(next || undefined)}
           allowDeselect={false}

@@ -2,7 +2,13 @@ import { Checkbox, Stack } from '@mantine/core';
 import type { Method } from '../model';
 
 /** How the data of an existing cluster is replaced. The server's plan says if the cluster does not allow it. */
-export function DeltaChoice({ method, onChange }: { method: Method; onChange: (method: Method) => void }) {
+export function DeltaChoice({
+  method,
+  onChange,
+}: {
+  method: Method;
+  onChange: (method: Method) => void;
+}) {
   return (
     <Stack gap="sm" mt="md">
       <Checkbox

@@ -27,10 +27,16 @@ export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
   // browser omits seconds that are zero. `typed.at` is the time of the text, and `typed.before` the value of `at` before the edit.
   const [typed, setTyped] = useState<{ text: string; at?: number; before?: number }>();
   // A valid text is dropped when `at` becomes a time that did not come from this edit.
-  const pendingInput = typed && (typed.at === undefined || at === typed.at || at === typed.before) ? typed : undefined;
+  const pendingInput =
+    typed && (typed.at === undefined || at === typed.at || at === typed.before) ? typed : undefined;
   const twinTime = at === undefined ? undefined : twin(at);
   const fieldValue = pendingInput?.text ?? (at === undefined ? '' : inputValue(at));
-  const fault = momentFault(w, pendingInput && pendingInput.at === undefined ? undefined : at, now, clock);
+  const fault = momentFault(
+    w,
+    pendingInput && pendingInput.at === undefined ? undefined : at,
+    now,
+    clock,
+  );
   return (
     <>
       <Group gap="sm" align="flex-end">
@@ -58,7 +64,12 @@ export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
               <>
                 {' '}
                 (this hour occurs twice; the other time is{' '}
-                <Anchor component="button" type="button" size="sm" onClick={() => onChoose(twinTime)}>
+                <Anchor
+                  component="button"
+                  type="button"
+                  size="sm"
+                  onClick={() => onChoose(twinTime)}
+                >
                   {exact(twinTime).slice(11)}
                 </Anchor>
                 )
@@ -67,12 +78,22 @@ export function MomentChoice({ window: w, backups, at, onChoose }: Props) {
           </span>
         )}
       </Group>
-      <MomentTimeline window={w} backups={backups} at={at} onChoose={(next) => {
-        setTyped(undefined);
-        onChoose(next);
-      }} />
-      <p id="moment-says" className={fault ? classes.fault : classes.window} role={fault ? 'alert' : undefined}>
-        {fault ?? `You can restore to any second from ${inWords(w.from, now, clock)} to ${inWords(w.to, now, clock)}${w.gaps.length > 0 ? `, except ${count(w.gaps.length, 'gap')} in the WAL archive` : ''}.`}
+      <MomentTimeline
+        window={w}
+        backups={backups}
+        at={at}
+        onChoose={(next) => {
+          setTyped(undefined);
+          onChoose(next);
+        }}
+      />
+      <p
+        id="moment-says"
+        className={fault ? classes.fault : classes.window}
+        role={fault ? 'alert' : undefined}
+      >
+        {fault ??
+          `You can restore to any second from ${inWords(w.from, now, clock)} to ${inWords(w.to, now, clock)}${w.gaps.length > 0 ? `, except ${count(w.gaps.length, 'gap')} in the WAL archive` : ''}.`}
       </p>
     </>
   );

@@ -34,14 +34,22 @@ export function MomentTimeline({ window: w, backups, at = w.to, onChoose }: Prop
   return (
     <TimeLine
       label="Point in time"
-      value={{ least: w.from / 1000, most: w.to / 1000, now: at / 1000, text: inWords(at, now, clock) }}
+      value={{
+        least: w.from / 1000,
+        most: w.to / 1000,
+        now: at / 1000,
+        text: inWords(at, now, clock),
+      }}
       from={w.from}
       marks={marks}
       pointer={scale.place(at)}
       onKey={keys}
       onPoint={(place) => onChoose(settled(w, scale.from + place * (scale.to - scale.from)))}
     >
-      <span className={classes.reach} style={{ left: percent(scale.place(w.from)), right: percent(1 - scale.place(w.to)) }} />
+      <span
+        className={classes.reach}
+        style={{ left: percent(scale.place(w.from)), right: percent(1 - scale.place(w.to)) }}
+      />
       {w.gaps.map((gap) => (
         <span
           key={gap.from}

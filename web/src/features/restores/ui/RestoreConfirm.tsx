@@ -16,7 +16,11 @@ interface Props {
   onRestore: () => void;
 }
 
-const actions: Record<Where, string> = { new: 'Restore to a new cluster', this: 'Restore this cluster', other: 'Replace data and restore' };
+const actions: Record<Where, string> = {
+  new: 'Restore to a new cluster',
+  this: 'Restore this cluster',
+  other: 'Replace data and restore',
+};
 
 /** The button that runs the plan. The form has no box, so that its footer sticks to the whole dialog. */
 export function RestoreConfirm({ planned, target, where, sent, onClose, onRestore }: Props) {
@@ -30,11 +34,21 @@ export function RestoreConfirm({ planned, target, where, sent, onClose, onRestor
   return (
     <form onSubmit={submit} style={{ display: 'contents' }}>
       <AllowDataLoss />
-      <DialogFooter confirmation={target && (planned || text) ? { name: target, text, onChange: setText } : undefined} error={sent.error}>
+      <DialogFooter
+        confirmation={
+          target && (planned || text) ? { name: target, text, onChange: setText } : undefined
+        }
+        error={sent.error}
+      >
         <Button variant="default" onClick={onClose} disabled={sent.isPending}>
           Cancel
         </Button>
-        <Button type="submit" color={target ? 'danger' : undefined} disabled={!ready} loading={sent.isPending}>
+        <Button
+          type="submit"
+          color={target ? 'danger' : undefined}
+          disabled={!ready}
+          loading={sent.isPending}
+        >
           {actions[where]}
         </Button>
       </DialogFooter>

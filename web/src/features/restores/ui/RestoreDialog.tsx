@@ -16,7 +16,15 @@ import { CountSelect } from '~/shared/ui/CountSelect';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import type { RestoreSearch } from '~/search';
-import { freeName, isDown, nameFault, newestGood, requestOf, withNewestMoment, type Method } from '../model';
+import {
+  freeName,
+  isDown,
+  nameFault,
+  newestGood,
+  requestOf,
+  withNewestMoment,
+  type Method,
+} from '../model';
 import { momentFault, windowOf, written } from '../moment';
 import { momentsQuery, restorePlanQuery, useRestore } from '../queries';
 import { DeltaChoice } from './DeltaChoice';
@@ -45,21 +53,46 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
   const query = useInfiniteQuery(backupsOfQuery(project, cluster.name));
   const backups = useOlderBackups(query, (loaded) => lacksBackup(loaded, rest.asked.restore));
   const clusters = useQuery(clustersQuery(project));
-  const moments = useQuery(momentsQuery(project, cluster.name)).data ?? cluster.point_in_time ?? undefined;
+  const moments =
+    useQuery(momentsQuery(project, cluster.name)).data ?? cluster.point_in_time ?? undefined;
   // For a cluster that is down, the newest time and the cluster itself are preselected. That ends with the user's first choice, because the
   // URL looks the same for "newest backup into a new cluster" as for no choice.
   const [isPreselected, setPreselected] = useState(() => isDown(cluster));
-  const asked = isPreselected ? withNewestMoment(rest.asked, windowOf(moments), backups, cluster.recoverability.backup) : rest.asked;
+  const asked = isPreselected
+    ? withNewestMoment(rest.asked, windowOf(moments), backups, cluster.recoverability.backup)
+    : rest.asked;
   const change = (next: RestoreSearch) => {
     setPreselected(false);
     rest.onChange(next);
   };
   return (
-    <Modal opened onClose={rest.onClose} title={`Restore ${cluster.name}`} size={1240} centered={false} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
+    <Modal
+      opened
+      onClose={rest.onClose}
+      title={`Restore ${cluster.name}`}
+      size={1240}
+      centered={false}
+      fullScreen={small}
+      closeOnClickOutside={false}
+      closeButtonProps={{ 'aria-label': 'Close' }}
+      data-modal-content
+    >
       <Loaded query={query} things="the backups">
         {() => (
           <Loaded query={clusters} things="the clusters">
-            {({ items }) => <RestoreForm asked={asked} onChange={change} onClose={rest.onClose} project={project} cluster={cluster} backups={backups} hasMore={query.hasNextPage} clusters={items} moments={moments} />}
+            {({ items }) => (
+              <RestoreForm
+                asked={asked}
+                onChange={change}
+                onClose={rest.onClose}
+                project={project}
+                cluster={cluster}
+                backups={backups}
+                hasMore={query.hasNextPage}
+                clusters={items}
+                moments={moments}
+              />
+            )}
           </Loaded>
         )}
       </Loaded>
@@ -68,7 +101,22 @@ export function RestoreDialog({ project, cluster, ...rest }: Props) {
 }
 
 /** The form of the dialog. It asks the server for a new plan whenever the choices change. */
-function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasMore, clusters, moments }: Props & { backups: readonly Backup[]; hasMore: boolean; clusters: readonly Cluster[]; moments?: PointInTime }) {
+function RestoreForm({
+  project,
+  cluster,
+  asked,
+  onChange,
+  onClose,
+  backups,
+  hasMore,
+  clusters,
+  moments,
+}: Props & {
+  backups: readonly Backup[];
+  hasMore: boolean;
+  clusters: readonly Cluster[];
+  moments?: PointInTime;
+}) {
   const admin = useMay('admin');
   const where = (admin ? asked.to : undefined) ?? 'new';
   const taken = clusters.map((c) => c.name);
@@ -82,11 +130,22 @@ function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasM
   const hasRestorable = backups.some(restorable);
   const window = windowOf(moments);
   const at = window ? parse(asked.at) : undefined;
-  const chosen = asked.restore === 'newest' ? newestGood(backups, cluster.recoverability.backup) : backups.find((b) => b.id === asked.restore);
+  const chosen =
+    asked.restore === 'newest'
+      ? newestGood(backups, cluster.recoverability.backup)
+      : backups.find((b) => b.id === asked.restore);
   const fault = where === 'new' ? nameFault(name, taken, project) : undefined;
   // A chosen time replaces the backup. An invalid time gives neither, and so no request.
-  const source = window && at !== undefined ? (momentFault(window, at, serverNow()) ? {} : { until: written(at) }) : { backup: chosen, storage };
-  const request = where === 'tables' ? undefined : requestOf({ ...source, where, name, shards, other, method, cluster: cluster.name }, fault);
+  const source =
+    window && at !== undefined
+      ? momentFault(window, at, serverNow())
+        ? {}
+        : { until: written(at) }
+      : { backup: chosen, storage };
+  const request =
+    where === 'tables'
+      ? undefined
+      : requestOf({ ...source, where, name, shards, other, method, cluster: cluster.name }, fault);
   const { settled, current } = useSettled(request);
   const plan = useQuery(restorePlanQuery(project, settled));
   // Each plan gets its own idempotency key, so that sending the same plan twice starts one restore.
@@ -94,8 +153,16 @@ function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasM
   const key = useMemo(() => (hash ? newKey() : ''), [hash]);
   if (!hasRestorable) {
     return (
-      <EmptyState action={<Button variant="default" onClick={onClose}>View backups</Button>}>
-        {hasMore ? `None of the latest ${backups.length} backups of ${cluster.name} is complete. Older backups are not loaded yet.` : `Nothing to restore: no backup of ${cluster.name} is complete.`}
+      <EmptyState
+        action={
+          <Button variant="default" onClick={onClose}>
+            View backups
+          </Button>
+        }
+      >
+        {hasMore
+          ? `None of the latest ${backups.length} backups of ${cluster.name} is complete. Older backups are not loaded yet.`
+          : `Nothing to restore: no backup of ${cluster.name} is complete.`}
       </EmptyState>
     );
   }
@@ -106,7 +173,10 @@ function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasM
     if (!plan.data || !settled) return;
     const body = target ? { ...settled, confirm: target } : settled;
     // 412 means that the plan has changed. The new plan is loaded, and the user confirms again.
-    run.mutate({ key, hash: plan.data.hash, body }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && plan.refetch()) });
+    run.mutate(
+      { key, hash: plan.data.hash, body },
+      { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && plan.refetch()) },
+    );
   };
   return (
     <Stack gap="md">
@@ -129,8 +199,27 @@ function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasM
             <h3 className={classes.legend}>
               <span className={classes.number}>2</span>Where
             </h3>
-            <RestoreWhere cluster={cluster} clusters={clusters} where={where} setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })} name={name} setName={setName} other={other} setOther={setOther} fault={fault}>
-              {canShard(engine) ? <CountSelect label="Shards" description={`Shards in the backup: ${chosen?.shards ?? 'none'}.`} min={0} max={MAX_SHARDS} value={shards ?? chosen?.shards ?? 0} onChange={setShards} /> : null}
+            <RestoreWhere
+              cluster={cluster}
+              clusters={clusters}
+              where={where}
+              setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })}
+              name={name}
+              setName={setName}
+              other={other}
+              setOther={setOther}
+              fault={fault}
+            >
+              {canShard(engine) ? (
+                <CountSelect
+                  label="Shards"
+                  description={`Shards in the backup: ${chosen?.shards ?? 'none'}.`}
+                  min={0}
+                  max={MAX_SHARDS}
+                  value={shards ?? chosen?.shards ?? 0}
+                  onChange={setShards}
+                />
+              ) : null}
             </RestoreWhere>
             {target ? <DeltaChoice method={method} onChange={setMethod} /> : null}
             {admin ? null : (
@@ -140,12 +229,33 @@ function RestoreForm({ project, cluster, asked, onChange, onClose, backups, hasM
             )}
           </section>
         </Stack>
-        {where === 'tables' ? null : <RestorePlanPart plan={currentPlan} backup={backups.find((b) => b.id === currentPlan?.backup)} error={request ? plan.error : undefined} waiting={waiting} />}
+        {where === 'tables' ? null : (
+          <RestorePlanPart
+            plan={currentPlan}
+            backup={backups.find((b) => b.id === currentPlan?.backup)}
+            error={request ? plan.error : undefined}
+            waiting={waiting}
+          />
+        )}
       </div>
       {where === 'tables' ? (
-        <RestoreTables project={project} cluster={cluster} backup={source.backup?.id} until={source.until} onClose={onClose} />
+        <RestoreTables
+          project={project}
+          cluster={cluster}
+          backup={source.backup?.id}
+          until={source.until}
+          onClose={onClose}
+        />
       ) : (
-        <RestoreConfirm key={`${where} ${target} ${method}`} planned={currentPlan !== undefined && !waiting} target={target} where={where} sent={run} onClose={onClose} onRestore={restore} />
+        <RestoreConfirm
+          key={`${where} ${target} ${method}`}
+          planned={currentPlan !== undefined && !waiting}
+          target={target}
+          where={where}
+          sent={run}
+          onClose={onClose}
+          onRestore={restore}
+        />
       )}
     </Stack>
   );

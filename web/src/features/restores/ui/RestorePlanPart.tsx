@@ -25,7 +25,11 @@ interface Props {
 }
 
 const KEPT = 'The current credentials are kept.';
-const CREDENTIALS: EnumTable<RestorePlan['action'], string> = { new_cluster: 'The new cluster gets its own credentials.', in_place: KEPT, other_cluster: KEPT };
+const CREDENTIALS: EnumTable<RestorePlan['action'], string> = {
+  new_cluster: 'The new cluster gets its own credentials.',
+  in_place: KEPT,
+  other_cluster: KEPT,
+};
 
 /** The third part of the restore dialog: the server's plan, or why there is none yet. */
 export function RestorePlanPart({ plan, backup, error, waiting }: Props) {
@@ -34,7 +38,15 @@ export function RestorePlanPart({ plan, backup, error, waiting }: Props) {
       <h3 className={classes.legend}>
         <span className={classes.number}>3</span>Plan
       </h3>
-      {plan ? <PlanOf plan={plan} backup={backup} /> : error ? <ActError error={error} /> : waiting ? <RowsSkeleton rows={3} height={20} /> : <Sentence tone="idle">Complete your choices to see the restore plan.</Sentence>}
+      {plan ? (
+        <PlanOf plan={plan} backup={backup} />
+      ) : error ? (
+        <ActError error={error} />
+      ) : waiting ? (
+        <RowsSkeleton rows={3} height={20} />
+      ) : (
+        <Sentence tone="idle">Complete your choices to see the restore plan.</Sentence>
+      )}
     </section>
   );
 }
@@ -46,11 +58,17 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
   const point = parse(plan.recovery_point);
   const until = parse(plan.until);
   // The age of the restored data, in whole minutes.
-  const dataAge = point === undefined ? undefined : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
+  const dataAge =
+    point === undefined
+      ? undefined
+      : duration(Math.max(0, Math.floor((serverNow() - point) / 60_000) * 60));
   const ageText = dataAge && dataAge !== '0 s' ? `, ${dataAge} old` : '';
   const warnings = withActions(plan.warnings, plan.warning_messages);
   const otherWarnings = warnings.filter((warning) => !isAboutNewerData(warning));
-  const space = plan.space_needed_bytes > 0 ? `${bytes(plan.space_needed_bytes)} of disk space` : 'no additional disk space';
+  const space =
+    plan.space_needed_bytes > 0
+      ? `${bytes(plan.space_needed_bytes)} of disk space`
+      : 'no additional disk space';
   return (
     <Stack gap="sm">
       <p style={{ margin: 0 }}>
@@ -61,12 +79,16 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
           </>
         ) : (
           <>
-            {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} ({exact(until)}){ageText}: {backup ? `the backup ${nameOf(backup, serverNow(), clock)}` : 'an earlier backup'} from{' '}
+            {plan.target} gets the data as it was at {inWords(until, serverNow(), clock)} (
+            {exact(until)}){ageText}:{' '}
+            {backup ? `the backup ${nameOf(backup, serverNow(), clock)}` : 'an earlier backup'} from{' '}
             {plan.storage}, and the WAL archive after it.
           </>
         )}{' '}
         The restore needs {space}. {entryOf(CREDENTIALS, plan.action)}
-        {plan.expected_outage_seconds ? ` The expected outage is about ${duration(plan.expected_outage_seconds)}.` : null}
+        {plan.expected_outage_seconds
+          ? ` The expected outage is about ${duration(plan.expected_outage_seconds)}.`
+          : null}
       </p>
       {warnings.filter(isAboutNewerData).map((line) => (
         <Sentence key={line.text} tone="warn" banner>
@@ -78,12 +100,16 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
           <strong>What is lost</strong>
           <ul className={classes.lost}>
             {plan.loses.map((text) => (
-              <li key={text}><Message text={text} /></li>
+              <li key={text}>
+                <Message text={text} />
+              </li>
             ))}
           </ul>
         </Sentence>
       ) : plan.action === 'new_cluster' ? (
-        <Sentence tone="good">The backup is restored to a new cluster, so no data is overwritten.</Sentence>
+        <Sentence tone="good">
+          The backup is restored to a new cluster, so no data is overwritten.
+        </Sentence>
       ) : null}
       {otherWarnings.map((line) => (
         <Sentence key={line.text} tone="warn">

@@ -11,7 +11,15 @@ import { restoreQuery } from '../queries';
 import { UndoDialog } from './UndoDialog';
 
 /** "Restored orders-db to 16:39:30 today.", and the way back. */
-export function RestoreResult({ project, cluster, id }: { project: string; cluster: string; id: string }) {
+export function RestoreResult({
+  project,
+  cluster,
+  id,
+}: {
+  project: string;
+  cluster: string;
+  id: string;
+}) {
   const clock = useClock();
   const { data: restore } = useQuery(restoreQuery(project, id));
   const { data: backups } = useInfiniteQuery(backupsOfQuery(project, cluster));
@@ -23,11 +31,18 @@ export function RestoreResult({ project, cluster, id }: { project: string; clust
       Restored {cluster}
       {at === undefined ? '' : ` to ${inWords(at, serverNow(), clock)}`}.{' '}
       {restore && undoable(restore) ? (
-        <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => setUndoing(true)}>
+        <ActButton
+          needs="admin"
+          variant="default"
+          size="compact-sm"
+          onClick={() => setUndoing(true)}
+        >
           {restore.status === 'undone' ? 'Redo restore…' : 'Undo restore…'}
         </ActButton>
       ) : null}
-      {undoing && restore ? <UndoDialog project={project} restore={restore} onClose={() => setUndoing(false)} /> : null}
+      {undoing && restore ? (
+        <UndoDialog project={project} restore={restore} onClose={() => setUndoing(false)} />
+      ) : null}
     </>
   );
 }

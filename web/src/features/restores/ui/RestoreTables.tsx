@@ -27,7 +27,13 @@ export function RestoreTables({ project, cluster, backup, until, onClose }: Prop
       <Button disabled={!when} onClick={() => setOpened(true)}>
         {hasKeys ? 'Choose keys…' : 'Choose tables…'}
       </Button>
-      {opened && when ? <BrowseBackup project={project} backup={{ cluster: cluster.name, engine: cluster.engine, when }} onClose={onClose} /> : null}
+      {opened && when ? (
+        <BrowseBackup
+          project={project}
+          backup={{ cluster: cluster.name, engine: cluster.engine, when }}
+          onClose={onClose}
+        />
+      ) : null}
     </DialogFooter>
   );
 }

@@ -12,7 +12,14 @@ interface Props {
   onChoose: (b: Backup) => void;
 }
 
-const steps: Record<string, -1 | 1> = { ArrowLeft: -1, ArrowDown: -1, PageUp: -1, ArrowRight: 1, ArrowUp: 1, PageDown: 1 };
+const steps: Record<string, -1 | 1> = {
+  ArrowLeft: -1,
+  ArrowDown: -1,
+  PageUp: -1,
+  ArrowRight: 1,
+  ArrowUp: 1,
+  PageDown: 1,
+};
 
 /** The backups on a line that ends now. Arrows walk over those that can be restored; the list beside it does the same. */
 export function RestoreTimeline({ backups, chosen, onChoose }: Props) {
@@ -32,16 +39,31 @@ export function RestoreTimeline({ backups, chosen, onChoose }: Props) {
   return (
     <TimeLine
       label="Backup on the timeline"
-      value={{ least: 1, most: Math.max(1, able.length), now: able.findIndex((m) => m.backup.id === chosen?.id) + 1, text: chosen ? nameOf(chosen, now, clock) : 'No backup selected' }}
+      value={{
+        least: 1,
+        most: Math.max(1, able.length),
+        now: able.findIndex((m) => m.backup.id === chosen?.id) + 1,
+        text: chosen ? nameOf(chosen, now, clock) : 'No backup selected',
+      }}
       from={drawn.from}
       marks={drawn.marks}
       chosen={chosen?.id}
-      pointer={chosen ? (drawn.marks.find((m) => m.backup.id === chosen.id)?.place ?? 1) : undefined}
+      pointer={
+        chosen ? (drawn.marks.find((m) => m.backup.id === chosen.id)?.place ?? 1) : undefined
+      }
       onKey={keys}
-      onPoint={(at) => go(able.toSorted((a, b) => Math.abs(a.place - at) - Math.abs(b.place - at))[0]?.backup)}
+      onPoint={(at) =>
+        go(able.toSorted((a, b) => Math.abs(a.place - at) - Math.abs(b.place - at))[0]?.backup)
+      }
     >
       {drawn.gaps.map((gap) => (
-        <span key={gap.from} data-testid="timeline-gap" className={classes.gap} title="No good backup in this period" style={between(drawn, gap.from, gap.to)} />
+        <span
+          key={gap.from}
+          data-testid="timeline-gap"
+          className={classes.gap}
+          title="No good backup in this period"
+          style={between(drawn, gap.from, gap.to)}
+        />
       ))}
     </TimeLine>
   );
@@ -49,5 +71,8 @@ export function RestoreTimeline({ backups, chosen, onChoose }: Props) {
 
 function between(drawn: Line, from: number, to: number) {
   const place = (at: number) => ((at - drawn.from) / (drawn.to - drawn.from)) * 100;
-  return { left: `calc(${place(from)}% + 12px)`, width: `calc(${place(to) - place(from)}% - 24px)` };
+  return {
+    left: `calc(${place(from)}% + 12px)`,
+    width: `calc(${place(to) - place(from)}% - 24px)`,
+  };
 }

@@ -19,7 +19,16 @@ interface Props {
 }
 
 /** A backup, or any moment of the window. */
-export function RestoreWhen({ backups, chosen, window: w, at, onBackup, onMoment, storage, setStorage }: Props) {
+export function RestoreWhen({
+  backups,
+  chosen,
+  window: w,
+  at,
+  onBackup,
+  onMoment,
+  storage,
+  setStorage,
+}: Props) {
   return (
     <section className={classes.part} aria-label="When">
       <h3 className={classes.legend}>
@@ -27,7 +36,11 @@ export function RestoreWhen({ backups, chosen, window: w, at, onBackup, onMoment
       </h3>
       <Stack gap="sm">
         {w ? (
-          <Radio.Group value={at === undefined ? 'backup' : 'moment'} onChange={(next) => (next === 'moment' ? onMoment(w.to) : onBackup())} aria-label="What to restore">
+          <Radio.Group
+            value={at === undefined ? 'backup' : 'moment'}
+            onChange={(next) => (next === 'moment' ? onMoment(w.to) : onBackup())}
+            aria-label="What to restore"
+          >
             <Group gap="lg">
               <Radio value="backup" label="Backup" />
               <Radio value="moment" label="Point in time" />
@@ -37,7 +50,13 @@ export function RestoreWhen({ backups, chosen, window: w, at, onBackup, onMoment
         {w && at !== undefined ? (
           <MomentChoice window={w} backups={backups} at={at} onChoose={onMoment} />
         ) : (
-          <BackupChoice backups={backups} chosen={chosen} onChoose={onBackup} storage={storage} setStorage={setStorage} />
+          <BackupChoice
+            backups={backups}
+            chosen={chosen}
+            onChoose={onBackup}
+            storage={storage}
+            setStorage={setStorage}
+          />
         )}
       </Stack>
     </section>

@@ -40,11 +40,16 @@ export function RestoresPage() {
   const tables = useQuery(tableRestoresQuery(project, cluster));
   const [undoing, setUndoing] = useState<Restore>();
   const loadedBackups = backups?.pages.flatMap((p) => p.items) ?? [];
-  const restoreButton = c?.status === 'deleted' ? null : (
-    <ActButton needs="operator" variant="default" onClick={() => open({ what: 'restore', backup: 'newest' })}>
-      Restore…
-    </ActButton>
-  );
+  const restoreButton =
+    c?.status === 'deleted' ? null : (
+      <ActButton
+        needs="operator"
+        variant="default"
+        onClick={() => open({ what: 'restore', backup: 'newest' })}
+      >
+        Restore…
+      </ActButton>
+    );
   const undoButton = (r: Restore) =>
     undoable(r) ? (
       <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => setUndoing(r)}>
@@ -57,7 +62,11 @@ export function RestoresPage() {
         const rows = pages.flatMap((p) => p.items);
         if (tables.isPending) return <Waiting />;
         return rows.length === 0 && tables.data?.length === 0 ? (
-          <NoRestores project={project} testable={c?.attached || !restoreButton ? undefined : newestGood(loadedBackups)} restore={restoreButton} />
+          <NoRestores
+            project={project}
+            testable={c?.attached || !restoreButton ? undefined : newestGood(loadedBackups)}
+            restore={restoreButton}
+          />
         ) : (
           <Stack gap="md">
             <Group justify="flex-end">{restoreButton}</Group>
@@ -78,21 +87,39 @@ export function RestoresPage() {
                       <StatusBadge noun="restore" status={statusOf(r)} />
                     </Group>
                     <Text size="sm" c="dimmed" component="div">
-                      {errorOf(r) ?? <>Old data: <OldData restore={r} /></>} {undoButton(r)}
+                      {errorOf(r) ?? (
+                        <>
+                          Old data: <OldData restore={r} />
+                        </>
+                      )}{' '}
+                      {undoButton(r)}
                     </Text>
                   </>
                 )}
               />
             )}
             {query.hasNextPage ? (
-              <Button variant="default" loading={query.isFetchingNextPage} onClick={() => void query.fetchNextPage()} style={{ alignSelf: 'flex-start' }}>
+              <Button
+                variant="default"
+                loading={query.isFetchingNextPage}
+                onClick={() => void query.fetchNextPage()}
+                style={{ alignSelf: 'flex-start' }}
+              >
                 Load more
               </Button>
             ) : null}
             <Loaded query={tables} things="the restored tables">
-              {(operations) => (operations.length > 0 ? <TableRestores operations={operations} /> : null)}
+              {(operations) =>
+                operations.length > 0 ? <TableRestores operations={operations} /> : null
+              }
             </Loaded>
-            {undoing ? <UndoDialog project={project} restore={undoing} onClose={() => setUndoing(undefined)} /> : null}
+            {undoing ? (
+              <UndoDialog
+                project={project}
+                restore={undoing}
+                onClose={() => setUndoing(undefined)}
+              />
+            ) : null}
           </Stack>
         );
       }}
@@ -101,7 +128,15 @@ export function RestoresPage() {
 }
 
 /** The empty state. It offers a restore test of the backup `testable`, if there is one. */
-function NoRestores({ project, testable, restore }: { project: string; testable?: Backup; restore: ReactNode }) {
+function NoRestores({
+  project,
+  testable,
+  restore,
+}: {
+  project: string;
+  testable?: Backup;
+  restore: ReactNode;
+}) {
   const [testing, setTesting] = useState<Backup>();
   const actions = (
     <>
@@ -115,8 +150,19 @@ function NoRestores({ project, testable, restore }: { project: string; testable?
   );
   return (
     <>
-      <EmptyState action={actions}>No restores yet.{testable ? ' A restore test checks the latest backup without changing the cluster. Its result is shown with that backup.' : ''}</EmptyState>
-      {testing ? <BackupDialog project={project} asked={{ verb: 'drill', backup: testing }} onClose={() => setTesting(undefined)} /> : null}
+      <EmptyState action={actions}>
+        No restores yet.
+        {testable
+          ? ' A restore test checks the latest backup without changing the cluster. Its result is shown with that backup.'
+          : ''}
+      </EmptyState>
+      {testing ? (
+        <BackupDialog
+          project={project}
+          asked={{ verb: 'drill', backup: testing }}
+          onClose={() => setTesting(undefined)}
+        />
+      ) : null}
     </>
   );
 }
@@ -124,7 +170,8 @@ function NoRestores({ project, testable, restore }: { project: string; testable?
 /** Says what has become of the data that a restore replaced. */
 function OldData({ restore: r }: { restore: Restore }) {
   if (r.status === 'undone' && !undoable(r)) return <>back in use</>;
-  if (!r.previous_data_until) return <Unknown why="There was no previous data, or it was deleted" />;
+  if (!r.previous_data_until)
+    return <Unknown why="There was no previous data, or it was deleted" />;
   return undoable(r) ? (
     <>
       kept until <Time at={r.previous_data_until} />
@@ -142,7 +189,8 @@ function From({ restore: r, backups }: { restore: Restore; backups: readonly Bac
   const found = backups.find((b) => b.id === r.backup);
   const until = parse(r.until);
   if (r.undoes) return 'Undo of an earlier restore';
-  if (until !== undefined) return <span title={exact(until)}>as it was at {inWords(until, serverNow(), clock)}</span>;
+  if (until !== undefined)
+    return <span title={exact(until)}>as it was at {inWords(until, serverNow(), clock)}</span>;
   if (!found) return <span title={r.backup}>A backup that is not listed here</span>;
   return (
     <>
@@ -151,9 +199,18 @@ function From({ restore: r, backups }: { restore: Restore; backups: readonly Bac
   );
 }
 
-function columns(backups: readonly Backup[], undoButton: (r: Restore) => ReactNode): Column<Restore>[] {
+function columns(
+  backups: readonly Backup[],
+  undoButton: (r: Restore) => ReactNode,
+): Column<Restore>[] {
   return [
-    { id: 'started', head: 'Started', width: 130, sort: (r) => parse(r.started_at), cell: (r) => <Time at={r.started_at} /> },
+    {
+      id: 'started',
+      head: 'Started',
+      width: 130,
+      sort: (r) => parse(r.started_at),
+      cell: (r) => <Time at={r.started_at} />,
+    },
     {
       id: 'status',
       head: 'Status',
@@ -162,14 +219,26 @@ function columns(backups: readonly Backup[], undoButton: (r: Restore) => ReactNo
       cell: (r) => (
         <>
           <StatusBadge noun="restore" status={statusOf(r)} />
-          {r.error && !r.cancelled ? <span className={classes.error}><Message text={r.error} actions={r.error_actions} /></span> : null}
-          {r.differences?.length ? <span className={classes.error}>Accepted differences: {r.differences.join('; ')}</span> : null}
+          {r.error && !r.cancelled ? (
+            <span className={classes.error}>
+              <Message text={r.error} actions={r.error_actions} />
+            </span>
+          ) : null}
+          {r.differences?.length ? (
+            <span className={classes.error}>Accepted differences: {r.differences.join('; ')}</span>
+          ) : null}
         </>
       ),
     },
     { id: 'from', head: 'Source', cell: (r) => <From restore={r} backups={backups} /> },
     { id: 'into', head: 'Target', name: true, cell: (r) => r.target_cluster },
-    { id: 'took', head: 'Duration', number: true, sort: (r) => between(r.started_at, r.finished_at), cell: (r) => <Elapsed from={r.started_at} to={r.finished_at} /> },
+    {
+      id: 'took',
+      head: 'Duration',
+      number: true,
+      sort: (r) => between(r.started_at, r.finished_at),
+      cell: (r) => <Elapsed from={r.started_at} to={r.finished_at} />,
+    },
     { id: 'old', head: 'Old data', cell: (r) => <OldData restore={r} /> },
     { id: 'undo', head: 'Actions', cell: undoButton },
   ];

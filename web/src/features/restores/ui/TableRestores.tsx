@@ -12,14 +12,36 @@ import { Time } from '~/shared/ui/Time';
 
 function resultOf(o: Operation): string {
   const copied = (o.output as { copied?: { name: string; rows: number } | null } | null)?.copied;
-  return failureText(o) ?? (copied ? `${copied.name}: ${count(copied.rows, 'row or key', 'rows or keys')}` : plainText(o.sentence, o.actions));
+  return (
+    failureText(o) ??
+    (copied
+      ? `${copied.name}: ${count(copied.rows, 'row or key', 'rows or keys')}`
+      : plainText(o.sentence, o.actions))
+  );
 }
 
 const columns: Column<Operation>[] = [
-  { id: 'started', head: 'Started', width: 130, sort: (o) => parse(o.created_at), cell: (o) => <Time at={o.created_at} /> },
-  { id: 'status', head: 'Status', text: (o) => lookOf('operation', o.status).word, cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
+  {
+    id: 'started',
+    head: 'Started',
+    width: 130,
+    sort: (o) => parse(o.created_at),
+    cell: (o) => <Time at={o.created_at} />,
+  },
+  {
+    id: 'status',
+    head: 'Status',
+    text: (o) => lookOf('operation', o.status).word,
+    cell: (o) => <StatusBadge noun="operation" status={o.status} />,
+  },
   { id: 'result', head: 'Result', cell: resultOf },
-  { id: 'took', head: 'Duration', number: true, sort: (o) => between(o.created_at, o.finished_at), cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
+  {
+    id: 'took',
+    head: 'Duration',
+    number: true,
+    sort: (o) => between(o.created_at, o.finished_at),
+    cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} />,
+  },
 ];
 
 export function TableRestores({ operations }: { operations: readonly Operation[] }) {

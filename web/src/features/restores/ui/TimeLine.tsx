@@ -29,7 +29,17 @@ interface Props {
 }
 
 /** A slider that shows backups on a time line. It is operated with the keyboard or by clicking. */
-export function TimeLine({ label, value, from, marks, chosen, pointer, onKey, onPoint, children }: Props) {
+export function TimeLine({
+  label,
+  value,
+  from,
+  marks,
+  chosen,
+  pointer,
+  onKey,
+  onPoint,
+  children,
+}: Props) {
   useNow(60_000);
   const clock = useClock();
   const now = serverNow();
@@ -56,11 +66,17 @@ export function TimeLine({ label, value, from, marks, chosen, pointer, onKey, on
         <span className={classes.rail} />
         {children}
         {marks.map(({ backup, place }) => (
-          <span key={backup.id} className={classes.mark} style={{ left: share(place), zIndex: backup.id === chosen ? 2 : 1 }}>
+          <span
+            key={backup.id}
+            className={classes.mark}
+            style={{ left: share(place), zIndex: backup.id === chosen ? 2 : 1 }}
+          >
             <StatusIcon {...looks(backup)} name={nameOf(backup, now, clock)} />
           </span>
         ))}
-        {pointer === undefined ? null : <span className={classes.pointer} style={{ left: share(pointer) }} />}
+        {pointer === undefined ? null : (
+          <span className={classes.pointer} style={{ left: share(pointer) }} />
+        )}
       </div>
       <div className={classes.axis}>
         <span>{moment(from, now, clock)}</span>

@@ -13,7 +13,15 @@ import { Time } from '~/shared/ui/Time';
 import { undoPlanQuery, useUndo } from '../queries';
 
 /** Puts the data back that stands aside since the restore, or since that was undone. */
-export function UndoDialog({ project, restore, onClose }: { project: string; restore: Restore; onClose: () => void }) {
+export function UndoDialog({
+  project,
+  restore,
+  onClose,
+}: {
+  project: string;
+  restore: Restore;
+  onClose: () => void;
+}) {
   const { data, error, isPending, refetch } = useQuery(undoPlanQuery(project, restore.id));
   const act = useUndo(project, restore);
   const [key] = useState(newKey);
@@ -31,18 +39,33 @@ export function UndoDialog({ project, restore, onClose }: { project: string; res
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       <p style={{ margin: 0 }}>
         {redo ? (
-          <>Returns {restore.target_cluster} to the data it had when the restore was undone. Data written since then is kept separately for a few days.</>
+          <>
+            Returns {restore.target_cluster} to the data it had when the restore was undone. Data
+            written since then is kept separately for a few days.
+          </>
         ) : (
           <>
-            Returns to the data from before <Time at={restore.started_at} />. Data written to {restore.target_cluster} since then ({written}) is kept separately for a few days.
+            Returns to the data from before <Time at={restore.started_at} />. Data written to{' '}
+            {restore.target_cluster} since then ({written}) is kept separately for a few days.
           </>
         )}
       </p>
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      {isPending ? (
+        <Waiting />
+      ) : data ? (
+        <PlanText plan={data.plan} summary={false} />
+      ) : (
+        <ActError error={error} />
+      )}
     </ConfirmDialog>
   );
 }

@@ -26,9 +26,15 @@ interface Props {
 /** Edits the checks that restore tests run. The list is saved as a whole, and can first be tested on the live data. */
 export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: Props) {
   // The index of the check whose form is open, or `new`.
-  const [editing, setEditing] = useState<number | 'new' | undefined>(kept.assertions.length === 0 ? 'new' : undefined);
+  const [editing, setEditing] = useState<number | 'new' | undefined>(
+    kept.assertions.length === 0 ? 'new' : undefined,
+  );
   const set = useSetAssertions(project, cluster);
-  const { draft: checks, setDraft: setChecks, tag } = useTaggedDraft<readonly Assertion[]>(kept.assertions, kept.tag, set.error);
+  const {
+    draft: checks,
+    setDraft: setChecks,
+    tag,
+  } = useTaggedDraft<readonly Assertion[]>(kept.assertions, kept.tag, set.error);
   const liveTest = useTryAssertions(project, cluster);
   const change = (next: readonly Assertion[]) => {
     setChecks(next);
@@ -36,38 +42,83 @@ export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: P
     liveTest.reset();
     set.reset();
   };
-  const blocked = editing !== undefined ? 'Finish or cancel the check that you are editing.' : same(checks, kept.assertions) ? 'No changes to apply.' : undefined;
-  const save = () => set.mutate({ assertions: [...checks], tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() });
+  const blocked =
+    editing !== undefined
+      ? 'Finish or cancel the check that you are editing.'
+      : same(checks, kept.assertions)
+        ? 'No changes to apply.'
+        : undefined;
+  const save = () =>
+    set.mutate(
+      { assertions: [...checks], tag },
+      { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() },
+    );
   const storeAt = (at: number | undefined) => (a: Assertion) => change(placed(checks, at, a));
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Restore test checks of ${cluster}`} action="Save checks" size={720} busy={set.isPending} error={set.error} blocked={blocked} onConfirm={save}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Restore test checks of ${cluster}`}
+      action="Save checks"
+      size={720}
+      busy={set.isPending}
+      error={set.error}
+      blocked={blocked}
+      onConfirm={save}
+    >
       <Stack gap="md">
         <p style={{ margin: 0 }}>
-          Each restore test runs these queries on the restored data, as the cluster’s user. If a check fails, the backup is marked as failed. Each check is {kept.form}.
+          Each restore test runs these queries on the restored data, as the cluster’s user. If a
+          check fails, the backup is marked as failed. Each check is {kept.form}.
         </p>
         <ul className={classes.list} aria-label="Checks">
           {checks.map((a, n) =>
             editing === n ? (
               <li key={a.name}>
-                <AssertionForm assertion={a} others={checks.filter((x) => x !== a).map((x) => x.name)} onDone={storeAt(n)} onCancel={() => setEditing(undefined)} />
+                <AssertionForm
+                  assertion={a}
+                  others={checks.filter((x) => x !== a).map((x) => x.name)}
+                  onDone={storeAt(n)}
+                  onCancel={() => setEditing(undefined)}
+                />
               </li>
             ) : (
-              <CheckRow key={a.name} assertion={a} outcome={liveTest.data?.checks[n]} locked={editing !== undefined} onEdit={() => setEditing(n)} onDelete={() => change(checks.toSpliced(n, 1))} />
+              <CheckRow
+                key={a.name}
+                assertion={a}
+                outcome={liveTest.data?.checks[n]}
+                locked={editing !== undefined}
+                onEdit={() => setEditing(n)}
+                onDelete={() => change(checks.toSpliced(n, 1))}
+              />
             ),
           )}
           {editing === 'new' ? (
             <li>
-              <AssertionForm others={checks.map((x) => x.name)} onDone={storeAt(undefined)} onCancel={() => setEditing(undefined)} />
+              <AssertionForm
+                others={checks.map((x) => x.name)}
+                onDone={storeAt(undefined)}
+                onCancel={() => setEditing(undefined)}
+              />
             </li>
           ) : null}
         </ul>
         {editing === undefined ? (
           <Group gap="sm">
-            <Button variant="default" leftSection={<IconPlus size={16} stroke={1.75} />} disabled={checks.length >= MOST} onClick={() => setEditing('new')}>
+            <Button
+              variant="default"
+              leftSection={<IconPlus size={16} stroke={1.75} />}
+              disabled={checks.length >= MOST}
+              onClick={() => setEditing('new')}
+            >
               Add check
             </Button>
             {checks.length > 0 ? (
-              <ActButton variant="default" loading={liveTest.isPending} onClick={() => liveTest.mutate([...checks])}>
+              <ActButton
+                variant="default"
+                loading={liveTest.isPending}
+                onClick={() => liveTest.mutate([...checks])}
+              >
                 Test on live data
               </ActButton>
             ) : null}
@@ -75,7 +126,11 @@ export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: P
         ) : null}
         {liveTest.data ? (
           <div role="status">
-            <Sentence tone={liveTest.data.ok ? 'good' : 'bad'}>{liveTest.data.ok ? 'All checks pass on live data.' : 'Not all checks pass on live data.'}</Sentence>
+            <Sentence tone={liveTest.data.ok ? 'good' : 'bad'}>
+              {liveTest.data.ok
+                ? 'All checks pass on live data.'
+                : 'Not all checks pass on live data.'}
+            </Sentence>
           </div>
         ) : (
           <ActError error={liveTest.error} />
@@ -86,19 +141,44 @@ export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: P
 }
 
 /** The row of one check. `outcome` is its result on the live data, and `locked` disables its buttons while another check is edited. */
-function CheckRow({ assertion: a, outcome, locked, onEdit, onDelete }: { assertion: Assertion; outcome?: Check; locked: boolean; onEdit: () => void; onDelete: () => void }) {
+function CheckRow({
+  assertion: a,
+  outcome,
+  locked,
+  onEdit,
+  onDelete,
+}: {
+  assertion: Assertion;
+  outcome?: Check;
+  locked: boolean;
+  onEdit: () => void;
+  onDelete: () => void;
+}) {
   return (
     <li className={classes.assertion}>
       <div>
-        <span className={classes.name}>{a.name}</span> <span className={classes.dim}>{a.expect}</span>
+        <span className={classes.name}>{a.name}</span>{' '}
+        <span className={classes.dim}>{a.expect}</span>
         <code className={classes.query}>{a.query}</code>
         {outcome ? <Sentence tone={outcome.ok ? 'good' : 'bad'}>{outcome.detail}</Sentence> : null}
       </div>
       <Group gap={4} align="flex-start" wrap="nowrap">
-        <Button variant="default" size="compact-sm" disabled={locked} aria-label={`Edit ${a.name}`} onClick={onEdit}>
+        <Button
+          variant="default"
+          size="compact-sm"
+          disabled={locked}
+          aria-label={`Edit ${a.name}`}
+          onClick={onEdit}
+        >
           Edit
         </Button>
-        <Button variant="default" size="compact-sm" disabled={locked} aria-label={`Delete ${a.name}`} onClick={onDelete}>
+        <Button
+          variant="default"
+          size="compact-sm"
+          disabled={locked}
+          aria-label={`Delete ${a.name}`}
+          onClick={onDelete}
+        >
           Delete
         </Button>
       </Group>

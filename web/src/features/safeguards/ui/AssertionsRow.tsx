@@ -21,7 +21,15 @@ export function AssertionsRow({ project, cluster }: { project: string; cluster: 
       {all.length > 0 ? 'Change checks…' : 'Add checks…'}
     </ActButton>
   ) : null;
-  const refused = isProblem(query.error, 409) ? <span className={classes.dim}><ErrorMessage error={query.error} /></span> : query.error ? <Sentence tone="bad"><ErrorMessage error={query.error} /></Sentence> : null;
+  const refused = isProblem(query.error, 409) ? (
+    <span className={classes.dim}>
+      <ErrorMessage error={query.error} />
+    </span>
+  ) : query.error ? (
+    <Sentence tone="bad">
+      <ErrorMessage error={query.error} />
+    </Sentence>
+  ) : null;
   return (
     <Row label="Restore test checks" action={action}>
       {!all ? (
@@ -31,7 +39,15 @@ export function AssertionsRow({ project, cluster }: { project: string; cluster: 
       ) : (
         `${count(all.length, 'custom check')}: ${all.map((a) => a.name).join(', ')}.`
       )}
-      {open && query.data ? <AssertionsDialog project={project} cluster={cluster.name} kept={query.data} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
+      {open && query.data ? (
+        <AssertionsDialog
+          project={project}
+          cluster={cluster.name}
+          kept={query.data}
+          onStale={() => void query.refetch()}
+          onClose={() => setOpen(false)}
+        />
+      ) : null}
     </Row>
   );
 }

@@ -37,9 +37,19 @@ export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale,
   const ready = Object.keys(fieldErrors).length === 0;
   const body = keepingBody(draft, kept, usual);
   const { settled, current } = useSettled(body);
-  const { data: plan, error, isFetching } = useQuery(keepingPlanQuery(project, cluster, settled, ready && current));
+  const {
+    data: plan,
+    error,
+    isFetching,
+  } = useQuery(keepingPlanQuery(project, cluster, settled, ready && current));
   const action = draft.on ? (kept.on ? 'Apply' : 'Enable PITR') : 'Disable PITR';
-  const blocked = !ready ? 'Correct the marked field.' : error ? error.message : plan && current ? undefined : 'Checking what will change…';
+  const blocked = !ready
+    ? 'Correct the marked field.'
+    : error
+      ? error.message
+      : plan && current
+        ? undefined
+        : 'Checking what will change…';
   return (
     <ConfirmDialog
       opened
@@ -50,29 +60,67 @@ export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale,
       busy={set.isPending}
       error={set.error}
       blocked={blocked}
-      onConfirm={() => set.mutate({ body, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
+      onConfirm={() =>
+        set.mutate(
+          { body, tag },
+          { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() },
+        )
+      }
     >
       <Stack gap="md">
         {kept.on ? (
-          <Radio.Group aria-label="Point-in-time recovery" value={draft.on ? 'on' : 'off'} onChange={(next) => setDraft({ ...draft, on: next === 'on' })}>
+          <Radio.Group
+            aria-label="Point-in-time recovery"
+            value={draft.on ? 'on' : 'off'}
+            onChange={(next) => setDraft({ ...draft, on: next === 'on' })}
+          >
             <Stack gap="xs">
-              <Radio value="on" label="On" description="The WAL archive is kept: you can restore to any second." />
-              <Radio value="off" label="Off" description="Changes that are already archived can be restored as long as their backups are kept." />
+              <Radio
+                value="on"
+                label="On"
+                description="The WAL archive is kept: you can restore to any second."
+              />
+              <Radio
+                value="off"
+                label="Off"
+                description="Changes that are already archived can be restored as long as their backups are kept."
+              />
             </Stack>
           </Radio.Group>
         ) : (
-          <p style={{ margin: 0 }}>Changes to {cluster} are archived as they are written. After the next backup you can restore to any second.</p>
+          <p style={{ margin: 0 }}>
+            Changes to {cluster} are archived as they are written. After the next backup you can
+            restore to any second.
+          </p>
         )}
         {draft.on ? (
           <>
-            <DaysInput label="Keep at least" value={draft.days} onChange={(days) => setDraft({ ...draft, days })} error={fieldErrors.days} maw={200} />
-            <MultiSelect label="Storages" data={storages ?? []} value={[...draft.storages]} onChange={(next) => setDraft({ ...draft, storages: next })} error={fieldErrors.storages} />
+            <DaysInput
+              label="Keep at least"
+              value={draft.days}
+              onChange={(days) => setDraft({ ...draft, days })}
+              error={fieldErrors.days}
+              maw={200}
+            />
+            <MultiSelect
+              label="Storages"
+              data={storages ?? []}
+              value={[...draft.storages]}
+              onChange={(next) => setDraft({ ...draft, storages: next })}
+              error={fieldErrors.storages}
+            />
             <NoOffsiteWarning project={project} chosen={draft.storages} />
           </>
         ) : (
           <Sentence tone="warn">From now on you can restore only to the time of a backup.</Sentence>
         )}
-        {!ready ? null : plan && current ? <PlanText plan={plan} summary={kept.on} /> : isFetching || !current ? <Waiting /> : <ActError error={error} />}
+        {!ready ? null : plan && current ? (
+          <PlanText plan={plan} summary={kept.on} />
+        ) : isFetching || !current ? (
+          <Waiting />
+        ) : (
+          <ActError error={error} />
+        )}
       </Stack>
     </ConfirmDialog>
   );

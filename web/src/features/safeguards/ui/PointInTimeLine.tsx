@@ -30,19 +30,43 @@ export function PointInTimeLine({ project, cluster }: { project: string; cluster
     <section aria-label="Point-in-time recovery" className={classes.line}>
       <div className={classes.standing}>
         {!isSupported && !pitr?.on ? (
-          <Sentence tone="idle">PITR is not available for {engineTitle(cluster.engine)}. You can restore its backups.</Sentence>
+          <Sentence tone="idle">
+            PITR is not available for {engineTitle(cluster.engine)}. You can restore its backups.
+          </Sentence>
         ) : pitr ? (
           <PitrStatus kept={pitr} />
         ) : query.error ? (
-          <Sentence tone="bad"><ErrorMessage error={query.error} /></Sentence>
+          <Sentence tone="bad">
+            <ErrorMessage error={query.error} />
+          </Sentence>
         ) : null}
       </div>
       {pitr && (isSupported || pitr.on) ? (
-        <ActButton needs="admin" variant="default" size="compact-sm" blocked={!pitr.on && cluster.status !== 'running' && 'You can enable this while the cluster’s status is “Running”.'} onClick={() => setOpen(true)}>
+        <ActButton
+          needs="admin"
+          variant="default"
+          size="compact-sm"
+          blocked={
+            !pitr.on &&
+            cluster.status !== 'running' &&
+            'You can enable this while the cluster’s status is “Running”.'
+          }
+          onClick={() => setOpen(true)}
+        >
           {pitr.on ? 'Change PITR…' : 'Enable PITR…'}
         </ActButton>
       ) : null}
-      {open && pitr ? <PointInTimeDialog project={project} cluster={cluster.name} kept={pitr} usual={sharedStorages([cluster])} tag={pitr.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
+      {open && pitr ? (
+        <PointInTimeDialog
+          project={project}
+          cluster={cluster.name}
+          kept={pitr}
+          usual={sharedStorages([cluster])}
+          tag={pitr.tag}
+          onStale={() => void query.refetch()}
+          onClose={() => setOpen(false)}
+        />
+      ) : null}
     </section>
   );
 }
@@ -54,8 +78,10 @@ function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
   const now = serverNow();
   const window = windowOf(pitr);
   const from = window ? inWords(window.from, now, clock) : '';
-  const period = window && pitr.waiting ? `from ${from} to ${inWords(window.to, now, clock)}` : `since ${from}`;
-  const gaps = window && window.gaps.length > 0 ? `, except ${count(window.gaps.length, 'gap')}` : '';
+  const period =
+    window && pitr.waiting ? `from ${from} to ${inWords(window.to, now, clock)}` : `since ${from}`;
+  const gaps =
+    window && window.gaps.length > 0 ? `, except ${count(window.gaps.length, 'gap')}` : '';
   return (
     <>
       <Sentence tone={keepingTone(pitr)}>
@@ -65,7 +91,11 @@ function PitrStatus({ kept: pitr }: { kept: PointInTime }) {
             ? `PITR off. You can restore to any second from ${from} to ${inWords(window.to, now, clock)}${gaps}.`
             : 'PITR off. You can restore only to the time of a backup.'}
       </Sentence>
-      {pitr.trouble ? <Sentence tone="warn"><Message text={pitr.trouble} /></Sentence> : null}
+      {pitr.trouble ? (
+        <Sentence tone="warn">
+          <Message text={pitr.trouble} />
+        </Sentence>
+      ) : null}
       {pitr.on || pitr.breaks.length > 0 || gaps ? <Archive kept={pitr} /> : null}
     </>
   );
@@ -77,24 +107,45 @@ function Archive({ kept: pitr }: { kept: PointInTime }) {
   const say = (at: number) => inWords(at, serverNow(), clock);
   return (
     <details className={classes.archive} open={pitr.storages.some((s) => s.trouble)}>
-      <summary>WAL archive{pitr.breaks.length > 0 ? `, ${count(pitr.breaks.length, 'interruption')}` : ''}</summary>
+      <summary>
+        WAL archive{pitr.breaks.length > 0 ? `, ${count(pitr.breaks.length, 'interruption')}` : ''}
+      </summary>
       <ul className={classes.places} aria-label="Where the WAL archive is stored">
         {pitr.storages.map((s) => (
           <li key={s.storage}>
             <Sentence tone={s.trouble ? 'bad' : s.to ? 'good' : 'busy'}>
-              {s.storage}: {s.to ? <>stored up to <Time at={s.to} as="seconds" /></> : 'nothing stored yet'}
+              {s.storage}:{' '}
+              {s.to ? (
+                <>
+                  stored up to <Time at={s.to} as="seconds" />
+                </>
+              ) : (
+                'nothing stored yet'
+              )}
               {s.trouble ? `. ${asSentence(s.trouble)}` : ''}
             </Sentence>
           </li>
         ))}
-        {pitr.on ? <li>{pitr.replayed_to ? <>Replay tested up to <Time at={pitr.replayed_to} as="seconds" /></> : 'Replay not tested yet'}</li> : null}
-        {windowOf(pitr)?.gaps.toReversed().map((gap) => (
-          <li key={gap.from}>
-            <Sentence tone="warn">
-              Gap from {say(gap.from)} to {say(gap.to)}: you cannot restore to this period.
-            </Sentence>
+        {pitr.on ? (
+          <li>
+            {pitr.replayed_to ? (
+              <>
+                Replay tested up to <Time at={pitr.replayed_to} as="seconds" />
+              </>
+            ) : (
+              'Replay not tested yet'
+            )}
           </li>
-        ))}
+        ) : null}
+        {windowOf(pitr)
+          ?.gaps.toReversed()
+          .map((gap) => (
+            <li key={gap.from}>
+              <Sentence tone="warn">
+                Gap from {say(gap.from)} to {say(gap.to)}: you cannot restore to this period.
+              </Sentence>
+            </li>
+          ))}
         {pitr.breaks.toReversed().map((b) => (
           <li key={b.at + b.sentence}>
             <Time at={b.at} />: <Message text={b.sentence} />

@@ -28,7 +28,15 @@ interface Props {
  * Edits the backup rules of a cluster. If the change deletes backups, the dialog lists them, and the user confirms by typing the cluster's
  * name.
  */
-export function PolicyDialog({ project, cluster, fixedSource, policy, tag: currentTag, onStale, onClose }: Props) {
+export function PolicyDialog({
+  project,
+  cluster,
+  fixedSource,
+  policy,
+  tag: currentTag,
+  onStale,
+  onClose,
+}: Props) {
   const set = useSetPolicy(project, cluster);
   const { draft, setDraft, tag } = useTaggedDraft(policyDraft(policy), currentTag, set.error);
   const change = (part: Partial<PolicyDraft>) => {
@@ -39,10 +47,20 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
   const ready = Object.keys(fieldErrors).length === 0;
   const body = policyBody(draft);
   const { settled, current } = useSettled(body);
-  const { data: plan, error, isFetching } = useQuery(policyPlanQuery(project, cluster, settled, ready && current));
+  const {
+    data: plan,
+    error,
+    isFetching,
+  } = useQuery(policyPlanQuery(project, cluster, settled, ready && current));
   // The first line of the plan gives the counts. Each further line names a backup or a copy that would be deleted.
   const deletesBackups = (plan?.summary.length ?? 0) > 1;
-  const blocked = !ready ? 'Correct the marked field.' : error ? error.message : plan && current ? undefined : 'Checking what will change…';
+  const blocked = !ready
+    ? 'Correct the marked field.'
+    : error
+      ? error.message
+      : plan && current
+        ? undefined
+        : 'Checking what will change…';
   return (
     <ConfirmDialog
       opened
@@ -54,18 +72,44 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
       busy={set.isPending}
       error={set.error}
       blocked={blocked}
-      onConfirm={() => set.mutate({ body: deletesBackups ? { ...body, confirm: cluster } : body, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
+      onConfirm={() =>
+        set.mutate(
+          { body: deletesBackups ? { ...body, confirm: cluster } : body, tag },
+          { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() },
+        )
+      }
     >
       <Stack gap="md">
         {fixedSource ? null : (
-          <Radio.Group label="Take backups from" value={draft.from} onChange={(from) => change({ from: from as PolicyDraft['from'] })}>
+          <Radio.Group
+            label="Take backups from"
+            value={draft.from}
+            onChange={(from) => change({ from: from as PolicyDraft['from'] })}
+          >
             <Stack gap="xs" mt={4}>
-              <Radio value="replica" label="A replica" description="Used if a replica is in sync. This has the least effect on writes." />
-              <Radio value="primary" label="The primary" description="Always used before a restore, a promotion or a deletion." />
+              <Radio
+                value="replica"
+                label="A replica"
+                description="Used if a replica is in sync. This has the least effect on writes."
+              />
+              <Radio
+                value="primary"
+                label="The primary"
+                description="Always used before a restore, a promotion or a deletion."
+              />
             </Stack>
           </Radio.Group>
         )}
-        <NumberInput label="Good backups to always keep" min={1} max={1000} allowDecimal={false} value={draft.minKeep} onChange={(minKeep) => change({ minKeep })} error={fieldErrors.minKeep} maw={360} />
+        <NumberInput
+          label="Good backups to always keep"
+          min={1}
+          max={1000}
+          allowDecimal={false}
+          value={draft.minKeep}
+          onChange={(minKeep) => change({ minKeep })}
+          error={fieldErrors.minKeep}
+          maw={360}
+        />
         <NumberInput
           label="Manual backups to keep"
           description="Leave empty to keep them 7 days. Backups with their own retention are not affected."
@@ -76,8 +120,22 @@ export function PolicyDialog({ project, cluster, fixedSource, policy, tag: curre
           error={fieldErrors.keepLast}
           maw={360}
         />
-        <Checkbox label="At most one manual backup an hour" checked={draft.limit} onChange={(e) => change({ limit: e.currentTarget.checked })} />
-        {!ready ? null : plan && current ? deletesBackups ? <PlanText plan={plan} /> : <Sentence tone="good">No backups will be deleted.</Sentence> : isFetching || !current ? <Waiting /> : <ActError error={error} />}
+        <Checkbox
+          label="At most one manual backup an hour"
+          checked={draft.limit}
+          onChange={(e) => change({ limit: e.currentTarget.checked })}
+        />
+        {!ready ? null : plan && current ? (
+          deletesBackups ? (
+            <PlanText plan={plan} />
+          ) : (
+            <Sentence tone="good">No backups will be deleted.</Sentence>
+          )
+        ) : isFetching || !current ? (
+          <Waiting />
+        ) : (
+          <ActError error={error} />
+        )}
       </Stack>
     </ConfirmDialog>
   );

@@ -24,8 +24,24 @@ export function PolicyRow({ project, cluster }: { project: string; cluster: Clus
   ) : null;
   return (
     <Row label="Rules" action={action}>
-      {p ? policyText(p, fixedSource) : query.error ? <Sentence tone="bad"><ErrorMessage error={query.error} /></Sentence> : null}
-      {open && p ? <PolicyDialog project={project} cluster={cluster.name} fixedSource={fixedSource} policy={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
+      {p ? (
+        policyText(p, fixedSource)
+      ) : query.error ? (
+        <Sentence tone="bad">
+          <ErrorMessage error={query.error} />
+        </Sentence>
+      ) : null}
+      {open && p ? (
+        <PolicyDialog
+          project={project}
+          cluster={cluster.name}
+          fixedSource={fixedSource}
+          policy={p}
+          tag={p.tag}
+          onStale={() => void query.refetch()}
+          onClose={() => setOpen(false)}
+        />
+      ) : null}
     </Row>
   );
 }

@@ -8,7 +8,14 @@ import classes from './Safeguards.module.css';
 /** What holds for all backups of a cluster: where they are read, what they have to prove. */
 export function SafeguardsCard({ project, cluster }: { project: string; cluster: Cluster }) {
   return (
-    <Card withBorder padding="md" radius="md" component="section" className={classes.card} aria-label="Backup settings">
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      className={classes.card}
+      aria-label="Backup settings"
+    >
       <h2 className={classes.title}>Backup settings</h2>
       <ul className={classes.list}>
         <StoragesRow project={project} cluster={cluster} />

@@ -25,7 +25,9 @@ export function StoragesRow({ project, cluster }: Props) {
   return (
     <Row label="Storages" action={action}>
       Backups go to {sharedStorages([cluster]).join(' and ')} by default.
-      {open ? <StoragesDialog project={project} cluster={cluster} onClose={() => setOpen(false)} /> : null}
+      {open ? (
+        <StoragesDialog project={project} cluster={cluster} onClose={() => setOpen(false)} />
+      ) : null}
     </Row>
   );
 }
@@ -38,10 +40,29 @@ function StoragesDialog({ project, cluster, onClose }: Props & { onClose: () => 
   const fault = chosen.length === 0 ? 'Choose at least one storage.' : undefined;
   const blocked = fault ?? (sameStorages(chosen, current) ? 'No changes to apply.' : undefined);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Storages of ${cluster.name}`} action="Save storages" busy={act.isPending} error={act.error} blocked={blocked} onConfirm={() => act.mutate(chosen, { onSuccess: onClose })}>
-      <MultiSelect label="Storages" description="Used by backups and the WAL archive unless they name other storages" data={all ?? current} value={chosen} onChange={setChosen} error={fault} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Storages of ${cluster.name}`}
+      action="Save storages"
+      busy={act.isPending}
+      error={act.error}
+      blocked={blocked}
+      onConfirm={() => act.mutate(chosen, { onSuccess: onClose })}
+    >
+      <MultiSelect
+        label="Storages"
+        description="Used by backups and the WAL archive unless they name other storages"
+        data={all ?? current}
+        value={chosen}
+        onChange={setChosen}
+        error={fault}
+      />
       <NoOffsiteWarning project={project} chosen={chosen} />
-      <p style={{ margin: 0 }}>Schedules and a WAL archive that use exactly {current.join(' and ')} follow this change. Existing backups stay where they are.</p>
+      <p style={{ margin: 0 }}>
+        Schedules and a WAL archive that use exactly {current.join(' and ')} follow this change.
+        Existing backups stay where they are.
+      </p>
     </ConfirmDialog>
   );
 }

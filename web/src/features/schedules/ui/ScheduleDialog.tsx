@@ -1,11 +1,25 @@
 import { useState } from 'react';
-import { Checkbox, Group, MultiSelect, NumberInput, Radio, Select, Stack, TextInput } from '@mantine/core';
+import {
+  Checkbox,
+  Group,
+  MultiSelect,
+  NumberInput,
+  Radio,
+  Select,
+  Stack,
+  TextInput,
+} from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Overlap, Schedule } from '~/api/schema';
-import { clustersQuery, snapshotStoragesQuery, storageNamesQuery, useEngine } from '~/features/clusters';
+import {
+  clustersQuery,
+  snapshotStoragesQuery,
+  storageNamesQuery,
+  useEngine,
+} from '~/features/clusters';
 import { CopyDays } from '~/features/copies';
 import { count } from '~/shared/lib/bytes';
 import { sharedStorages } from '~/shared/lib/storageList';
@@ -15,7 +29,20 @@ import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
-import { bodyOf, copiesTighter, copiesWrong, draftOf, faults, hasOtherRules, keptAtOnce, tighter, toggledDay, toggledHour, type Draft, type Of } from '../model';
+import {
+  bodyOf,
+  copiesTighter,
+  copiesWrong,
+  draftOf,
+  faults,
+  hasOtherRules,
+  keptAtOnce,
+  tighter,
+  toggledDay,
+  toggledHour,
+  type Draft,
+  type Of,
+} from '../model';
 import { previewQuery, useSetSchedule } from '../queries';
 import { WhenFields } from './WhenFields';
 import { WeekGrid } from './WeekGrid';
@@ -41,17 +68,36 @@ const zones = () => [...new Set([browserZone, 'UTC', ...Intl.supportedValuesOf('
 export function ScheduleDialog(props: Props) {
   const { data: storages } = useQuery(storageNamesQuery(props.project));
   const { data: clusters } = useQuery(clustersQuery(props.project));
-  const owner = props.of.kind === 'clusters' ? clusters?.items.find((c) => props.members.includes(c.name)) : undefined;
+  const owner =
+    props.of.kind === 'clusters'
+      ? clusters?.items.find((c) => props.members.includes(c.name))
+      : undefined;
   const engine = useEngine(props.project, { engine: owner?.engine ?? '' });
   if (!storages || !clusters) return null;
-  return <ScheduleForm {...props} mayStop={engine?.capabilities?.includes('stopped_backups') ?? false} storages={storages} usual={sharedStorages(clusters.items.filter((c) => props.members.includes(c.name)))} />;
+  return (
+    <ScheduleForm
+      {...props}
+      mayStop={engine?.capabilities?.includes('stopped_backups') ?? false}
+      storages={storages}
+      usual={sharedStorages(clusters.items.filter((c) => props.members.includes(c.name)))}
+    />
+  );
 }
 
 /**
  * The form. `usual` are the default storages of a new schedule, and `mayStop` says whether the engine can be backed up with its nodes
  * stopped.
  */
-function ScheduleForm({ project, of, all, schedule, onClose, storages, usual, mayStop }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
+function ScheduleForm({
+  project,
+  of,
+  all,
+  schedule,
+  onClose,
+  storages,
+  usual,
+  mayStop,
+}: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
   const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, browserZone, usual));
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
@@ -63,15 +109,37 @@ function ScheduleForm({ project, of, all, schedule, onClose, storages, usual, ma
   const shownErrors = tried ? fieldErrors : {};
   const save = () => {
     setTried(true);
-    if (Object.keys(fieldErrors).length === 0) set.mutate({ key, body: bodyOf(draft, schedule, usual) }, { onSuccess: onClose });
+    if (Object.keys(fieldErrors).length === 0)
+      set.mutate({ key, body: bodyOf(draft, schedule, usual) }, { onSuccess: onClose });
   };
-  const refused = draft.storages.length > 1 && isProblem(set.error, 422) && set.error.field === 'copy_retention' ? set.error.detail : undefined;
+  const refused =
+    draft.storages.length > 1 && isProblem(set.error, 422) && set.error.field === 'copy_retention'
+      ? set.error.detail
+      : undefined;
   const title = schedule ? `Edit the schedule ${schedule.name}` : `Add a schedule to ${of.name}`;
   return (
-    <ConfirmDialog opened onClose={onClose} title={title} action="Save schedule" size={800} busy={set.isPending} error={refused ? undefined : set.error} focus="action" onConfirm={save}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={title}
+      action="Save schedule"
+      size={800}
+      busy={set.isPending}
+      error={refused ? undefined : set.error}
+      focus="action"
+      onConfirm={save}
+    >
       <Stack gap="md">
         {schedule ? null : (
-          <TextInput label="Name" placeholder="nightly" value={draft.name} onChange={(e) => change({ name: e.currentTarget.value })} error={shownErrors.name} autoComplete="off" data-autofocus />
+          <TextInput
+            label="Name"
+            placeholder="nightly"
+            value={draft.name}
+            onChange={(e) => change({ name: e.currentTarget.value })}
+            error={shownErrors.name}
+            autoComplete="off"
+            data-autofocus
+          />
         )}
         <WhenFields draft={draft} change={change} faults={shownErrors} />
         <WeekGrid
@@ -81,40 +149,117 @@ function ScheduleForm({ project, of, all, schedule, onClose, storages, usual, ma
           onHour={(hour) => change(toggledHour(draft, hour))}
         />
         <Group grow align="flex-start">
-          <Select label="Time zone" data={zones()} value={draft.timeZone} onChange={(zone) => change({ timeZone: zone ?? '' })} searchable limit={50} allowDeselect={false} error={shownErrors.timeZone} />
-          <MultiSelect label="Storages" data={[...storages]} value={draft.storages} onChange={(next) => change({ storages: next })} error={shownErrors.storages} />
+          <Select
+            label="Time zone"
+            data={zones()}
+            value={draft.timeZone}
+            onChange={(zone) => change({ timeZone: zone ?? '' })}
+            searchable
+            limit={50}
+            allowDeselect={false}
+            error={shownErrors.timeZone}
+          />
+          <MultiSelect
+            label="Storages"
+            data={[...storages]}
+            value={draft.storages}
+            onChange={(next) => change({ storages: next })}
+            error={shownErrors.storages}
+          />
         </Group>
         <Group grow align="flex-start">
-          <DaysInput label="Keep for" value={draft.keepDays} onChange={(keepDays) => change({ keepDays })} error={shownErrors.retention} />
-          <NumberInput label="Latest backups to keep" placeholder="Not set" min={1} max={100_000} allowDecimal={false} value={draft.keepLast} onChange={(keepLast) => change({ keepLast })} />
+          <DaysInput
+            label="Keep for"
+            value={draft.keepDays}
+            onChange={(keepDays) => change({ keepDays })}
+            error={shownErrors.retention}
+          />
+          <NumberInput
+            label="Latest backups to keep"
+            placeholder="Not set"
+            min={1}
+            max={100_000}
+            allowDecimal={false}
+            value={draft.keepLast}
+            onChange={(keepLast) => change({ keepLast })}
+          />
         </Group>
-        <CopyDays places={draft.storages} days={draft.copyDays} onChange={(copyDays) => change({ copyDays })} faults={copyErrors} refused={refused} />
-        <Radio.Group label="If the previous backup is still running" value={draft.overlap} onChange={(overlap) => change({ overlap: overlap as Overlap })}>
+        <CopyDays
+          places={draft.storages}
+          days={draft.copyDays}
+          onChange={(copyDays) => change({ copyDays })}
+          faults={copyErrors}
+          refused={refused}
+        />
+        <Radio.Group
+          label="If the previous backup is still running"
+          value={draft.overlap}
+          onChange={(overlap) => change({ overlap: overlap as Overlap })}
+        >
           <Stack gap="sm" mt={4}>
             <Radio value="skip" label="Skip this run" />
-            <Radio value="queue" label="Queue this run" description="The backup starts when the previous one is done. If several wait, only the newest one runs." />
+            <Radio
+              value="queue"
+              label="Queue this run"
+              description="The backup starts when the previous one is done. If several wait, only the newest one runs."
+            />
           </Stack>
         </Radio.Group>
-        {mayStop ? <Checkbox label="Stop all nodes to back up messages" description="Without this, backups have definitions only." checked={draft.stopNodes ?? false} onChange={(e) => change({ stopNodes: e.currentTarget.checked })} /> : null}
-        <Preview project={project} of={of} draft={draft} schedule={schedule} ready={Object.keys(fieldErrors).filter((f) => f !== 'name').length === 0} />
+        {mayStop ? (
+          <Checkbox
+            label="Stop all nodes to back up messages"
+            description="Without this, backups have definitions only."
+            checked={draft.stopNodes ?? false}
+            onChange={(e) => change({ stopNodes: e.currentTarget.checked })}
+          />
+        ) : null}
+        <Preview
+          project={project}
+          of={of}
+          draft={draft}
+          schedule={schedule}
+          ready={Object.keys(fieldErrors).filter((f) => f !== 'name').length === 0}
+        />
       </Stack>
     </ConfirmDialog>
   );
 }
 
 /** Shows the next runs of the draft, and about how many backups it keeps. `ready` says whether the draft is valid, apart from its name. */
-function Preview({ project, of, draft, schedule, ready }: { project: string; of: Of; draft: Draft; schedule?: Schedule; ready: boolean }) {
+function Preview({
+  project,
+  of,
+  draft,
+  schedule,
+  ready,
+}: {
+  project: string;
+  of: Of;
+  draft: Draft;
+  schedule?: Schedule;
+  ready: boolean;
+}) {
   const [settled] = useDebouncedValue(draft, 300);
   const body = bodyOf({ ...settled, name: 'preview' }, schedule);
   const { data, error } = useQuery(previewQuery(project, of, body, ready));
   const number = (v: number | string) => (typeof v === 'number' ? v : undefined);
-  const kept = hasOtherRules(schedule) ? undefined : keptAtOnce(draft, number(draft.keepDays), number(draft.keepLast));
+  const kept = hasOtherRules(schedule)
+    ? undefined
+    : keptAtOnce(draft, number(draft.keepDays), number(draft.keepLast));
   if (!ready) return null;
   return (
     <section aria-label="Preview" aria-live="polite">
-      {data?.stop ? <Sentence tone="warn"><Message text={data.stop} /></Sentence> : null}
+      {data?.stop ? (
+        <Sentence tone="warn">
+          <Message text={data.stop} />
+        </Sentence>
+      ) : null}
       <span className={classes.legend}>Next runs</span>
-      {error ? <Sentence tone="bad"><ErrorMessage error={error} /></Sentence> : data ? (
+      {error ? (
+        <Sentence tone="bad">
+          <ErrorMessage error={error} />
+        </Sentence>
+      ) : data ? (
         <ul className={classes.runs}>
           {data.next_runs.map((at, n) => (
             <li key={at}>
@@ -131,11 +276,16 @@ function Preview({ project, of, draft, schedule, ready }: { project: string; of:
       ) : (
         <Waiting />
       )}
-      <p style={{ margin: '8px 0 0' }}>{kept === undefined ? '' : `Keeps about ${count(kept, 'backup')}.`}</p>
+      <p style={{ margin: '8px 0 0' }}>
+        {kept === undefined ? '' : `Keeps about ${count(kept, 'backup')}.`}
+      </p>
       {schedule ? (
         <Sentence tone="idle">
           Existing backups are not affected
-          {tighter(schedule.retention, number(draft.keepDays), number(draft.keepLast)) || copiesTighter(schedule, draft) ? '. The shorter retention applies only to new backups. This change deletes nothing.' : '.'}
+          {tighter(schedule.retention, number(draft.keepDays), number(draft.keepLast)) ||
+          copiesTighter(schedule, draft)
+            ? '. The shorter retention applies only to new backups. This change deletes nothing.'
+            : '.'}
         </Sentence>
       ) : null}
     </section>

@@ -41,12 +41,22 @@ export function GroupSchedules({ group, ...props }: Props & { group: Grouped }) 
   return (
     <section aria-label={`Schedules of ${group.name}`}>
       <h3 className={classes.title}>Schedules</h3>
-      <List of={{ kind: 'groups', id: group.id, name: group.name }} members={group.members} {...props} />
+      <List
+        of={{ kind: 'groups', id: group.id, name: group.name }}
+        members={group.members}
+        {...props}
+      />
     </section>
   );
 }
 
-function List({ project, of, members, opened, onOpen }: Props & { of: Of; members: readonly string[] }) {
+function List({
+  project,
+  of,
+  members,
+  opened,
+  onOpen,
+}: Props & { of: Of; members: readonly string[] }) {
   const query = useQuery(schedulesOf(project, of));
   const [removing, setRemoving] = useState<Schedule>();
   const grouped = of.kind === 'groups';
@@ -55,7 +65,12 @@ function List({ project, of, members, opened, onOpen }: Props & { of: Of; member
       <Loaded query={query} things="the schedules">
         {({ items }) => (
           <>
-            {items.length === 0 ? <Sentence tone={grouped ? 'idle' : 'warn'}>No schedule: {grouped ? 'the group is backed up' : 'backups are made'} only manually.</Sentence> : null}
+            {items.length === 0 ? (
+              <Sentence tone={grouped ? 'idle' : 'warn'}>
+                No schedule: {grouped ? 'the group is backed up' : 'backups are made'} only
+                manually.
+              </Sentence>
+            ) : null}
             <ul className={classes.list}>
               {items.map((s) => (
                 <Row
@@ -69,14 +84,39 @@ function List({ project, of, members, opened, onOpen }: Props & { of: Of; member
                 />
               ))}
             </ul>
-            {opened ? <ScheduleDialog key={opened} project={project} of={of} members={members} all={items} schedule={items.find((s) => s.name === opened)} onClose={() => onOpen(undefined)} /> : null}
+            {opened ? (
+              <ScheduleDialog
+                key={opened}
+                project={project}
+                of={of}
+                members={members}
+                all={items}
+                schedule={items.find((s) => s.name === opened)}
+                onClose={() => onOpen(undefined)}
+              />
+            ) : null}
           </>
         )}
       </Loaded>
-      <ActButton needs="admin" variant="subtle" size="compact-sm" ml={-8} leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => onOpen('+')} aria-label={grouped ? `Add schedule, ${of.name}` : undefined}>
+      <ActButton
+        needs="admin"
+        variant="subtle"
+        size="compact-sm"
+        ml={-8}
+        leftSection={<IconPlus size={16} stroke={1.75} />}
+        onClick={() => onOpen('+')}
+        aria-label={grouped ? `Add schedule, ${of.name}` : undefined}
+      >
         Add schedule
       </ActButton>
-      {removing ? <RemoveDialog project={project} of={of} schedule={removing} onClose={() => setRemoving(undefined)} /> : null}
+      {removing ? (
+        <RemoveDialog
+          project={project}
+          of={of}
+          schedule={removing}
+          onClose={() => setRemoving(undefined)}
+        />
+      ) : null}
     </>
   );
 }
@@ -98,12 +138,20 @@ function Row({ project, schedule: s, showsName, name, onEdit, onRemove }: RowPro
   const pause = usePause(project);
   const missed = s.last_runs.find((r) => r.status !== 'started');
   const items: MenuItem[] = [
-    { label: s.enabled ? 'Pause' : 'Resume', blocked: offline, onClick: () => pause.mutate({ id: s.id, verb: s.enabled ? 'pause' : 'resume' }) },
+    {
+      label: s.enabled ? 'Pause' : 'Resume',
+      blocked: offline,
+      onClick: () => pause.mutate({ id: s.id, verb: s.enabled ? 'pause' : 'resume' }),
+    },
     { label: 'Remove…', danger: true, divided: true, onClick: onRemove },
   ];
   return (
     <li className={classes.row}>
-      {s.enabled ? <IconCalendarRepeat size={16} stroke={1.75} aria-hidden className={classes.icon} /> : <Badge look={{ word: 'Paused', tone: 'idle', icon: IconPlayerPause }} />}
+      {s.enabled ? (
+        <IconCalendarRepeat size={16} stroke={1.75} aria-hidden className={classes.icon} />
+      ) : (
+        <Badge look={{ word: 'Paused', tone: 'idle', icon: IconPlayerPause }} />
+      )}
       <div className={classes.what}>
         {showsName ? <strong className={classes.name}>{s.name}: </strong> : null}
         {lineOf(s, browserZone)}
@@ -112,13 +160,22 @@ function Row({ project, schedule: s, showsName, name, onEdit, onRemove }: RowPro
             , next <Time at={s.next_runs[0]} as="age" />
           </>
         ) : null}
-        {s.waiting ? <Sentence tone="warn"><Message text={s.waiting} actions={s.waiting_actions} /></Sentence> : null}
-        {missed?.reason ? (
+        {s.waiting ? (
           <Sentence tone="warn">
-            The run of <Time at={missed.at} /> was {valueName(missed.status).toLowerCase()}. <Message text={missed.reason} />
+            <Message text={s.waiting} actions={s.waiting_actions} />
           </Sentence>
         ) : null}
-        {pause.error ? <Sentence tone="bad"><ErrorMessage error={pause.error} /></Sentence> : null}
+        {missed?.reason ? (
+          <Sentence tone="warn">
+            The run of <Time at={missed.at} /> was {valueName(missed.status).toLowerCase()}.{' '}
+            <Message text={missed.reason} />
+          </Sentence>
+        ) : null}
+        {pause.error ? (
+          <Sentence tone="bad">
+            <ErrorMessage error={pause.error} />
+          </Sentence>
+        ) : null}
       </div>
       {admin ? (
         <Group gap={4} wrap="nowrap">
@@ -132,12 +189,33 @@ function Row({ project, schedule: s, showsName, name, onEdit, onRemove }: RowPro
   );
 }
 
-function RemoveDialog({ project, of, schedule, onClose }: { project: string; of: Of; schedule: Schedule; onClose: () => void }) {
+function RemoveDialog({
+  project,
+  of,
+  schedule,
+  onClose,
+}: {
+  project: string;
+  of: Of;
+  schedule: Schedule;
+  onClose: () => void;
+}) {
   const remove = useRemoveSchedule(project);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove the schedule ${schedule.name}`} action="Remove schedule" danger busy={remove.isPending} error={remove.error} onConfirm={() => remove.mutate(schedule.id, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove the schedule ${schedule.name}`}
+      action="Remove schedule"
+      danger
+      busy={remove.isPending}
+      error={remove.error}
+      onConfirm={() => remove.mutate(schedule.id, { onSuccess: onClose })}
+    >
       <p style={{ margin: 0 }}>
-        This schedule will no longer back up {of.kind === 'groups' ? `the group ${of.name}` : of.name}. Existing backups keep their retention period.
+        This schedule will no longer back up{' '}
+        {of.kind === 'groups' ? `the group ${of.name}` : of.name}. Existing backups keep their
+        retention period.
       </p>
     </ConfirmDialog>
   );

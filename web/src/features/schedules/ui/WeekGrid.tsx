@@ -17,15 +17,28 @@ const hours = Array.from({ length: 24 }, (_, n) => n);
 export function WeekGrid({ when, label, onDay, onHour }: Props) {
   const cells = grid(when);
   return (
-    <div className={`${classes.scroll} ${classes.wide}`} role="region" aria-label={label} tabIndex={0}>
+    <div
+      className={`${classes.scroll} ${classes.wide}`}
+      role="region"
+      aria-label={label}
+      tabIndex={0}
+    >
       <table className={classes.grid}>
         <caption className="ms-visually-hidden">{label}</caption>
         <thead>
           <tr>
-            <th scope="col"><span className="ms-visually-hidden">Day</span></th>
+            <th scope="col">
+              <span className="ms-visually-hidden">Day</span>
+            </th>
             {hours.map((hour) => (
               <th key={hour} scope="col">
-                <UnstyledButton className={classes.headButton} ta="center" aria-label={hourText(hour)} aria-pressed={when.hours.includes(hour)} onClick={() => onHour(hour)}>
+                <UnstyledButton
+                  className={classes.headButton}
+                  ta="center"
+                  aria-label={hourText(hour)}
+                  aria-pressed={when.hours.includes(hour)}
+                  onClick={() => onHour(hour)}
+                >
                   {String(hour).padStart(2, '0')}
                 </UnstyledButton>
               </th>
@@ -36,7 +49,11 @@ export function WeekGrid({ when, label, onDay, onHour }: Props) {
           {weekdays.map((day, row) => (
             <tr key={day}>
               <th scope="row">
-                <UnstyledButton className={classes.headButton} aria-pressed={when.days.includes(day)} onClick={() => onDay(day)}>
+                <UnstyledButton
+                  className={classes.headButton}
+                  aria-pressed={when.days.includes(day)}
+                  onClick={() => onDay(day)}
+                >
                   {dayShort(day)}
                 </UnstyledButton>
               </th>
@@ -46,7 +63,9 @@ export function WeekGrid({ when, label, onDay, onHour }: Props) {
                   <td key={hour}>
                     <span className={classes.cell} data-runs={runs || undefined}>
                       {runs > 1 ? runs : null}
-                      {runs > 0 ? <span className="ms-visually-hidden">{count(runs, 'backup')}</span> : null}
+                      {runs > 0 ? (
+                        <span className="ms-visually-hidden">{count(runs, 'backup')}</span>
+                      ) : null}
                     </span>
                   </td>
                 );

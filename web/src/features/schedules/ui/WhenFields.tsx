@@ -1,6 +1,15 @@
 import { useState } from 'react';
 import { TextInput, UnstyledButton } from '@mantine/core';
-import { dayShort, flippedDays, flippedHours, hourText, toggledDay, toggledHour, weekdays, type Draft } from '../model';
+import {
+  dayShort,
+  flippedDays,
+  flippedHours,
+  hourText,
+  toggledDay,
+  toggledHour,
+  weekdays,
+  type Draft,
+} from '../model';
 import { timesOf } from '../times';
 import classes from './Schedules.module.css';
 
@@ -24,36 +33,72 @@ export function WhenFields({ draft, change, faults }: Props) {
       <div role="group" aria-label="Days">
         <div className={classes.legend}>
           Days
-          <button type="button" className={classes.every} aria-pressed={draft.days.length === 7} onClick={() => change(flippedDays(draft))}>
+          <button
+            type="button"
+            className={classes.every}
+            aria-pressed={draft.days.length === 7}
+            onClick={() => change(flippedDays(draft))}
+          >
             Every day
           </button>
         </div>
         <div className={classes.toggles}>
           {weekdays.map((day) => (
-            <UnstyledButton key={day} className={classes.toggle} aria-pressed={draft.days.includes(day)} onClick={() => change(toggledDay(draft, day))}>
+            <UnstyledButton
+              key={day}
+              className={classes.toggle}
+              aria-pressed={draft.days.includes(day)}
+              onClick={() => change(toggledDay(draft, day))}
+            >
               {dayShort(day)}
             </UnstyledButton>
           ))}
         </div>
-        {faults.days ? <p role="alert" className={classes.fault}>{faults.days}</p> : null}
+        {faults.days ? (
+          <p role="alert" className={classes.fault}>
+            {faults.days}
+          </p>
+        ) : null}
       </div>
       <div role="group" aria-label="Hours">
         <div className={classes.legend}>
           Hours
-          <button type="button" className={classes.every} aria-pressed={draft.hours.length === 24} onClick={() => change(flippedHours(draft))}>
+          <button
+            type="button"
+            className={classes.every}
+            aria-pressed={draft.hours.length === 24}
+            onClick={() => change(flippedHours(draft))}
+          >
             Every hour
           </button>
         </div>
         <div className={classes.hours}>
           {hours.map((hour) => (
-            <UnstyledButton key={hour} className={classes.toggle} aria-label={hourText(hour)} aria-pressed={draft.hours.includes(hour)} onClick={() => change(toggledHour(draft, hour))}>
+            <UnstyledButton
+              key={hour}
+              className={classes.toggle}
+              aria-label={hourText(hour)}
+              aria-pressed={draft.hours.includes(hour)}
+              onClick={() => change(toggledHour(draft, hour))}
+            >
               {String(hour).padStart(2, '0')}
             </UnstyledButton>
           ))}
         </div>
-        {faults.hours ? <p role="alert" className={classes.fault}>{faults.hours}</p> : null}
+        {faults.hours ? (
+          <p role="alert" className={classes.fault}>
+            {faults.hours}
+          </p>
+        ) : null}
       </div>
-      <TextInput label="Other times" placeholder="03:30, 15:45" value={between} onChange={(e) => type(e.currentTarget.value)} autoComplete="off" spellCheck={false} />
+      <TextInput
+        label="Other times"
+        placeholder="03:30, 15:45"
+        value={between}
+        onChange={(e) => type(e.currentTarget.value)}
+        autoComplete="off"
+        spellCheck={false}
+      />
     </>
   );
 }

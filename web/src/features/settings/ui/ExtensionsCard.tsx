@@ -19,29 +19,47 @@ import classes from './SettingsPage.module.css';
 export function ExtensionsCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const supported = useEngine(project, c)?.capabilities.includes('extensions') ?? false;
   const serving = c.status === 'running' || c.status === 'degraded';
-  const { data: databases = [] } = useQuery({ ...databasesQuery(project, c.name), enabled: supported && serving });
+  const { data: databases = [] } = useQuery({
+    ...databasesQuery(project, c.name),
+    enabled: supported && serving,
+  });
   const [chosen, setChosen] = useState<string>();
   // Undefined for the cluster's own database, and for one that was deleted meanwhile.
   const database = databases.find((d) => d.name === chosen && !d.default)?.name;
-  const query = useQuery({ ...extensionsQuery(project, c.name, database), enabled: supported && serving });
+  const query = useQuery({
+    ...extensionsQuery(project, c.name, database),
+    enabled: supported && serving,
+  });
   const [adding, setAdding] = useState(false);
   const [removing, setRemoving] = useState<string>();
   if (!supported) return null;
   const blocked = !serving && `${c.name} is not running.`;
   const common = { project, cluster: c.name, database };
-  const choices = [{ value: '', label: databases.find((d) => d.default)?.name ?? "The cluster's database" }, ...databases.filter((d) => !d.default).map((d) => d.name)];
+  const choices = [
+    { value: '', label: databases.find((d) => d.default)?.name ?? "The cluster's database" },
+    ...databases.filter((d) => !d.default).map((d) => d.name),
+  ];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Extensions">
       <Stack gap="sm">
         <h2 className={classes.title}>Extensions</h2>
-        {choices.length > 1 ? <NativeSelect label="Database" data={choices} value={database ?? ''} onChange={(e) => setChosen(e.currentTarget.value)} /> : null}
+        {choices.length > 1 ? (
+          <NativeSelect
+            label="Database"
+            data={choices}
+            value={database ?? ''}
+            onChange={(e) => setChosen(e.currentTarget.value)}
+          />
+        ) : null}
         {!serving && !query.data ? (
           <Sentence tone="idle">Extensions are shown while {c.name} is running.</Sentence>
         ) : (
           <Loaded query={query} things="the extensions">
             {({ items }) => (
               <>
-                {items.some((e) => e.created) ? null : <span>The database has no extensions yet.</span>}
+                {items.some((e) => e.created) ? null : (
+                  <span>The database has no extensions yet.</span>
+                )}
                 {items
                   .filter((e) => e.created)
                   .map((e) => (
@@ -49,32 +67,57 @@ export function ExtensionsCard({ project, cluster: c }: { project: string; clust
                       <div>
                         <span className={classes.name}>{e.name}</span> {e.created}
                         <span className={classes.dim}>{e.about}</span>
-                        {e.permission ? <span className={classes.dim}>{describePermission(e.permission)}</span> : null}
+                        {e.permission ? (
+                          <span className={classes.dim}>{describePermission(e.permission)}</span>
+                        ) : null}
                       </div>
-                      <ActButton needs="admin" variant="subtle" size="compact-sm" flex="none" blocked={blocked} aria-label={`Remove ${e.name}`} onClick={() => setRemoving(e.name)}>
+                      <ActButton
+                        needs="admin"
+                        variant="subtle"
+                        size="compact-sm"
+                        flex="none"
+                        blocked={blocked}
+                        aria-label={`Remove ${e.name}`}
+                        onClick={() => setRemoving(e.name)}
+                      >
                         Remove…
                       </ActButton>
                     </Group>
                   ))}
                 <Group>
-                  <ActButton needs="admin" variant="default" blocked={blocked} onClick={() => setAdding(true)}>
+                  <ActButton
+                    needs="admin"
+                    variant="default"
+                    blocked={blocked}
+                    onClick={() => setAdding(true)}
+                  >
                     Add extension…
                   </ActButton>
                 </Group>
-                {adding ? <AddDialog {...common} offered={items.filter((e) => !e.created)} onClose={() => setAdding(false)} /> : null}
+                {adding ? (
+                  <AddDialog
+                    {...common}
+                    offered={items.filter((e) => !e.created)}
+                    onClose={() => setAdding(false)}
+                  />
+                ) : null}
               </>
             )}
           </Loaded>
         )}
       </Stack>
-      {removing ? <RemoveDialog {...common} name={removing} onClose={() => setRemoving(undefined)} /> : null}
+      {removing ? (
+        <RemoveDialog {...common} name={removing} onClose={() => setRemoving(undefined)} />
+      ) : null}
     </Card>
   );
 }
 
 /** Says whether an extension that needs an administrator's permission has it, and which parameter changes that. */
 function describePermission({ setting, granted }: NonNullable<Extension['permission']>): string {
-  return granted ? `Allowed. To withdraw that, turn off the parameter ${setting}.` : `Turned off. To allow it, turn on the parameter ${setting}.`;
+  return granted
+    ? `Allowed. To withdraw that, turn off the parameter ${setting}.`
+    : `Turned off. To allow it, turn on the parameter ${setting}.`;
 }
 
 interface Props {
@@ -84,23 +127,61 @@ interface Props {
   onClose: () => void;
 }
 
-function AddDialog({ project, cluster, database, offered, onClose }: Props & { offered: readonly Extension[] }) {
+function AddDialog({
+  project,
+  cluster,
+  database,
+  offered,
+  onClose,
+}: Props & { offered: readonly Extension[] }) {
   const [name, setName] = useState('');
   const set = useSetExtension(project, cluster, database);
   const chosen = offered.find((e) => e.name === name);
-  const data = [{ value: '', label: 'Choose an extension' }, ...offered.map((e) => ({ value: e.name, label: e.install_hint ? `${e.name} (not installed)` : e.name }))];
+  const data = [
+    { value: '', label: 'Choose an extension' },
+    ...offered.map((e) => ({
+      value: e.name,
+      label: e.install_hint ? `${e.name} (not installed)` : e.name,
+    })),
+  ];
   const blocked = chosen ? (chosen.install_hint ?? undefined) : 'Choose an extension.';
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Add an extension to ${database ?? cluster}`} action="Add extension" busy={set.isPending} error={set.error} blocked={blocked} onConfirm={() => set.mutate({ name, wanted: true }, { onSuccess: onClose })}>
-      <NativeSelect label="Extension" data={data} value={name} onChange={(e) => setName(e.currentTarget.value)} />
-      {chosen ? <span><Message text={chosen.about} /></span> : null}
-      {chosen?.install_hint ? <Sentence tone="warn">Not installed on the host. <Message text={chosen.install_hint} /></Sentence> : null}
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Add an extension to ${database ?? cluster}`}
+      action="Add extension"
+      busy={set.isPending}
+      error={set.error}
+      blocked={blocked}
+      onConfirm={() => set.mutate({ name, wanted: true }, { onSuccess: onClose })}
+    >
+      <NativeSelect
+        label="Extension"
+        data={data}
+        value={name}
+        onChange={(e) => setName(e.currentTarget.value)}
+      />
+      {chosen ? (
+        <span>
+          <Message text={chosen.about} />
+        </span>
+      ) : null}
+      {chosen?.install_hint ? (
+        <Sentence tone="warn">
+          Not installed on the host. <Message text={chosen.install_hint} />
+        </Sentence>
+      ) : null}
       {chosen?.permission && !chosen.permission.granted ? (
         <Sentence tone="warn">
           This turns on {chosen.permission.setting} for all of {cluster}. {chosen.permission.allows}
         </Sentence>
       ) : null}
-      {chosen?.preload ? <Sentence tone="idle">The server loads this extension at its start, so it may need a restart of {cluster}.</Sentence> : null}
+      {chosen?.preload ? (
+        <Sentence tone="idle">
+          The server loads this extension at its start, so it may need a restart of {cluster}.
+        </Sentence>
+      ) : null}
     </ConfirmDialog>
   );
 }
@@ -108,9 +189,20 @@ function AddDialog({ project, cluster, database, offered, onClose }: Props & { o
 function RemoveDialog({ project, cluster, database, name, onClose }: Props & { name: string }) {
   const set = useSetExtension(project, cluster, database);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove ${name}`} action="Remove extension" typed={name} danger busy={set.isPending} error={set.error} onConfirm={() => set.mutate({ name, wanted: false }, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove ${name}`}
+      action="Remove extension"
+      typed={name}
+      danger
+      busy={set.isPending}
+      error={set.error}
+      onConfirm={() => set.mutate({ name, wanted: false }, { onSuccess: onClose })}
+    >
       <p style={{ margin: 0 }}>
-        The extension {name} and all database objects that belong to it will be removed from {database ? `the database ${database} of ${cluster}` : cluster}.
+        The extension {name} and all database objects that belong to it will be removed from{' '}
+        {database ? `the database ${database} of ${cluster}` : cluster}.
       </p>
     </ConfirmDialog>
   );

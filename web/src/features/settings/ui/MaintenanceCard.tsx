@@ -4,7 +4,16 @@ import { useQuery } from '@tanstack/react-query';
 import { entryOf } from '~/api/enums';
 import type { Cluster } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
-import { savedWindow, suggestedWindow, timeZone, useSetWindow, windowBody, WindowFields, windowLength, type WindowChoice } from '~/features/maintenance';
+import {
+  savedWindow,
+  suggestedWindow,
+  timeZone,
+  useSetWindow,
+  windowBody,
+  WindowFields,
+  windowLength,
+  type WindowChoice,
+} from '~/features/maintenance';
 import { useMay } from '~/shared/lib/role';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -23,7 +32,9 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
   const set = useSetWindow(project, c.name);
   if (!engine || c.attached) return null;
   const canUpgrade = engine.capabilities.includes('auto_upgrade');
-  const saved = c.maintenance_window ? savedWindow(c.maintenance_window) : { ...suggestedWindow(canUpgrade, timeZone()), on: false };
+  const saved = c.maintenance_window
+    ? savedWindow(c.maintenance_window)
+    : { ...suggestedWindow(canUpgrade, timeZone()), on: false };
   const choice = draft ?? saved;
   const same = JSON.stringify(windowBody(choice)) === JSON.stringify(windowBody(saved));
   const next = c.maintenance_window?.next_begins_at;
@@ -33,10 +44,17 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
     <Card withBorder padding="md" radius="md" component="section" aria-label="Maintenance">
       <Stack gap="sm" align="flex-start">
         <h2 className={classes.title}>Maintenance</h2>
-        <WindowFields value={choice} onChange={setDraft} canUpgrade={canUpgrade} isSingle={c.nodes.length === 1} disabled={!admin} />
+        <WindowFields
+          value={choice}
+          onChange={setDraft}
+          canUpgrade={canUpgrade}
+          isSingle={c.nodes.length === 1}
+          disabled={!admin}
+        />
         {next ? (
           <Sentence tone="idle">
-            Next window: <Time at={next} /> in your time zone ({timeZone()}){ends ? `, ${windowLength(next, ends)} long` : null}
+            Next window: <Time at={next} /> in your time zone ({timeZone()})
+            {ends ? `, ${windowLength(next, ends)} long` : null}
           </Sentence>
         ) : null}
         {last ? (
@@ -48,7 +66,12 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
           End of life of version {c.version}: {c.end_of_life ?? 'unknown'}
         </Sentence>
         <ActError error={set.error} />
-        <ActButton needs="admin" blocked={same && 'Change the window or its options first.'} loading={set.isPending} onClick={() => set.mutate(windowBody(choice), { onSuccess: () => setDraft(undefined) })}>
+        <ActButton
+          needs="admin"
+          blocked={same && 'Change the window or its options first.'}
+          loading={set.isPending}
+          onClick={() => set.mutate(windowBody(choice), { onSuccess: () => setDraft(undefined) })}
+        >
           Save maintenance
         </ActButton>
       </Stack>

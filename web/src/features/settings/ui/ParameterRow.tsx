@@ -21,7 +21,12 @@ export function ParameterRow({ parameter: p, set, draft, readOnly: mayNotEdit, c
   const value = draft === undefined ? now : (draft ?? p.default);
   const changed = value !== now;
   const error = checked && changed && draft !== null ? fault(p, value) : undefined;
-  const choices = p.kind.type === 'boolean' ? ['on', 'off'] : p.kind.type === 'one_of' ? p.kind.values : undefined;
+  const choices =
+    p.kind.type === 'boolean'
+      ? ['on', 'off']
+      : p.kind.type === 'one_of'
+        ? p.kind.values
+        : undefined;
   const common = { id: `parameter-${p.name}`, 'aria-label': p.name, error, disabled: readOnly };
   return (
     <li className={classes.row} data-changed={changed || undefined}>
@@ -31,18 +36,44 @@ export function ParameterRow({ parameter: p, set, draft, readOnly: mayNotEdit, c
       </div>
       <div>
         {choices ? (
-          <Select {...common} data={choices} value={value} allowDeselect={false} onChange={(v) => v && change(v)} />
+          <Select
+            {...common}
+            data={choices}
+            value={value}
+            allowDeselect={false}
+            onChange={(v) => v && change(v)}
+          />
         ) : (
-          <TextInput {...common} value={value} onChange={(e) => change(e.currentTarget.value)} onBlur={() => setChecked(true)} spellCheck={false} autoComplete="off" />
+          <TextInput
+            {...common}
+            value={value}
+            onChange={(e) => change(e.currentTarget.value)}
+            onBlur={() => setChecked(true)}
+            spellCheck={false}
+            autoComplete="off"
+          />
         )}
         <span className={classes.dim}>
           {changed ? `was ${now || 'not set'}; ` : ''}
-          {choices ? `default ${p.default}` : `${rangeOf(p)}; ${p.default ? `default ${p.default}` : 'not set by default'}`}
+          {choices
+            ? `default ${p.default}`
+            : `${rangeOf(p)}; ${p.default ? `default ${p.default}` : 'not set by default'}`}
         </span>
       </div>
-      <span className={classes.dim}>{p.creation_only ? 'Fixed at creation' : p.needs_restart ? 'Requires restart' : 'Applies immediately'}</span>
+      <span className={classes.dim}>
+        {p.creation_only
+          ? 'Fixed at creation'
+          : p.needs_restart
+            ? 'Requires restart'
+            : 'Applies immediately'}
+      </span>
       {(set !== undefined || changed) && !readOnly ? (
-        <Button variant="subtle" size="compact-sm" aria-label={`Reset ${p.name}`} onClick={() => change(null)}>
+        <Button
+          variant="subtle"
+          size="compact-sm"
+          aria-label={`Reset ${p.name}`}
+          onClick={() => change(null)}
+        >
           Reset
         </Button>
       ) : (

@@ -17,8 +17,17 @@ type Mode = PoolMode | 'off';
 
 const MODES: { value: Mode; label: string; description: string }[] = [
   { value: 'off', label: 'Off', description: 'The pooled port is closed.' },
-  { value: 'transaction', label: 'Transaction', description: 'Clients share server connections between transactions. SET, LISTEN and temporary tables do not last.' },
-  { value: 'session', label: 'Session', description: 'A client keeps its server connection until it disconnects.' },
+  {
+    value: 'transaction',
+    label: 'Transaction',
+    description:
+      'Clients share server connections between transactions. SET, LISTEN and temporary tables do not last.',
+  },
+  {
+    value: 'session',
+    label: 'Session',
+    description: 'A client keeps its server connection until it disconnects.',
+  },
 ];
 const DEFAULT_SIZE = 20;
 
@@ -30,37 +39,71 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
   // Holds only the edited fields; the others follow the saved state. A request without a mode turns pooling off.
   const [draft, setDraft] = useState<{ mode?: Mode; size?: number | string }>({});
   const set = useMutation({
-    mutationFn: (body: SetPooling) => ask(api.PUT('/api/v1/clusters/{id}/pooling', { params: { path: { id: c.name }, query: { project } }, body })),
+    mutationFn: (body: SetPooling) =>
+      ask(
+        api.PUT('/api/v1/clusters/{id}/pooling', {
+          params: { path: { id: c.name }, query: { project } },
+          body,
+        }),
+      ),
     onSuccess: (operation) => began(client, project, operation as Operation),
   });
   if (!engine?.capabilities.includes('pooling')) return null;
   const saved = { mode: c.pooling?.mode ?? 'off', size: c.pooling?.size ?? DEFAULT_SIZE } as const;
   const { mode, size } = { ...saved, ...draft };
   const same = mode === saved.mode && (mode === 'off' || size === saved.size);
-  const blocked = same ? 'Change the mode or the size first.' : mode !== 'off' && typeof size !== 'number' && 'Enter a pool size.';
+  const blocked = same
+    ? 'Change the mode or the size first.'
+    : mode !== 'off' && typeof size !== 'number' && 'Enter a pool size.';
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Connection pooling">
       <Stack gap="sm" align="flex-start">
         <h2 className={classes.title}>Connection pooling</h2>
-        <Radio.Group label="Pool mode" description="Pooled connections use a second port, with the same users, TLS and allow-list." value={mode} onChange={(value) => setDraft({ ...draft, mode: value as Mode })}>
+        <Radio.Group
+          label="Pool mode"
+          description="Pooled connections use a second port, with the same users, TLS and allow-list."
+          value={mode}
+          onChange={(value) => setDraft({ ...draft, mode: value as Mode })}
+        >
           <Stack gap="xs" mt="xs">
             {MODES.map((m) => (
               <Radio key={m.value} {...m} disabled={!admin} />
             ))}
           </Stack>
         </Radio.Group>
-        {MODES.some((m) => m.value === saved.mode) ? null : <Sentence tone="unknown">The current mode is {saved.mode}.</Sentence>}
+        {MODES.some((m) => m.value === saved.mode) ? null : (
+          <Sentence tone="unknown">The current mode is {saved.mode}.</Sentence>
+        )}
         {mode === 'off' ? null : (
-          <NumberInput label="Pool size" description="Server connections for each user and database, on each host" min={1} max={1000} allowDecimal={false} hideControls disabled={!admin} value={size} onChange={(value) => setDraft({ ...draft, size: value })} />
+          <NumberInput
+            label="Pool size"
+            description="Server connections for each user and database, on each host"
+            min={1}
+            max={1000}
+            allowDecimal={false}
+            hideControls
+            disabled={!admin}
+            value={size}
+            onChange={(value) => setDraft({ ...draft, size: value })}
+          />
         )}
         {c.pooling ? (
           <Box w="100%" maw={480}>
             <CopyField what="the pooled endpoint" value={c.pooling.endpoint.url} />
           </Box>
         ) : null}
-        {c.pooling?.problem ? <Sentence tone="warn"><Message text={c.pooling.problem} /></Sentence> : null}
+        {c.pooling?.problem ? (
+          <Sentence tone="warn">
+            <Message text={c.pooling.problem} />
+          </Sentence>
+        ) : null}
         <ActError error={set.error} />
-        <ActButton needs="admin" blocked={blocked} loading={set.isPending} onClick={() => set.mutate(mode === 'off' ? {} : { mode, size: Number(size) })}>
+        <ActButton
+          needs="admin"
+          blocked={blocked}
+          loading={set.isPending}
+          onClick={() => set.mutate(mode === 'off' ? {} : { mode, size: Number(size) })}
+        >
           Change pooling
         </ActButton>
       </Stack>

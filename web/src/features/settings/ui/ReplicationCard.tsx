@@ -26,19 +26,39 @@ export function ReplicationCard({ project, cluster: c }: { project: string; clus
     <Card withBorder padding="md" radius="md" component="section" aria-label="Replication">
       <Stack gap="sm" align="flex-start">
         <h2 className={classes.title}>Replication</h2>
-        <Radio.Group label="Replication mode" description="Sync and strict need a replica on another host." value={chosen} onChange={(mode) => setDraft(mode as Replication)}>
+        <Radio.Group
+          label="Replication mode"
+          description="Sync and strict need a replica on another host."
+          value={chosen}
+          onChange={(mode) => setDraft(mode as Replication)}
+        >
           <Stack gap="xs" mt="xs">
             {modes.map((m) => (
               <Radio key={m.value} {...m} disabled={!admin || patch.isPending} />
             ))}
           </Stack>
         </Radio.Group>
-        {modes.some((mode) => mode.value === saved) ? null : <Sentence tone="unknown">The current mode is {saved}.</Sentence>}
-        {saved !== 'async' && inForce === 'async' ? <Sentence tone="warn">Writes do not wait for a replica right now.</Sentence> : null}
-        {!ready && chosen !== 'async' ? <Sentence tone="warn">Failover between hosts is not ready. The Nodes tab shows why.</Sentence> : null}
+        {modes.some((mode) => mode.value === saved) ? null : (
+          <Sentence tone="unknown">The current mode is {saved}.</Sentence>
+        )}
+        {saved !== 'async' && inForce === 'async' ? (
+          <Sentence tone="warn">Writes do not wait for a replica right now.</Sentence>
+        ) : null}
+        {!ready && chosen !== 'async' ? (
+          <Sentence tone="warn">
+            Failover between hosts is not ready. The Nodes tab shows why.
+          </Sentence>
+        ) : null}
         <ActError error={patch.error} />
         {modes.length > 1 ? (
-          <ActButton needs="admin" blocked={chosen === saved && 'Choose another mode first.'} loading={patch.isPending} onClick={() => patch.mutate({ replication: chosen }, { onSuccess: () => setDraft(undefined) })}>
+          <ActButton
+            needs="admin"
+            blocked={chosen === saved && 'Choose another mode first.'}
+            loading={patch.isPending}
+            onClick={() =>
+              patch.mutate({ replication: chosen }, { onSuccess: () => setDraft(undefined) })
+            }
+          >
             Change mode
           </ActButton>
         ) : (

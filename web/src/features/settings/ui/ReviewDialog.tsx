@@ -21,7 +21,9 @@ interface Props {
 
 /** Shows the old and the new value of each changed setting and whether it needs a restart, and applies the changes. */
 export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, onStale }: Props) {
-  const settings = Object.fromEntries(changes.map((c) => [c.parameter.name, c.reset ? null : c.to]));
+  const settings = Object.fromEntries(
+    changes.map((c) => [c.parameter.name, c.reset ? null : c.to]),
+  );
   const { data: plan, error } = useQuery(settingsPlanQuery(project, cluster, settings));
   const act = usePatchSettings(project, cluster);
   const restarts = changes.some((c) => c.parameter.needs_restart);
@@ -34,7 +36,12 @@ export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, 
       busy={act.isPending}
       error={act.error ?? error}
       blocked={error ? error.message : plan ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ settings, tag }, { onSuccess: onDone, onError: (e) => isProblem(e, 412) && onStale() })}
+      onConfirm={() =>
+        act.mutate(
+          { settings, tag },
+          { onSuccess: onDone, onError: (e) => isProblem(e, 412) && onStale() },
+        )
+      }
     >
       <Table aria-label="Changes">
         <Table.Thead>
@@ -53,12 +60,18 @@ export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, 
               </Table.Td>
               <Table.Td style={{ overflowWrap: 'anywhere' }}>{c.from || '(empty)'}</Table.Td>
               <Table.Td style={{ overflowWrap: 'anywhere' }}>{c.to || '(empty)'}</Table.Td>
-              <Table.Td>{c.parameter.needs_restart ? 'Requires restart' : 'Applies immediately'}</Table.Td>
+              <Table.Td>
+                {c.parameter.needs_restart ? 'Requires restart' : 'Applies immediately'}
+              </Table.Td>
             </Table.Tr>
           ))}
         </Table.Tbody>
       </Table>
-      {restarts ? <Sentence tone="warn">Applying does not restart the cluster. Some of these changes wait for its next restart.</Sentence> : null}
+      {restarts ? (
+        <Sentence tone="warn">
+          Applying does not restart the cluster. Some of these changes wait for its next restart.
+        </Sentence>
+      ) : null}
       {plan ? <PlanText plan={plan} steps={false} /> : null}
     </ConfirmDialog>
   );

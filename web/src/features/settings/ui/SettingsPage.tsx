@@ -35,7 +35,10 @@ export function SettingsPage() {
   const query = useQuery(settingsQuery(project, cluster));
   const { data: loadedCluster } = useQuery(clusterQuery(project, cluster));
   if (query.isPending) return <Waiting />;
-  if (!query.data) return <ErrorCard error={query.error} things="the settings" retry={() => void query.refetch()} />;
+  if (!query.data)
+    return (
+      <ErrorCard error={query.error} things="the settings" retry={() => void query.refetch()} />
+    );
   return (
     <Stack gap="lg">
       {withActions(query.data.warnings, query.data.warning_messages).map((warning) => (
@@ -43,11 +46,36 @@ export function SettingsPage() {
           <Message {...warning} />
         </Sentence>
       ))}
-      <Editor project={project} cluster={cluster} {...query.data} reload={() => void query.refetch()} />
-      {loadedCluster ? <ExtensionsCard key={`extensions ${loadedCluster.id}`} project={project} cluster={loadedCluster} /> : null}
-      {loadedCluster ? <ReplicationCard key={loadedCluster.id} project={project} cluster={loadedCluster} /> : null}
-      {loadedCluster ? <PoolingCard key={`pooling ${loadedCluster.id}`} project={project} cluster={loadedCluster} /> : null}
-      {loadedCluster ? <MaintenanceCard key={`maintenance ${loadedCluster.id}`} project={project} cluster={loadedCluster} /> : null}
+      <Editor
+        project={project}
+        cluster={cluster}
+        {...query.data}
+        reload={() => void query.refetch()}
+      />
+      {loadedCluster ? (
+        <ExtensionsCard
+          key={`extensions ${loadedCluster.id}`}
+          project={project}
+          cluster={loadedCluster}
+        />
+      ) : null}
+      {loadedCluster ? (
+        <ReplicationCard key={loadedCluster.id} project={project} cluster={loadedCluster} />
+      ) : null}
+      {loadedCluster ? (
+        <PoolingCard
+          key={`pooling ${loadedCluster.id}`}
+          project={project}
+          cluster={loadedCluster}
+        />
+      ) : null}
+      {loadedCluster ? (
+        <MaintenanceCard
+          key={`maintenance ${loadedCluster.id}`}
+          project={project}
+          cluster={loadedCluster}
+        />
+      ) : null}
       {loadedCluster ? <SafeguardsCard project={project} cluster={loadedCluster} /> : null}
     </Stack>
   );
@@ -70,15 +98,30 @@ const MAX_EXPANDED = 12;
  * The searchable list of the parameters, in groups. Edits collect in a draft, in which `null` resets a parameter, until they are reviewed
  * and applied.
  */
-function Editor({ project, cluster, parameters: listed, settings, accepts_custom: acceptsCustom, tag, reload }: Props) {
+function Editor({
+  project,
+  cluster,
+  parameters: listed,
+  settings,
+  accepts_custom: acceptsCustom,
+  tag,
+  reload,
+}: Props) {
   const [draft, setDraft] = useState<Readonly<Record<string, string | null>>>({});
   // A new filter forgets which groups were opened or closed.
-  const [{ text = '', changedOnly = false, toggled }, setView] = useState<{ text?: string; changedOnly?: boolean; toggled?: Record<string, boolean> }>({});
+  const [{ text = '', changedOnly = false, toggled }, setView] = useState<{
+    text?: string;
+    changedOnly?: boolean;
+    toggled?: Record<string, boolean>;
+  }>({});
   const [reviewing, setReviewing] = useState(false);
   const [showsAdvanced, setShowsAdvanced] = useState(false);
   const admin = useMay('admin');
   const isListed = (name: string) => listed.some((p) => p.name === name);
-  const parameters = [...listed, ...Object.keys(draft).flatMap((name) => (isListed(name) ? [] : (customParameter(name) ?? [])))];
+  const parameters = [
+    ...listed,
+    ...Object.keys(draft).flatMap((name) => (isListed(name) ? [] : (customParameter(name) ?? []))),
+  ];
   const typed = acceptsCustom && admin ? customParameter(text) : undefined;
   const addable = typed && !parameters.some((p) => p.name === typed.name) ? typed.name : undefined;
   const changes = changed(parameters, settings, draft);
@@ -86,25 +129,51 @@ function Editor({ project, cluster, parameters: listed, settings, accepts_custom
   const restarts = changes.filter((c) => c.parameter.needs_restart).length;
   const guard = useLeaveGuard(reviewing ? 0 : changes.length);
   const isChanged = (p: Parameter) => p.name in settings || changes.some((c) => c.parameter === p);
-  const shown = parameters.filter((p) => matches(p, text) && (isChanged(p) || (!changedOnly && (!p.advanced || showsAdvanced || text.trim() !== ''))));
+  const shown = parameters.filter(
+    (p) =>
+      matches(p, text) &&
+      (isChanged(p) || (!changedOnly && (!p.advanced || showsAdvanced || text.trim() !== ''))),
+  );
   const groups = grouped(shown);
-  const isOpen = (title: string) => toggled?.[title] ?? (text.trim() !== '' || changedOnly || groups.length === 1 || parameters.length <= MAX_EXPANDED);
-  const summary = faults.length > 0 ? `${count(faults.length, 'field')} ${faults.length === 1 ? 'is' : 'are'} invalid` : `${count(changes.length, 'change')}${restarts > 0 ? `, ${restarts} ${restarts === 1 ? 'needs' : 'need'} a restart` : ''}`;
+  const isOpen = (title: string) =>
+    toggled?.[title] ??
+    (text.trim() !== '' || changedOnly || groups.length === 1 || parameters.length <= MAX_EXPANDED);
+  const summary =
+    faults.length > 0
+      ? `${count(faults.length, 'field')} ${faults.length === 1 ? 'is' : 'are'} invalid`
+      : `${count(changes.length, 'change')}${restarts > 0 ? `, ${restarts} ${restarts === 1 ? 'needs' : 'need'} a restart` : ''}`;
   // Opens the review dialog, or else reveals and focuses the first invalid field. `flushSync` renders that field before it is focused.
   const review = () => {
     const [first] = faults;
     if (!first) return setReviewing(true);
     const title = groupOf(first.parameter);
-    if (!shown.includes(first.parameter) || !isOpen(title)) flushSync(() => setView({ toggled: { [title]: true } }));
+    if (!shown.includes(first.parameter) || !isOpen(title))
+      flushSync(() => setView({ toggled: { [title]: true } }));
     return document.getElementById(`parameter-${first.parameter.name}`)?.focus();
   };
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm" className={classes.bar}>
         <Group gap="sm">
-          <TextInput aria-label="Search parameters" placeholder="Search parameters" value={text} onChange={(e) => setView({ text: e.currentTarget.value, changedOnly })} w={240} />
-          <Switch label="Changed only" checked={changedOnly} onChange={(e) => setView({ text, changedOnly: e.currentTarget.checked })} />
-          {listed.some((p) => p.advanced) ? <Switch label="Show advanced" checked={showsAdvanced} onChange={(e) => setShowsAdvanced(e.currentTarget.checked)} /> : null}
+          <TextInput
+            aria-label="Search parameters"
+            placeholder="Search parameters"
+            value={text}
+            onChange={(e) => setView({ text: e.currentTarget.value, changedOnly })}
+            w={240}
+          />
+          <Switch
+            label="Changed only"
+            checked={changedOnly}
+            onChange={(e) => setView({ text, changedOnly: e.currentTarget.checked })}
+          />
+          {listed.some((p) => p.advanced) ? (
+            <Switch
+              label="Show advanced"
+              checked={showsAdvanced}
+              onChange={(e) => setShowsAdvanced(e.currentTarget.checked)}
+            />
+          ) : null}
           {addable ? (
             <Button variant="default" onClick={() => setDraft({ ...draft, [addable]: '' })}>
               Add {addable}
@@ -133,7 +202,10 @@ function Editor({ project, cluster, parameters: listed, settings, accepts_custom
             </Button>
           }
         >
-          No parameters match.{acceptsCustom && admin ? ' To add a parameter of your application, type its whole name, such as app.tenant.' : ''}
+          No parameters match.
+          {acceptsCustom && admin
+            ? ' To add a parameter of your application, type its whole name, such as app.tenant.'
+            : ''}
         </EmptyState>
       ) : (
         <div className={classes.groups}>
@@ -143,7 +215,17 @@ function Editor({ project, cluster, parameters: listed, settings, accepts_custom
             return (
               <div key={title}>
                 <h2 className={classes.title}>
-                  <UnstyledButton className={classes.group} aria-expanded={isOpen(title)} onClick={() => setView({ text, changedOnly, toggled: { ...toggled, [title]: !isOpen(title) } })}>
+                  <UnstyledButton
+                    className={classes.group}
+                    aria-expanded={isOpen(title)}
+                    onClick={() =>
+                      setView({
+                        text,
+                        changedOnly,
+                        toggled: { ...toggled, [title]: !isOpen(title) },
+                      })
+                    }
+                  >
                     <Chevron size={16} stroke={1.75} aria-hidden />
                     {title}
                     <span className={classes.dim}>
@@ -155,7 +237,14 @@ function Editor({ project, cluster, parameters: listed, settings, accepts_custom
                 {isOpen(title) ? (
                   <ul className={classes.list} aria-label={title}>
                     {members.map((p) => (
-                      <ParameterRow key={p.name} parameter={p} set={settings[p.name]} draft={draft[p.name]} readOnly={!admin} change={(value) => setDraft({ ...draft, [p.name]: value })} />
+                      <ParameterRow
+                        key={p.name}
+                        parameter={p}
+                        set={settings[p.name]}
+                        draft={draft[p.name]}
+                        readOnly={!admin}
+                        change={(value) => setDraft({ ...draft, [p.name]: value })}
+                      />
                     ))}
                   </ul>
                 ) : null}

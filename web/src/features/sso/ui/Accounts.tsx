@@ -11,8 +11,18 @@ import { Section } from './Section';
 const columns: Column<SsoAccount>[] = [
   { id: 'name', head: 'User', cell: (a) => a.name },
   { id: 'groups', head: 'Groups', cell: (a) => a.groups.join(', ') },
-  { id: 'confirmed', head: 'Last confirmed', sort: (a) => parse(a.confirmed_at), cell: (a) => <Time at={a.confirmed_at} as="age" none="Not confirmed" /> },
-  { id: 'until', head: 'Access until', sort: (a) => parse(a.access_until), cell: (a) => (a.access_until ? <Time at={a.access_until} /> : 'Suspended') },
+  {
+    id: 'confirmed',
+    head: 'Last confirmed',
+    sort: (a) => parse(a.confirmed_at),
+    cell: (a) => <Time at={a.confirmed_at} as="age" none="Not confirmed" />,
+  },
+  {
+    id: 'until',
+    head: 'Access until',
+    sort: (a) => parse(a.access_until),
+    cell: (a) => (a.access_until ? <Time at={a.access_until} /> : 'Suspended'),
+  },
   { id: 'problem', head: 'Problem', cell: (a) => a.problem },
 ];
 
@@ -33,11 +43,14 @@ export function Accounts() {
                 columns={columns}
                 id={(a) => a.id}
                 name={(a) => a.name}
-                card={(a) => <Text>{`${a.name}: ${a.problem ?? (a.access_until ? a.groups.join(', ') : 'suspended')}`}</Text>}
+                card={(a) => (
+                  <Text>{`${a.name}: ${a.problem ?? (a.access_until ? a.groups.join(', ') : 'suspended')}`}</Text>
+                )}
               />
               {next ? (
                 <Text size="sm" c="dimmed">
-                  These are the first {items.length} users. <code>mainstay sso accounts</code> lists all.
+                  These are the first {items.length} users. <code>mainstay sso accounts</code> lists
+                  all.
                 </Text>
               ) : null}
             </>

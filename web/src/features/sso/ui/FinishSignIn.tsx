@@ -24,12 +24,19 @@ export function FinishSignIn() {
     if (!sent.current) send(body);
     sent.current = true;
   }, [send, body]);
-  if (test.isSuccess) return <Text>The test has ended, and its result is on the command line. You can close this page.</Text>;
+  if (test.isSuccess)
+    return (
+      <Text>
+        The test has ended, and its result is on the command line. You can close this page.
+      </Text>
+    );
   if (!error) return <Waiting />;
   return (
     <Stack gap="md">
       <ActError error={error} />
-      <Anchor renderRoot={(props) => <Link to="/sign-in" {...props} />}>Back to the sign-in page</Anchor>
+      <Anchor renderRoot={(props) => <Link to="/sign-in" {...props} />}>
+        Back to the sign-in page
+      </Anchor>
     </Stack>
   );
 }

@@ -26,7 +26,9 @@ export function Mappings({ mappings, projects }: { mappings: SsoMapping[]; proje
   return (
     <Section title="Groups and roles">
       {mappings.length === 0 ? (
-        <Text>No group has a role yet. A person needs a mapped group or an invitation to sign in.</Text>
+        <Text>
+          No group has a role yet. A person needs a mapped group or an invitation to sign in.
+        </Text>
       ) : (
         <DataTable
           caption="Mappings of groups"
@@ -55,12 +57,48 @@ function MapDialog({ projects, onClose }: { projects: string[]; onClose: () => v
   const [grant, setGrant] = useState<Grant>('viewer');
   const [project, setProject] = useState(projects[0] ?? 'default');
   const act = useMapGroup();
-  const save = () => act.mutate(grant === 'administrator' ? { group, administrator: true } : { group, project, role: grant, administrator: false }, { onSuccess: onClose });
+  const save = () =>
+    act.mutate(
+      grant === 'administrator'
+        ? { group, administrator: true }
+        : { group, project, role: grant, administrator: false },
+      { onSuccess: onClose },
+    );
   return (
-    <ConfirmDialog opened onClose={onClose} title="Map a group" action="Map group" busy={act.isPending} error={act.error} onConfirm={save}>
-      <TextInput label="Group" description="As the provider sends it; dba also matches /dba" value={group} onChange={(e) => setGroup(e.currentTarget.value)} required withAsterisk={false} autoComplete="off" data-autofocus />
-      <NativeSelect label="Role" description="An administrator has all rights in all projects" data={[...grants]} value={grant} onChange={(e) => setGrant(e.currentTarget.value as Grant)} />
-      {grant === 'administrator' ? null : <NativeSelect label="Project" data={projects} value={project} onChange={(e) => setProject(e.currentTarget.value)} />}
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Map a group"
+      action="Map group"
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={save}
+    >
+      <TextInput
+        label="Group"
+        description="As the provider sends it; dba also matches /dba"
+        value={group}
+        onChange={(e) => setGroup(e.currentTarget.value)}
+        required
+        withAsterisk={false}
+        autoComplete="off"
+        data-autofocus
+      />
+      <NativeSelect
+        label="Role"
+        description="An administrator has all rights in all projects"
+        data={[...grants]}
+        value={grant}
+        onChange={(e) => setGrant(e.currentTarget.value as Grant)}
+      />
+      {grant === 'administrator' ? null : (
+        <NativeSelect
+          label="Project"
+          data={projects}
+          value={project}
+          onChange={(e) => setProject(e.currentTarget.value)}
+        />
+      )}
     </ConfirmDialog>
   );
 }
@@ -68,9 +106,19 @@ function MapDialog({ projects, onClose }: { projects: string[]; onClose: () => v
 function UnmapDialog({ mapping, onClose }: { mapping: SsoMapping; onClose: () => void }) {
   const act = useUnmapGroup();
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove the mapping of ${mapping.group}`} action="Remove mapping" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(mapping, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove the mapping of ${mapping.group}`}
+      action="Remove mapping"
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(mapping, { onSuccess: onClose })}
+    >
       <Text>
-        The group {mapping.group} will no longer make its members {rights(mapping)}. This applies immediately, also to their API tokens.
+        The group {mapping.group} will no longer make its members {rights(mapping)}. This applies
+        immediately, also to their API tokens.
       </Text>
     </ConfirmDialog>
   );

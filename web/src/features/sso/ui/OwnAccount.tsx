@@ -16,7 +16,13 @@ export function OwnAccount() {
   return (
     <Section title="Your account">
       <Loaded query={link} things="your account">
-        {({ linked }) => <Text>{linked ? `You sign in with ${name ?? 'single sign-on'}, and have no password in Mainstay.` : 'You sign in with a password.'}</Text>}
+        {({ linked }) => (
+          <Text>
+            {linked
+              ? `You sign in with ${name ?? 'single sign-on'}, and have no password in Mainstay.`
+              : 'You sign in with a password.'}
+          </Text>
+        )}
       </Loaded>
       {name && link.data?.linked === false ? (
         <Group>
@@ -36,8 +42,19 @@ function LinkDialog({ name, onClose }: { name: string; onClose: () => void }) {
   const factor = useQuery(secondFactorQuery);
   const act = useStartLink();
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Link your account to ${name}`} action="Continue" busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ password, code })}>
-      <Text>Next, you sign in at {name}. After that, your password no longer works and your other sessions end. You keep your roles and API tokens.</Text>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Link your account to ${name}`}
+      action="Continue"
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate({ password, code })}
+    >
+      <Text>
+        Next, you sign in at {name}. After that, your password no longer works and your other
+        sessions end. You keep your roles and API tokens.
+      </Text>
       <PasswordInput
         label="Current password"
         value={password}
@@ -46,7 +63,9 @@ function LinkDialog({ name, onClose }: { name: string; onClose: () => void }) {
         visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
         data-autofocus
       />
-      {factor.data?.enabled === false || factor.isPending ? null : <CodeInput value={code} onChange={setCode} />}
+      {factor.data?.enabled === false || factor.isPending ? null : (
+        <CodeInput value={code} onChange={setCode} />
+      )}
     </ConfirmDialog>
   );
 }

@@ -16,7 +16,10 @@ export function Provider({ sso }: { sso: Sso }) {
   const close = () => setDialog(undefined);
   return (
     <Section title="Identity provider">
-      <Text>Mainstay needs a confidential OpenID Connect client at your provider, with this redirect URI:</Text>
+      <Text>
+        Mainstay needs a confidential OpenID Connect client at your provider, with this redirect
+        URI:
+      </Text>
       <CopyField value={sso.redirect_uri} what="the redirect URI" />
       {provider ? (
         <Facts
@@ -32,7 +35,8 @@ export function Provider({ sso }: { sso: Sso }) {
       ) : null}
       {provider ? (
         <Text size="sm" c="dimmed">
-          <code>mainstay sso test</code> shows the claims that arrive for a person, and the roles that follow.
+          <code>mainstay sso test</code> shows the claims that arrive for a person, and the roles
+          that follow.
         </Text>
       ) : null}
       <Group gap="sm">
@@ -50,9 +54,13 @@ export function Provider({ sso }: { sso: Sso }) {
           </>
         ) : null}
       </Group>
-      {dialog === 'edit' ? <ProviderDialog provider={provider ?? undefined} onClose={close} /> : null}
+      {dialog === 'edit' ? (
+        <ProviderDialog provider={provider ?? undefined} onClose={close} />
+      ) : null}
       {dialog === 'require' ? <RequireDialog required={!required} onClose={close} /> : null}
-      {dialog === 'remove' && provider ? <RemoveDialog name={provider.name} onClose={close} /> : null}
+      {dialog === 'remove' && provider ? (
+        <RemoveDialog name={provider.name} onClose={close} />
+      ) : null}
     </Section>
   );
 }
@@ -63,7 +71,15 @@ function RequireDialog(props: { required: boolean; onClose: () => void }) {
   const act = useRequire();
   const action = required ? 'Require single sign-on' : 'Accept passwords';
   return (
-    <ConfirmDialog opened onClose={props.onClose} title={action} action={action} busy={act.isPending} error={act.error} onConfirm={() => act.mutate(required, { onSuccess: props.onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={props.onClose}
+      title={action}
+      action={action}
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(required, { onSuccess: props.onClose })}
+    >
       <Text>
         {required
           ? 'Passwords will be refused, and users who are not linked to the provider will be signed out. API tokens and password reset links keep working.'
@@ -78,8 +94,21 @@ function RemoveDialog({ name, onClose }: { name: string; onClose: () => void }) 
   // The reload unmounts this dialog, after which callbacks of `mutate` do not run, so the promise closes it. `act.error` shows a failure.
   const remove = () => void act.mutateAsync(name).then(onClose, () => undefined);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Remove ${name}`} action="Remove provider" typed={name} danger busy={act.isPending} error={act.error} onConfirm={remove}>
-      <Text>The mappings will be deleted. Linked users will be signed out, and their API tokens will stop working. They cannot sign in until they get a password reset link.</Text>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Remove ${name}`}
+      action="Remove provider"
+      typed={name}
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={remove}
+    >
+      <Text>
+        The mappings will be deleted. Linked users will be signed out, and their API tokens will
+        stop working. They cannot sign in until they get a password reset link.
+      </Text>
     </ConfirmDialog>
   );
 }

@@ -21,12 +21,19 @@ export function WithSso({ children, next, invitation }: Props) {
       {offer?.required ? null : children}
       {offer?.name && !offer.required ? <Divider label="or" /> : null}
       {offer?.name ? (
-        <Button variant={offer.required ? undefined : 'default'} loading={start.isPending} onClick={() => start.mutate({ next, invitation })} fullWidth>
+        <Button
+          variant={offer.required ? undefined : 'default'}
+          loading={start.isPending}
+          onClick={() => start.mutate({ next, invitation })}
+          fullWidth
+        >
           {invitation ? 'Join' : 'Sign in'} with {offer.name}
         </Button>
       ) : null}
       <ActError error={start.error} />
-      {error && !offer ? <ErrorCard error={error} things="the ways to sign in" retry={() => void refetch()} /> : null}
+      {error && !offer ? (
+        <ErrorCard error={error} things="the ways to sign in" retry={() => void refetch()} />
+      ) : null}
     </Stack>
   );
 }

@@ -13,7 +13,15 @@ import { FieldInput } from './FieldInput';
 import classes from './Storages.module.css';
 
 /** Asks for the provider, and then for what that provider needs. The server checks the storage before it adds it. */
-export function AddStorageDialog({ project, onClose, onAdded }: { project: string; onClose: () => void; onAdded: (storage: Storage) => void }) {
+export function AddStorageDialog({
+  project,
+  onClose,
+  onAdded,
+}: {
+  project: string;
+  onClose: () => void;
+  onAdded: (storage: Storage) => void;
+}) {
   const [chosen, setChosen] = useState(providers[0]);
   const [draft, setDraft] = useState<Draft>({});
   const [tried, setTried] = useState(false);
@@ -21,7 +29,10 @@ export function AddStorageDialog({ project, onClose, onAdded }: { project: strin
   const add = useAddStorage(project);
   const wrong = tried ? providerFaults(chosen, draft) : {};
   const problem = isProblem(add.error) ? add.error : undefined;
-  const named = problem?.field && ['name', ...chosen.fields.map((f) => f.name)].includes(problem.field) ? problem.field : undefined;
+  const named =
+    problem?.field && ['name', ...chosen.fields.map((f) => f.name)].includes(problem.field)
+      ? problem.field
+      : undefined;
   const faultOf = (name: string) => wrong[name] ?? (named === name ? problem?.detail : undefined);
   const change = (name: string, value: string) => {
     setDraft((before) => ({ ...before, [name]: value }));
@@ -36,26 +47,61 @@ export function AddStorageDialog({ project, onClose, onAdded }: { project: strin
     // Each provider asks for its address in another form.
     change('endpoint', '');
   };
-  const input = (f: Field) => <FieldInput key={f.name} field={f} value={draft[f.name] ?? ''} fault={faultOf(f.name)} onChange={(value) => change(f.name, value)} />;
+  const input = (f: Field) => (
+    <FieldInput
+      key={f.name}
+      field={f}
+      value={draft[f.name] ?? ''}
+      fault={faultOf(f.name)}
+      onChange={(value) => change(f.name, value)}
+    />
+  );
   const send = () => {
     setTried(true);
-    if (Object.keys(providerFaults(chosen, draft)).length === 0) add.mutate({ key, body: providerBody(chosen, draft) }, { onSuccess: (s) => onAdded(s) });
+    if (Object.keys(providerFaults(chosen, draft)).length === 0)
+      add.mutate({ key, body: providerBody(chosen, draft) }, { onSuccess: (s) => onAdded(s) });
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title="Add storage" action="Check and add storage" size={640} busy={add.isPending} error={named ? undefined : add.error} focus="action" onConfirm={send}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Add storage"
+      action="Check and add storage"
+      size={640}
+      busy={add.isPending}
+      error={named ? undefined : add.error}
+      focus="action"
+      onConfirm={send}
+    >
       <Stack gap="md">
         <div role="group" aria-label="Provider" className={classes.providers}>
           {providers.map((p) => (
-            <UnstyledButton key={p.title} className={classes.provider} aria-pressed={p === chosen} onClick={() => choose(p)}>
+            <UnstyledButton
+              key={p.title}
+              className={classes.provider}
+              aria-pressed={p === chosen}
+              onClick={() => choose(p)}
+            >
               {p.title}
             </UnstyledButton>
           ))}
         </div>
         <Text size="sm">{chosen.says}</Text>
-        <TextInput label="Name" placeholder="offsite" value={draft['name'] ?? ''} onChange={(e) => change('name', e.currentTarget.value)} error={faultOf('name')} autoComplete="off" spellCheck={false} withAsterisk />
+        <TextInput
+          label="Name"
+          placeholder="offsite"
+          value={draft['name'] ?? ''}
+          onChange={(e) => change('name', e.currentTarget.value)}
+          error={faultOf('name')}
+          autoComplete="off"
+          spellCheck={false}
+          withAsterisk
+        />
         {chosen.fields.filter((f) => !f.advanced).map(input)}
         <Advanced>{chosen.fields.filter((f) => f.advanced).map(input)}</Advanced>
-        <Sentence tone="idle">The connection is tested with a write and a read before saving.</Sentence>
+        <Sentence tone="idle">
+          The connection is tested with a write and a read before saving.
+        </Sentence>
       </Stack>
     </ConfirmDialog>
   );

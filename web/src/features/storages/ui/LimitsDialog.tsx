@@ -9,7 +9,15 @@ import { limitsBody, limitsDraft, limitsFaults, READ_BUDGET_HELP, takesBandwidth
 import { useSetStorage } from '../queries';
 
 /** Sets the limits of a storage: its bandwidth, its concurrent backups and its read budget. */
-export function LimitsDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
+export function LimitsDialog({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: Storage;
+  onClose: () => void;
+}) {
   const [draft, setDraft] = useState(() => limitsDraft(storage));
   const act = useSetStorage(project, storage.name);
   const fieldErrors = limitsFaults(draft);
@@ -25,7 +33,9 @@ export function LimitsDialog({ project, storage, onClose }: { project: string; s
       error={problem?.field && problem.field in draft ? undefined : act.error}
       blocked={Object.keys(fieldErrors).length > 0 ? 'Correct the marked field.' : undefined}
       focus="action"
-      onConfirm={() => act.mutate(limitsBody(draft, takesBandwidth(storage)), { onSuccess: onClose })}
+      onConfirm={() =>
+        act.mutate(limitsBody(draft, takesBandwidth(storage)), { onSuccess: onClose })
+      }
     >
       {takesBandwidth(storage) ? (
         <AmountInput

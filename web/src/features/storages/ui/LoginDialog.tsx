@@ -10,7 +10,15 @@ import { useSetStorage } from '../queries';
 import { FieldInput } from './FieldInput';
 
 /** Another login for the same place. What is typed goes in and never comes out. */
-export function LoginDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
+export function LoginDialog({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: Storage;
+  onClose: () => void;
+}) {
   const [draft, setDraft] = useState<Draft>({});
   const [tried, setTried] = useState(false);
   const act = useSetStorage(project, storage.name);
@@ -42,14 +50,23 @@ export function LoginDialog({ project, storage, onClose }: { project: string; st
       onConfirm={send}
     >
       <p style={{ margin: 0 }}>
-        The location stays {storage.location}. Backups, schedules and PITR are not affected. Enter the new key before the old key expires.
+        The location stays {storage.location}. Backups, schedules and PITR are not affected. Enter
+        the new key before the old key expires.
       </p>
       <Stack gap="md">
         {fields.map((f) => (
-          <FieldInput key={f.name} field={f} value={draft[f.name] ?? ''} fault={wrong[f.name] ?? (named === f.name ? problem?.detail : undefined)} onChange={(value) => change(f.name, value)} />
+          <FieldInput
+            key={f.name}
+            field={f}
+            value={draft[f.name] ?? ''}
+            fault={wrong[f.name] ?? (named === f.name ? problem?.detail : undefined)}
+            onChange={(value) => change(f.name, value)}
+          />
         ))}
       </Stack>
-      <Sentence tone="idle">The new credentials are tested with a write and a read before saving.</Sentence>
+      <Sentence tone="idle">
+        The new credentials are tested with a write and a read before saving.
+      </Sentence>
     </ConfirmDialog>
   );
 }

@@ -4,12 +4,28 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { useSetStorage } from '../queries';
 
 /** Changes whether a storage counts as off-site. */
-export function OffsiteDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
+export function OffsiteDialog({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: Storage;
+  onClose: () => void;
+}) {
   const act = useSetStorage(project, storage.name);
   const offsite = !storage.offsite;
   const status = offsite ? 'off-site' : 'not off-site';
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Mark ${storage.name} as ${status}`} action={`Mark as ${status}`} busy={act.isPending} error={act.error} onConfirm={() => act.mutate({ offsite }, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Mark ${storage.name} as ${status}`}
+      action={`Mark as ${status}`}
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate({ offsite }, { onSuccess: onClose })}
+    >
       <Text size="sm">
         {offsite
           ? 'Backups in this storage will count as surviving the loss of the machine that runs Mainstay. Do this only if its data is on another machine.'

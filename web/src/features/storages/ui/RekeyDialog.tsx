@@ -10,7 +10,15 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { rekeyPlanQuery, useRekeyStorage } from '../queries';
 
 /** For a master key that somebody may have: what comes is written under others. */
-export function RekeyDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
+export function RekeyDialog({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: Storage;
+  onClose: () => void;
+}) {
   const { data, error, isPending, refetch } = useQuery(rekeyPlanQuery(project, storage.name));
   const act = useRekeyStorage(project, storage.name);
   const [key] = useState(newKey);
@@ -23,7 +31,12 @@ export function RekeyDialog({ project, storage, onClose }: { project: string; st
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+      onConfirm={() =>
+        act.mutate(
+          { key, tag: data?.tag },
+          { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) },
+        )
+      }
     >
       {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
     </ConfirmDialog>

@@ -9,7 +9,15 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { repairPlanQuery, useRepairStorage } from '../queries';
 
 /** Starts the repair of a storage, after showing its plan. */
-export function RepairDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
+export function RepairDialog({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: Storage;
+  onClose: () => void;
+}) {
   const { data, error, isPending } = useQuery(repairPlanQuery(project, storage.name));
   const act = useRepairStorage(project, storage.name);
   const [key] = useState(newKey);

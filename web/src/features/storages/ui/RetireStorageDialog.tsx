@@ -7,7 +7,15 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { retirePlanQuery, useRetireStorage } from '../queries';
 
 /** Forgets a lost storage, although backups, schedules or WAL archives still refer to it. */
-export function RetireStorageDialog({ project, storage, onClose }: { project: string; storage: Storage; onClose: () => void }) {
+export function RetireStorageDialog({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: Storage;
+  onClose: () => void;
+}) {
   const { data, error, isPending } = useQuery(retirePlanQuery(project, storage.name));
   const act = useRetireStorage(project, storage.name);
   return (
@@ -23,7 +31,9 @@ export function RetireStorageDialog({ project, storage, onClose }: { project: st
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
       onConfirm={() => act.mutate(undefined, { onSuccess: onClose })}
     >
-      <p style={{ margin: 0 }}>Retire a storage only if it is lost, for example together with its disk.</p>
+      <p style={{ margin: 0 }}>
+        Retire a storage only if it is lost, for example together with its disk.
+      </p>
       {isPending ? <Waiting /> : data ? <PlanText plan={data} /> : <ActError error={error} />}
     </ConfirmDialog>
   );

@@ -13,16 +13,28 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { loginFields } from '../login';
-import { isHere, checkName, kindTitleOf, madeDirectory, mayBeOffsite, storedIn, storedText, wayOut, weaknesses } from '../model';
+import {
+  isHere,
+  checkName,
+  kindTitleOf,
+  madeDirectory,
+  mayBeOffsite,
+  storedIn,
+  storedText,
+  wayOut,
+  weaknesses,
+} from '../model';
 import { lastCheckQuery, storedQuery, useCheckStorage } from '../queries';
 import { Traffic } from './Traffic';
 import { UnusedBy } from './UseForAll';
 import classes from './Storages.module.css';
 
 /** The actions in a storage's card for which the page opens a dialog or a form. */
-export type StorageAsk = 'use' | 'use-for-all' | 'limits' | 'offsite' | 'login' | 'rekey' | 'repair' | 'remove' | 'retire';
+export type StorageAsk =
+  'use' | 'use-for-all' | 'limits' | 'offsite' | 'login' | 'rekey' | 'repair' | 'remove' | 'retire';
 
-const REKEYED = 'The encryption key was changed. New backups go to the storage that replaced this one; existing backups stay here until they expire.';
+const REKEYED =
+  'The encryption key was changed. New backups go to the storage that replaced this one; existing backups stay here until they expire.';
 
 interface Props {
   project: string;
@@ -44,11 +56,22 @@ export function StorageCard({ project, storage: s, warn, isOffered, onAsk }: Pro
   const use: MenuItem = { label: 'Use for backups…', blocked, onClick: () => onAsk('use') };
   const ownerItems: MenuItem[] = [
     { label: 'Set limits…', onClick: () => onAsk('limits') },
-    ...(mayBeOffsite(s) ? [{ label: s.offsite ? 'Mark as not off-site…' : 'Mark as off-site…', onClick: () => onAsk('offsite') }] : []),
-    ...(loginFields(s).length > 0 ? [{ label: 'Change credentials…', onClick: () => onAsk('login') }] : []),
+    ...(mayBeOffsite(s)
+      ? [
+          {
+            label: s.offsite ? 'Mark as not off-site…' : 'Mark as off-site…',
+            onClick: () => onAsk('offsite'),
+          },
+        ]
+      : []),
+    ...(loginFields(s).length > 0
+      ? [{ label: 'Change credentials…', onClick: () => onAsk('login') }]
+      : []),
     { label: 'Change encryption key…', blocked, onClick: () => onAsk('rekey') },
     { label: 'Remove…', danger: true, divided: true, onClick: () => onAsk('remove') },
-    ...(s.name === LOCAL ? [] : [{ label: 'Retire…', danger: true, onClick: () => onAsk('retire') }]),
+    ...(s.name === LOCAL
+      ? []
+      : [{ label: 'Retire…', danger: true, onClick: () => onAsk('retire') }]),
   ];
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label={`Storage ${s.name}`}>
@@ -62,32 +85,59 @@ export function StorageCard({ project, storage: s, warn, isOffered, onAsk }: Pro
               {s.region ? ` · ${s.region}` : ''}
             </span>
           </h2>
-          <ActButton needs="operator" variant="default" size="compact-sm" loading={check.isPending} onClick={() => check.mutate()} aria-label={`Check now, ${s.name}`}>
+          <ActButton
+            needs="operator"
+            variant="default"
+            size="compact-sm"
+            loading={check.isPending}
+            onClick={() => check.mutate()}
+            aria-label={`Check now, ${s.name}`}
+          >
             Check now
           </ActButton>
-          <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => onAsk('repair')} aria-label={`Repair, ${s.name}`}>
+          <ActButton
+            needs="admin"
+            variant="default"
+            size="compact-sm"
+            onClick={() => onAsk('repair')}
+            aria-label={`Repair, ${s.name}`}
+          >
             Repair…
           </ActButton>
-          {admin ? <RowMenu name={s.name} items={() => (owner ? [use, ...ownerItems] : [use])} /> : null}
+          {admin ? (
+            <RowMenu name={s.name} items={() => (owner ? [use, ...ownerItems] : [use])} />
+          ) : null}
         </div>
         <span className={classes.where}>{s.location}</span>
         <Verdict storage={s} />
         {madeDirectory(s) ? (
           <Sentence tone="warn" banner>
-            The directory did not exist and was created. Check that the path is correct and the disk is mounted. If not, remove this storage and add it again.
+            The directory did not exist and was created. Check that the path is correct and the disk
+            is mounted. If not, remove this storage and add it again.
           </Sentence>
         ) : null}
-        {isOffered ? null : <UnusedBy project={project} storage={s.name} onUse={() => onAsk('use-for-all')} />}
+        {isOffered ? null : (
+          <UnusedBy project={project} storage={s.name} onUse={() => onAsk('use-for-all')} />
+        )}
         <Limits storage={s} />
         {s.rekeyed ? <Sentence tone="unknown">{REKEYED}</Sentence> : null}
         {s.as_of ? (
           <Sentence tone="warn" banner>
-            Read-only: shows the bucket as of <Time at={s.as_of} />. Before the old versions expire, run <code>mainstay storage undelete {s.name}</code>.
+            Read-only: shows the bucket as of <Time at={s.as_of} />. Before the old versions expire,
+            run <code>mainstay storage undelete {s.name}</code>.
           </Sentence>
         ) : null}
-        {isHere(s) && warn ? <Sentence tone="warn">On the machine that runs Mainstay: if the machine is lost, these backups are lost too.</Sentence> : null}
-        {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? <Space free={space.free_bytes} total={space.total_bytes} /> : null}
-        {s.last_check?.rows.some((row) => row.name === 'data') ? null : <Stored project={project} storage={s.name} />}
+        {isHere(s) && warn ? (
+          <Sentence tone="warn">
+            On the machine that runs Mainstay: if the machine is lost, these backups are lost too.
+          </Sentence>
+        ) : null}
+        {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? (
+          <Space free={space.free_bytes} total={space.total_bytes} />
+        ) : null}
+        {s.last_check?.rows.some((row) => row.name === 'data') ? null : (
+          <Stored project={project} storage={s.name} />
+        )}
         <Traffic project={project} storage={s} />
         {s.last_check ? <CheckResults rows={s.last_check.rows} /> : null}
         <ActError error={check.error} />
@@ -110,7 +160,15 @@ function Verdict({ storage: s }: { storage: Storage }) {
   }
   return (
     <Sentence tone="bad" banner>
-      {failed[0] ? <WithCommands text={`${checkName(failed[0].name)}: ${failed[0].detail}`} actions={failed[0].actions} /> : 'Unhealthy.'} Checked <Time at={last.at} as="age" />.
+      {failed[0] ? (
+        <WithCommands
+          text={`${checkName(failed[0].name)}: ${failed[0].detail}`}
+          actions={failed[0].actions}
+        />
+      ) : (
+        'Unhealthy.'
+      )}{' '}
+      Checked <Time at={last.at} as="age" />.
     </Sentence>
   );
 }
@@ -123,7 +181,12 @@ function Stored({ project, storage }: { project: string; storage: string }) {
   return (
     <Text size="sm">
       {stored.backups > 0 ? (
-        <Anchor size="sm" renderRoot={(props) => <Link to="/p/$project/backups" params={{ project }} search={{ storage }} {...props} />}>
+        <Anchor
+          size="sm"
+          renderRoot={(props) => (
+            <Link to="/p/$project/backups" params={{ project }} search={{ storage }} {...props} />
+          )}
+        >
           {storedText(stored, data.whole)}
         </Anchor>
       ) : (
@@ -135,7 +198,10 @@ function Stored({ project, storage }: { project: string; storage: string }) {
 
 /** Shows the limits of bandwidth and concurrent backups, if any are set. */
 function Limits({ storage: s }: { storage: Storage }) {
-  const limits = [s.bandwidth ? `${bytes(s.bandwidth)}/s` : null, s.parallel ? `${count(s.parallel, 'backup')} at a time` : null].filter((t) => t !== null);
+  const limits = [
+    s.bandwidth ? `${bytes(s.bandwidth)}/s` : null,
+    s.parallel ? `${count(s.parallel, 'backup')} at a time` : null,
+  ].filter((t) => t !== null);
   return limits.length > 0 ? <Text size="sm">At most {limits.join(', ')}</Text> : null;
 }
 
@@ -177,13 +243,20 @@ function CheckResults({ rows }: { rows: readonly Check[] }) {
 function Row({ row }: { row: Check }) {
   const advice = row.ok || row.optional ? undefined : wayOut(row);
   const Icon = row.ok ? IconCircleCheck : row.optional ? IconAlertTriangle : IconCircleX;
-  const [ink, word] = row.ok ? ['good', 'Passed'] : row.optional ? ['warn', 'Warning'] : ['bad-text', 'Failed'];
+  const [ink, word] = row.ok
+    ? ['good', 'Passed']
+    : row.optional
+      ? ['warn', 'Warning']
+      : ['bad-text', 'Failed'];
   return (
     <li className={classes.check}>
       <Icon size={16} stroke={1.75} role="img" aria-label={word} color={`var(--ms-${ink}-ink)`} />
       <Group gap={4} style={{ minWidth: 0, flex: 1 }}>
         <span>
-          {checkName(row.name)} <span className={classes.detail}><WithCommands text={row.detail} actions={row.actions} /></span>
+          {checkName(row.name)}{' '}
+          <span className={classes.detail}>
+            <WithCommands text={row.detail} actions={row.actions} />
+          </span>
           {advice ? <span className={classes.way}>{advice}</span> : null}
         </span>
       </Group>

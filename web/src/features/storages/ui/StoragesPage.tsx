@@ -54,7 +54,8 @@ export function StoragesPage() {
   const added = (storage: Storage) => {
     // All clusters now use the storage, and only a kit opens their backups there.
     if (storage.covered_clusters) {
-      const search = administrator && project === 'default' ? { kit: true as const } : { open: true as const };
+      const search =
+        administrator && project === 'default' ? { kit: true as const } : { open: true as const };
       void navigate({ to: '/p/$project/recovery', params: { project }, search });
       return;
     }
@@ -63,7 +64,11 @@ export function StoragesPage() {
     setOffered(storage.offsite ? undefined : storage.name);
   };
   const add = (
-    <ActButton needs="owner" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
+    <ActButton
+      needs="owner"
+      leftSection={<IconPlus size={16} stroke={1.75} />}
+      onClick={() => setAdding(true)}
+    >
       Add storage
     </ActButton>
   );
@@ -73,21 +78,48 @@ export function StoragesPage() {
       <Loaded query={query} things="the storages" skeleton={<CardsSkeleton />}>
         {({ items }) =>
           items.length === 0 ? (
-            <EmptyState action={add}>No storages in {project}. Backups are saved in a storage. Add one to start making backups.</EmptyState>
+            <EmptyState action={add}>
+              No storages in {project}. Backups are saved in a storage. Add one to start making
+              backups.
+            </EmptyState>
           ) : (
             <Stack gap="md">
-              {newOffsite ? <UnusedBy project={project} storage={newOffsite.name} onUse={() => setDialog({ what: 'use-for-all', storage: newOffsite })} /> : null}
-              {offered ? <UseStorage key={offered} project={project} storage={offered} onClose={() => setOffered(undefined)} /> : null}
+              {newOffsite ? (
+                <UnusedBy
+                  project={project}
+                  storage={newOffsite.name}
+                  onUse={() => setDialog({ what: 'use-for-all', storage: newOffsite })}
+                />
+              ) : null}
+              {offered ? (
+                <UseStorage
+                  key={offered}
+                  project={project}
+                  storage={offered}
+                  onClose={() => setOffered(undefined)}
+                />
+              ) : null}
               {items.every(isHere) ? (
                 <Sentence tone="warn" banner>
-                  {count(items.length, 'storage')}, {items.length === 1 ? 'on' : 'all on'} the machine that runs Mainstay. If the machine is lost, the backups are lost too. Add off-site storage.
+                  {count(items.length, 'storage')}, {items.length === 1 ? 'on' : 'all on'} the
+                  machine that runs Mainstay. If the machine is lost, the backups are lost too. Add
+                  off-site storage.
                 </Sentence>
               ) : null}
               <ListView rows={items} fields={fields}>
                 {(shown) => (
                   <div className={classes.cards}>
                     {shown.map((s) => (
-                      <StorageCard key={s.id} project={project} storage={s} warn={!items.every(isHere)} isOffered={s.id === newOffsite?.id} onAsk={(what) => (what === 'use' ? setOffered(s.name) : setDialog({ what, storage: s }))} />
+                      <StorageCard
+                        key={s.id}
+                        project={project}
+                        storage={s}
+                        warn={!items.every(isHere)}
+                        isOffered={s.id === newOffsite?.id}
+                        onAsk={(what) =>
+                          what === 'use' ? setOffered(s.name) : setDialog({ what, storage: s })
+                        }
+                      />
                     ))}
                   </div>
                 )}
@@ -96,15 +128,33 @@ export function StoragesPage() {
           )
         }
       </Loaded>
-      {adding ? <AddStorageDialog project={project} onClose={() => setAdding(false)} onAdded={added} /> : null}
-      {dialog?.what === 'limits' ? <LimitsDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'offsite' ? <OffsiteDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'login' ? <LoginDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'repair' ? <RepairDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'rekey' ? <RekeyDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'remove' ? <RemoveStorageDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'retire' ? <RetireStorageDialog project={project} storage={dialog.storage} onClose={close} /> : null}
-      {dialog?.what === 'use-for-all' ? <UseForAllDialog project={project} storage={dialog.storage.name} onClose={close} /> : null}
+      {adding ? (
+        <AddStorageDialog project={project} onClose={() => setAdding(false)} onAdded={added} />
+      ) : null}
+      {dialog?.what === 'limits' ? (
+        <LimitsDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'offsite' ? (
+        <OffsiteDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'login' ? (
+        <LoginDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'repair' ? (
+        <RepairDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'rekey' ? (
+        <RekeyDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'remove' ? (
+        <RemoveStorageDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'retire' ? (
+        <RetireStorageDialog project={project} storage={dialog.storage} onClose={close} />
+      ) : null}
+      {dialog?.what === 'use-for-all' ? (
+        <UseForAllDialog project={project} storage={dialog.storage.name} onClose={close} />
+      ) : null}
     </>
   );
 }

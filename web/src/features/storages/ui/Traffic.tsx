@@ -16,13 +16,18 @@ export function Traffic({ project, storage }: { project: string; storage: Storag
     <>
       {traffic ? (
         <Text size="sm">
-          Traffic since <Time at={traffic.since} />: {trafficText(traffic)} Last 31 days: {bytes(traffic.month_sent_bytes)} sent, {bytes(traffic.month_received_bytes)} received.
+          Traffic since <Time at={traffic.since} />: {trafficText(traffic)} Last 31 days:{' '}
+          {bytes(traffic.month_sent_bytes)} sent, {bytes(traffic.month_received_bytes)} received.
         </Text>
       ) : null}
       {reads ? (
         <>
           <Text size="sm">
-            Read budget: {typeof storage.read_budget === 'number' ? `${count(storage.read_budget, 'full read')} a month` : 'no limit'}. {readsText(reads)}
+            Read budget:{' '}
+            {typeof storage.read_budget === 'number'
+              ? `${count(storage.read_budget, 'full read')} a month`
+              : 'no limit'}
+            . {readsText(reads)}
           </Text>
           <Postponed what="scrub" reads={reads.postponed_scrubs} />
           <Postponed what="restore test" reads={reads.postponed_restore_tests} />
@@ -36,7 +41,10 @@ const MOST_NAMES = 5;
 
 function Postponed({ what, reads }: { what: string; reads: readonly PostponedRead[] }) {
   if (reads.length === 0) return null;
-  const names = reads.length > MOST_NAMES ? count(reads.length, 'cluster') : reads.map((read) => read.cluster).join(', ');
+  const names =
+    reads.length > MOST_NAMES
+      ? count(reads.length, 'cluster')
+      : reads.map((read) => read.cluster).join(', ');
   const first = reads.flatMap((read) => (read.until ? [read.until] : [])).toSorted()[0];
   return (
     <Sentence tone="idle">

@@ -31,7 +31,8 @@ export function UnusedBy({ project, storage, onUse }: Props & { onUse: () => voi
     <Sentence tone={haveAnother ? 'idle' : 'warn'} banner>
       <Stack gap={4} align="flex-start">
         <span>
-          {count(without.length, 'cluster')} {without.length === 1 ? 'does' : 'do'} not use {storage}: {someNames(without.map((c) => c.name))}.
+          {count(without.length, 'cluster')} {without.length === 1 ? 'does' : 'do'} not use{' '}
+          {storage}: {someNames(without.map((c) => c.name))}.
         </span>
         <ActButton needs="admin" variant="default" size="compact-sm" onClick={onUse}>
           Use for all clusters…
@@ -51,19 +52,50 @@ export function UseForAllDialog({ project, storage, onClose }: Props & { onClose
   const title = `Use ${storage} for all clusters`;
   if (act.data) {
     return (
-      <ConfirmDialog opened onClose={onClose} title={title} action="Close" result onConfirm={onClose}>
+      <ConfirmDialog
+        opened
+        onClose={onClose}
+        title={title}
+        action="Close"
+        result
+        onConfirm={onClose}
+      >
         <Outcomes project={project} storage={storage} outcomes={act.data} />
       </ConfirmDialog>
     );
   }
   return (
-    <ConfirmDialog opened onClose={onClose} title={title} action="Use and back up now" busy={act.isPending} error={act.error} blocked={chosen.length === 0 ? 'Choose at least one cluster.' : undefined} onConfirm={() => act.mutate(chosen)}>
-      <p style={{ margin: 0 }}>The backups and the WAL archive of these clusters will also go to {storage}. The first backup of each cluster starts now.</p>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={title}
+      action="Use and back up now"
+      busy={act.isPending}
+      error={act.error}
+      blocked={chosen.length === 0 ? 'Choose at least one cluster.' : undefined}
+      onConfirm={() => act.mutate(chosen)}
+    >
+      <p style={{ margin: 0 }}>
+        The backups and the WAL archive of these clusters will also go to {storage}. The first
+        backup of each cluster starts now.
+      </p>
       <Loaded query={query} things="the clusters">
         {() => (
           <Group gap="md" role="group" aria-label="Clusters">
             {names.map((name) => (
-              <Checkbox key={name} label={name} checked={chosen.includes(name)} disabled={act.isPending} onChange={(e) => setSkipped(e.currentTarget.checked ? skipped.filter((other) => other !== name) : [...skipped, name])} />
+              <Checkbox
+                key={name}
+                label={name}
+                checked={chosen.includes(name)}
+                disabled={act.isPending}
+                onChange={(e) =>
+                  setSkipped(
+                    e.currentTarget.checked
+                      ? skipped.filter((other) => other !== name)
+                      : [...skipped, name],
+                  )
+                }
+              />
             ))}
           </Group>
         )}

@@ -16,7 +16,15 @@ const idOf = (u: User) => `${u.kind} ${u.name}`;
  * Offers to add a storage to the schedules that do not use it, and to copy existing backups there. A `User` here is a cluster or a group
  * with such schedules.
  */
-export function UseStorage({ project, storage, onClose }: { project: string; storage: string; onClose: () => void }) {
+export function UseStorage({
+  project,
+  storage,
+  onClose,
+}: {
+  project: string;
+  storage: string;
+  onClose: () => void;
+}) {
   const { data: schedules, error: schedulesError } = useQuery(projectSchedulesQuery(project));
   const { data: stored, error: storedError } = useQuery(storedQuery(project));
   const [deselected, setDeselected] = useState<readonly string[]>([]);
@@ -27,7 +35,10 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
   const clusters = chosen.filter((u) => u.kind === 'clusters').map((u) => u.name);
   const missing = copyable(storage, clusters, stored?.backups ?? []);
   const existing = missing.slice(0, MOST_COPIES);
-  const limitNote = missing.length > existing.length || !stored?.whole ? `Only the newest ${existing.length} are copied. Older backups stay where they are; copy those that you need one by one.` : undefined;
+  const limitNote =
+    missing.length > existing.length || !stored?.whole
+      ? `Only the newest ${existing.length} are copied. Older backups stay where they are; copy those that you need one by one.`
+      : undefined;
   if (!schedules || !stored) return <ActError error={schedulesError ?? storedError} />;
   // Without any schedule there is nothing to say.
   if (schedules.items.length === 0) return null;
@@ -39,13 +50,20 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
     );
   }
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label={`Use ${storage} for backups`}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label={`Use ${storage} for backups`}
+    >
       {act.data ? (
         <Sentence tone="good" action={<Close onClose={onClose}>Close</Close>}>
           New backups of {act.data.names.join(', ')} also go to {storage}.{' '}
           {act.data.copies > 0 ? (
             <>
-              {count(act.data.copies, 'existing backup')} {act.data.copies === 1 ? 'is' : 'are'} being copied: see{' '}
+              {count(act.data.copies, 'existing backup')} {act.data.copies === 1 ? 'is' : 'are'}{' '}
+              being copied: see{' '}
               <Link to="/p/$project/operations" params={{ project }}>
                 Operations
               </Link>
@@ -62,14 +80,38 @@ export function UseStorage({ project, storage, onClose }: { project: string; sto
                 key={idOf(u)}
                 label={u.kind === 'groups' ? `${u.name} (group)` : u.name}
                 checked={!deselected.includes(idOf(u))}
-                onChange={(e) => setDeselected(e.currentTarget.checked ? deselected.filter((id) => id !== idOf(u)) : [...deselected, idOf(u)])}
+                onChange={(e) =>
+                  setDeselected(
+                    e.currentTarget.checked
+                      ? deselected.filter((id) => id !== idOf(u))
+                      : [...deselected, idOf(u)],
+                  )
+                }
               />
             ))}
           </Group>
-          {existing.length > 0 ? <Checkbox label={`Copy existing backups too (${existing.length})`} description={limitNote} checked={copiesExisting} onChange={(e) => setCopiesExisting(e.currentTarget.checked)} /> : null}
+          {existing.length > 0 ? (
+            <Checkbox
+              label={`Copy existing backups too (${existing.length})`}
+              description={limitNote}
+              checked={copiesExisting}
+              onChange={(e) => setCopiesExisting(e.currentTarget.checked)}
+            />
+          ) : null}
           <ActError error={act.error} />
           <Group gap="sm">
-            <ActButton needs="admin" blocked={chosen.length === 0 && 'Choose at least one cluster or group.'} loading={act.isPending} onClick={() => act.mutate({ users: chosen, backups: copiesExisting ? existing : [], isPartial: Boolean(limitNote) })}>
+            <ActButton
+              needs="admin"
+              blocked={chosen.length === 0 && 'Choose at least one cluster or group.'}
+              loading={act.isPending}
+              onClick={() =>
+                act.mutate({
+                  users: chosen,
+                  backups: copiesExisting ? existing : [],
+                  isPartial: Boolean(limitNote),
+                })
+              }
+            >
               Use {storage}
             </ActButton>
             <Close onClose={onClose}>Not now</Close>

@@ -160,7 +160,17 @@ describe('drawing', () => {
     const [editor, screen] = [asked(), new Screen(columns)];
     const draw = () => screen.write(editor.draw(columns));
     draw();
-    for (const key of [...'select 12345 from t', `${ESC}[D`, `${ESC}[D`, 'x', `${ESC}[H`, 'y', '\u007f', `${ESC}[F`, '\u007f']) {
+    for (const key of [
+      ...'select 12345 from t',
+      `${ESC}[D`,
+      `${ESC}[D`,
+      'x',
+      `${ESC}[H`,
+      'y',
+      '\u007f',
+      `${ESC}[F`,
+      '\u007f',
+    ]) {
       editor.keys(key);
       draw();
       const all = `db=> ${editor.value}`;

@@ -1,7 +1,8 @@
 import { clean, widthOf } from './width';
 
 /** What the typed keys ask the caller to do: send a line, cancel the statement, end the session or clear the screen. */
-export type Asked = { type: 'line'; text: string } | { type: 'cancel' } | { type: 'end' } | { type: 'clear' };
+export type Asked =
+  { type: 'line'; text: string } | { type: 'cancel' } | { type: 'end' } | { type: 'clear' };
 
 /** How many lines the history keeps. */
 const HISTORY = 500;
@@ -46,7 +47,20 @@ const KEYS: Record<string, Move> = {
   '\u000b': 'killRest',
 };
 
-type Move = 'up' | 'down' | 'left' | 'right' | 'wordLeft' | 'wordRight' | 'home' | 'end' | 'delete' | 'back' | 'killWord' | 'killLine' | 'killRest';
+type Move =
+  | 'up'
+  | 'down'
+  | 'left'
+  | 'right'
+  | 'wordLeft'
+  | 'wordRight'
+  | 'home'
+  | 'end'
+  | 'delete'
+  | 'back'
+  | 'killWord'
+  | 'killLine'
+  | 'killRest';
 
 /** Matches an escape sequence at the start of a text: `ESC [ …`, `ESC O` with a character, or `ESC` with at most one character. */
 // oxlint-disable-next-line no-control-regex
@@ -250,14 +264,20 @@ export class LineEditor {
 
   /** Returns the prompt and the line as they are displayed, with exactly one character for each character of the line. */
   private shown(): string[] {
-    return [...this.prompt, ...this.text.map((character) => (character === '\t' ? ' ' : clean(character)))];
+    return [
+      ...this.prompt,
+      ...this.text.map((character) => (character === '\t' ? ' ' : clean(character))),
+    ];
   }
 
   /** Returns the terminal output that redraws the line from its first row and places the cursor. */
   draw(columns: number): string {
     const shown = this.shown();
     const end = placeOf(shown, columns);
-    const cursor = placeOf(shown.slice(0, this.prompt.length === 0 ? this.at : [...this.prompt].length + this.at), columns);
+    const cursor = placeOf(
+      shown.slice(0, this.prompt.length === 0 ? this.at : [...this.prompt].length + this.at),
+      columns,
+    );
     // At the edge a terminal waits for one more character before it goes on to the next row.
     const wrap = end.column === 0 && end.row > 0 ? '\r\n' : '';
     const out = `${up(this.row)}\r\u001b[J${shown.join('')}${wrap}${up(end.row - cursor.row)}\r${right(cursor.column)}`;

@@ -33,10 +33,14 @@ function address({ project, cluster, node, database }: Place): string {
  */
 async function reasonOf({ project, cluster, node, database }: Place): Promise<Ended> {
   try {
-    await api.GET('/api/v1/clusters/{id}/nodes/{node}/terminal', { params: { path: { id: cluster, node }, query: { project, database } } });
+    await api.GET('/api/v1/clusters/{id}/nodes/{node}/terminal', {
+      params: { path: { id: cluster, node }, query: { project, database } },
+    });
   } catch (error) {
-    if (isProblem(error) && error.code !== 'not_a_websocket') return { code: 'refused', reason: error.detail };
-    if (!(error instanceof ApiProblem)) return { code: 'lost', reason: 'Mainstay is not responding. Databases keep running.' };
+    if (isProblem(error) && error.code !== 'not_a_websocket')
+      return { code: 'refused', reason: error.detail };
+    if (!(error instanceof ApiProblem))
+      return { code: 'lost', reason: 'Mainstay is not responding. Databases keep running.' };
   }
   return { code: 'lost', reason: 'Could not open the console. Try again.' };
 }
@@ -56,7 +60,12 @@ export class Link {
     this.socket.addEventListener('message', (event) => this.receive(String(event.data)));
     this.socket.addEventListener('close', () => {
       if (this.hasEnded) return;
-      if (this.opened) this.end({ code: 'lost', reason: 'The connection to Mainstay was lost. The result of a statement that was still running is unknown. An open transaction was rolled back.' });
+      if (this.opened)
+        this.end({
+          code: 'lost',
+          reason:
+            'The connection to Mainstay was lost. The result of a statement that was still running is unknown. An open transaction was rolled back.',
+        });
       else void reasonOf(place).then((ended) => this.end(ended));
     });
   }

@@ -38,10 +38,17 @@ export class Paper {
         const { columns, widths } = this.table;
         // A result without rows has not drawn its header yet.
         const head = columns.length > 0 && widths.length === 0 ? this.rows([]) : [];
-        const count = said.rows === null || said.rows === undefined ? undefined : `(${said.rows} ${said.rows === 1 ? 'row' : 'rows'})`;
+        const count =
+          said.rows === null || said.rows === undefined
+            ? undefined
+            : `(${said.rows} ${said.rows === 1 ? 'row' : 'rows'})`;
         this.table = NO_TABLE;
         const last = (columns.length > 0 ? count : undefined) ?? said.tag ?? '';
-        return [...head, ...(last ? [dim(clean(last))] : []), ...(said.cut ? [yellow(clean(said.cut))] : [])];
+        return [
+          ...head,
+          ...(last ? [dim(clean(last))] : []),
+          ...(said.cut ? [yellow(clean(said.cut))] : []),
+        ];
       }
       default:
         return [];
@@ -55,7 +62,12 @@ export class Paper {
     const head: string[] = [];
     if (this.table.widths.length === 0) {
       const names = columns.map((c) => cell(c.name));
-      const widths = names.map((name, at) => Math.max(width(name), ...shown.map((row) => Math.min(width(row[at] ?? ''), MAX_COLUMN_WIDTH))));
+      const widths = names.map((name, at) =>
+        Math.max(
+          width(name),
+          ...shown.map((row) => Math.min(width(row[at] ?? ''), MAX_COLUMN_WIDTH)),
+        ),
+      );
       this.table = { columns, widths };
       head.push(bold(this.line(names, false)), widths.map((w) => '-'.repeat(w + 2)).join('+'));
     }
@@ -75,23 +87,38 @@ export class Paper {
 
 /** Renders an error with its code, the line of the statement with a caret below the position, and its detail and hint. */
 function error(e: ConsoleError): string[] {
-  const code = e.code && e.code !== 'refused' && !e.message.startsWith(e.code) ? ` (${clean(e.code)})` : '';
+  const code =
+    e.code && e.code !== 'refused' && !e.message.startsWith(e.code) ? ` (${clean(e.code)})` : '';
   const out = lines(e.message).map((line, at) => red(at === 0 ? `error: ${line}${code}` : line));
   if (e.place) {
     const head = `line ${e.place.line}: `;
     const before = [...e.place.text].slice(0, e.place.column - 1).join('');
-    out.push(`${head}${cell(e.place.text)}`, `${' '.repeat(head.length + width(cell(before)))}${red('^')}`);
+    out.push(
+      `${head}${cell(e.place.text)}`,
+      `${' '.repeat(head.length + width(cell(before)))}${red('^')}`,
+    );
   }
   if (e.detail) out.push(...lines(`detail: ${e.detail}`));
   if (e.hint) out.push(...lines(`hint: ${e.hint}`));
   return out;
 }
 
-const NAMED_ESCAPES: Record<string, string> = { '\\': '\\\\', '"': '\\"', '\n': '\\n', '\r': '\\r', '\t': '\\t' };
+const NAMED_ESCAPES: Record<string, string> = {
+  '\\': '\\\\',
+  '"': '\\"',
+  '\n': '\\n',
+  '\r': '\\r',
+  '\t': '\\t',
+};
 
 const quoted = (text: string) =>
-  // oxlint-disable-next-line no-control-regex
-  clean(text.replace(/[\\"\u0000-\u001f\u007f-\u009f]/g, (c) => NAMED_ESCAPES[c] ?? `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`));
+  clean(
+    text.replace(
+      // oxlint-disable-next-line no-control-regex
+      /[\\"\u0000-\u001f\u007f-\u009f]/g,
+      (c) => NAMED_ESCAPES[c] ?? `\\x${c.charCodeAt(0).toString(16).padStart(2, '0')}`,
+    ),
+  );
 
 /** Renders a Redis reply. `indent` is put before every line but the first. */
 function reply(value: ConsoleValue, indent: string): string {

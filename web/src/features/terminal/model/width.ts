@@ -27,7 +27,9 @@ export function clean(text: string): string {
 
 /** One line in which line ends and tabs are still to be seen. Backslashes are doubled where they would look like their escapes. */
 export function cell(text: string): string {
-  const doubled = text.replace(/(\\+)([nrt\n\r\t]?)/g, (all, run: string, next: string) => (next ? run + all : all));
+  const doubled = text.replace(/(\\+)([nrt\n\r\t]?)/g, (all, run: string, next: string) =>
+    next ? run + all : all,
+  );
   return clean(doubled.replaceAll('\n', '\\n').replaceAll('\r', '\\r').replaceAll('\t', '\\t'));
 }
 

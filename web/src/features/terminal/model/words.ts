@@ -8,17 +8,24 @@ export interface Ended {
 }
 
 /** The node that a terminal is opened on where none is named: writes go there. */
-export function nodeOf(cluster: Pick<Cluster, 'nodes'>, named?: string): Cluster['nodes'][number] | undefined {
+export function nodeOf(
+  cluster: Pick<Cluster, 'nodes'>,
+  named?: string,
+): Cluster['nodes'][number] | undefined {
   const found = cluster.nodes.find((n) => n.name === named || n.id === named);
   return found ?? receiver(cluster.nodes) ?? cluster.nodes[0];
 }
 
 /** Why none can be opened there now. */
-export function blocked(cluster: Pick<Cluster, 'name' | 'status'>, node: Cluster['nodes'][number] | undefined): string | undefined {
+export function blocked(
+  cluster: Pick<Cluster, 'name' | 'status'>,
+  node: Cluster['nodes'][number] | undefined,
+): string | undefined {
   if (cluster.status === 'deleted') return `${cluster.name} was deleted.`;
   if (cluster.status === 'stopped') return `${cluster.name} is stopped. Start it first.`;
   if (!node) return `${cluster.name} has no node yet.`;
-  if (['creating', 'stopped', 'failed'].includes(node.status)) return `${node.name} is not running.`;
+  if (['creating', 'stopped', 'failed'].includes(node.status))
+    return `${node.name} is not running.`;
   return undefined;
 }
 
@@ -26,7 +33,8 @@ const own: Record<string, string> = {
   closed: 'Session ended.',
   idle: 'Session ended after 15 min without input.',
   not_allowed: 'Session ended: you are no longer signed in or no longer have the required role.',
-  server_stops: 'Session ended: Mainstay stopped. Databases keep running. An open transaction was rolled back.',
+  server_stops:
+    'Session ended: Mainstay stopped. Databases keep running. An open transaction was rolled back.',
   too_large: 'Session ended: the statement was too long.',
 };
 

@@ -33,7 +33,8 @@ export function TerminalPage() {
   const { role } = useStanding();
   const admin = useMay('admin');
   if (!cluster) return <Waiting />;
-  if (!admin) return <EmptyState>The terminal requires the admin role. Your role is {role}.</EmptyState>;
+  if (!admin)
+    return <EmptyState>The terminal requires the admin role. Your role is {role}.</EmptyState>;
   return <ConsolePanel project={project} cluster={cluster} />;
 }
 
@@ -44,23 +45,38 @@ function ConsolePanel({ project, cluster }: { project: string; cluster: Cluster 
   const [size, setSize] = useState(13);
   const sessionButton = useRef<HTMLDivElement>(null);
   // Moves the focus out of the terminal, to the button that opens or ends the session.
-  const focusSessionButton = useCallback(() => sessionButton.current?.querySelector('button')?.focus(), []);
+  const focusSessionButton = useCallback(
+    () => sessionButton.current?.querySelector('button')?.focus(),
+    [],
+  );
   const host = useRef<HTMLDivElement>(null);
   const shell = useConsole(host, size, focusSessionButton);
   const { state } = shell;
-  const guard = useLeaveQuestion(shell.hasUnsentLines, 'Some of the pasted lines have not run yet. If you leave, they will not run.');
+  const guard = useLeaveQuestion(
+    shell.hasUnsentLines,
+    'Some of the pasted lines have not run yet. If you leave, they will not run.',
+  );
   // A promotion changes the default node, but not that of an open session.
   const node = nodeOf(cluster, state.is === 'open' ? state.opened.node : search.node);
-  const open = () => node && shell.open({ project, cluster: cluster.name, node: node.name, database: search.database });
+  const open = () =>
+    node &&
+    shell.open({ project, cluster: cluster.name, node: node.name, database: search.database });
   const isOpen = state.is === 'open' || state.is === 'opening';
   // If the focus is lost when the session ends, it goes to the button that opens the console again.
   useEffect(() => {
     if (state.is === 'ended' && document.activeElement === document.body) focusSessionButton();
   }, [state.is, focusSessionButton]);
-  const choose = (part: TerminalSearch) => void navigate({ to: '.', search: { ...search, ...part }, replace: true });
+  const choose = (part: TerminalSearch) =>
+    void navigate({ to: '.', search: { ...search, ...part }, replace: true });
   const hasDatabases = useEngine(project, cluster)?.capabilities.includes('databases') ?? false;
-  const { data: databases = [] } = useQuery({ ...databasesQuery(project, cluster.name), enabled: hasDatabases && ['running', 'degraded'].includes(cluster.status), staleTime: 'static' });
-  const databaseNames = [...new Set([...databases.map((d) => d.name), ...(search.database ? [search.database] : [])])];
+  const { data: databases = [] } = useQuery({
+    ...databasesQuery(project, cluster.name),
+    enabled: hasDatabases && ['running', 'degraded'].includes(cluster.status),
+    staleTime: 'static',
+  });
+  const databaseNames = [
+    ...new Set([...databases.map((d) => d.name), ...(search.database ? [search.database] : [])]),
+  ];
   return (
     <Stack gap="sm">
       <div className={classes.bar}>
@@ -68,11 +84,21 @@ function ConsolePanel({ project, cluster }: { project: string; cluster: Cluster 
           aria-label="Node"
           value={node?.name ?? ''}
           disabled={isOpen}
-          data={cluster.nodes.map((n) => ({ value: n.name, label: `${n.name} · ${n.role === 'primary' ? 'primary, read-write' : n.role}` }))}
+          data={cluster.nodes.map((n) => ({
+            value: n.name,
+            label: `${n.name} · ${n.role === 'primary' ? 'primary, read-write' : n.role}`,
+          }))}
           onChange={(e) => choose({ node: e.currentTarget.value })}
         />
         {databaseNames.length > 1 || search.database ? (
-          <NativeSelect aria-label="Database" maw="100%" value={search.database ?? databases.find((d) => d.default)?.name} disabled={isOpen} data={databaseNames} onChange={(e) => choose({ database: e.currentTarget.value })} />
+          <NativeSelect
+            aria-label="Database"
+            maw="100%"
+            value={search.database ?? databases.find((d) => d.default)?.name}
+            disabled={isOpen}
+            data={databaseNames}
+            onChange={(e) => choose({ database: e.currentTarget.value })}
+          />
         ) : null}
         <div className={classes.state}>
           <SessionStatus state={state} />
@@ -101,7 +127,12 @@ function ConsolePanel({ project, cluster }: { project: string; cluster: Cluster 
         </div>
       </div>
       <EndNotice state={state} node={node?.name} />
-      <div ref={host} className={classes.screen} data-empty={state.is === 'closed' || undefined} data-testid="terminal-screen" />
+      <div
+        ref={host}
+        className={classes.screen}
+        data-empty={state.is === 'closed' || undefined}
+        data-testid="terminal-screen"
+      />
       {state.is === 'open' ? <TouchKeys press={shell.keys} /> : null}
       <Footer state={state} />
       {guard}
@@ -115,10 +146,22 @@ function FontSizeButtons({ size, to }: { size: number; to: (size: number) => voi
   const step = (by: number) => to(SIZES[at + by] ?? size);
   return (
     <>
-      <ActionIcon variant="default" size={36} aria-label="Smaller text" disabled={at <= 0} onClick={() => step(-1)}>
+      <ActionIcon
+        variant="default"
+        size={36}
+        aria-label="Smaller text"
+        disabled={at <= 0}
+        onClick={() => step(-1)}
+      >
         <IconTextDecrease {...icon} />
       </ActionIcon>
-      <ActionIcon variant="default" size={36} aria-label="Larger text" disabled={at >= SIZES.length - 1} onClick={() => step(1)}>
+      <ActionIcon
+        variant="default"
+        size={36}
+        aria-label="Larger text"
+        disabled={at >= SIZES.length - 1}
+        onClick={() => step(1)}
+      >
         <IconTextIncrease {...icon} />
       </ActionIcon>
     </>
@@ -143,8 +186,18 @@ function EndNotice({ state, node }: { state: State; node: string | undefined }) 
   const { link } = useConnection();
   if (state.is !== 'ended') return null;
   const lostServer = ['lost', 'server_stops'].includes(state.ended.code);
-  if (lostServer && link === 'offline') return <Sentence tone="unknown">{endSentence(state.ended)} You can open the console again when Mainstay responds.</Sentence>;
-  if (lostServer) return <Sentence tone="warn">{endSentence(state.ended)} Open the console again to continue{node ? ` on ${node}` : ''}.</Sentence>;
+  if (lostServer && link === 'offline')
+    return (
+      <Sentence tone="unknown">
+        {endSentence(state.ended)} You can open the console again when Mainstay responds.
+      </Sentence>
+    );
+  if (lostServer)
+    return (
+      <Sentence tone="warn">
+        {endSentence(state.ended)} Open the console again to continue{node ? ` on ${node}` : ''}.
+      </Sentence>
+    );
   const tone = state.ended.code === 'closed' || state.ended.code === 'idle' ? 'idle' : 'warn';
   return <Sentence tone={tone}>{endSentence(state.ended)}</Sentence>;
 }
@@ -153,16 +206,18 @@ function Footer({ state }: { state: State }) {
   if (state.is === 'closed') {
     return (
       <Text c="dimmed" maw="72ch">
-        A database console that connects as the cluster’s user. It has no shell or file access. The start and end of a session are recorded in the audit log; your input is
-        not. An open transaction is rolled back when the session ends.
+        A database console that connects as the cluster’s user. It has no shell or file access. The
+        start and end of a session are recorded in the audit log; your input is not. An open
+        transaction is rolled back when the session ends.
       </Text>
     );
   }
-  const user = state.is === 'open' ? `You are connected as the database user “${state.opened.user}”. ` : '';
+  const user =
+    state.is === 'open' ? `You are connected as the database user “${state.opened.user}”. ` : '';
   return (
     <Text c="dimmed" size="sm" maw="100ch">
-      {user}The start and end of the session are recorded in the audit log. Press F6 to leave the terminal; Ctrl C cancels a statement. Leaving this page ends the
-      session.
+      {user}The start and end of the session are recorded in the audit log. Press F6 to leave the
+      terminal; Ctrl C cancels a statement. Leaving this page ends the session.
     </Text>
   );
 }

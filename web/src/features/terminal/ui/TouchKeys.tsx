@@ -18,7 +18,15 @@ export function TouchKeys({ press }: { press: (data: string) => void }) {
     <div className={classes.touch} role="group" aria-label="Keys">
       {KEYS.map(([label, data, name]) => (
         // The keyboard on the screen stays open: the focus is not taken.
-        <Button key={label} variant="default" size="compact-md" mih={44} aria-label={name} onPointerDown={(e) => e.preventDefault()} onClick={() => press(data)}>
+        <Button
+          key={label}
+          variant="default"
+          size="compact-md"
+          mih={44}
+          aria-label={name}
+          onPointerDown={(e) => e.preventDefault()}
+          onClick={() => press(data)}
+        >
           {label}
         </Button>
       ))}

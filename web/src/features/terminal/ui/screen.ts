@@ -16,7 +16,13 @@ export interface Looks {
 function themeOf(): ITheme {
   const style = getComputedStyle(document.documentElement);
   const of = (name: string) => style.getPropertyValue(`--ms-${name}`).trim();
-  const [text, dim, red, yellow, blue] = [of('text'), of('dim'), of('bad-text-ink'), of('warn-ink'), of('accent')];
+  const [text, dim, red, yellow, blue] = [
+    of('text'),
+    of('dim'),
+    of('bad-text-ink'),
+    of('warn-ink'),
+    of('accent'),
+  ];
   return {
     background: of('sunken'),
     foreground: text,
@@ -43,7 +49,13 @@ export class Screen {
   private readonly watcher: ResizeObserver;
 
   /** `name` is the label for screen readers. `onInput` gets typed and pasted text, and `onLeave` is called for the F6 key. */
-  constructor(host: HTMLElement, name: string, looks: Looks, onInput: (data: string) => void, onLeave: () => void) {
+  constructor(
+    host: HTMLElement,
+    name: string,
+    looks: Looks,
+    onInput: (data: string) => void,
+    onLeave: () => void,
+  ) {
     this.term = new Terminal({
       convertEol: false,
       cursorBlink: !looks.still,

@@ -33,9 +33,16 @@ export interface Console {
  * `Link` (WebSocket) and the `Paper` (output renderer). `leave` is called when the user presses F6. The screen keeps its text after the
  * session has ended.
  */
-export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: number, leave: () => void): Console {
+export function useConsole(
+  host: RefObject<HTMLDivElement | null>,
+  fontSize: number,
+  leave: () => void,
+): Console {
   const [state, setState] = useState<State>({ is: 'closed' });
-  const parts = useRef<{ screen?: Screen; link?: Link; editor: LineEditor; paper: Paper }>({ editor: new LineEditor(), paper: new Paper() });
+  const parts = useRef<{ screen?: Screen; link?: Link; editor: LineEditor; paper: Paper }>({
+    editor: new LineEditor(),
+    paper: new Paper(),
+  });
   // The screen outlives renders, so it gets the latest callback and appearance through refs.
   const latestLeave = useRef(leave);
   const looks = useLooks(fontSize);
@@ -89,7 +96,8 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
       // A line that ends in this input, such as a pasted one, is drawn before it is sent.
       const wasBusy = editor.isBusy;
       const requests = editor.keys(data);
-      if (!wasBusy && editor.isBusy && requests.some((a) => a.type === 'line')) screen.write(editor.draw(screen.columns));
+      if (!wasBusy && editor.isBusy && requests.some((a) => a.type === 'line'))
+        screen.write(editor.draw(screen.columns));
       perform(requests);
     },
     [perform],
@@ -110,7 +118,11 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
       }
       if (message.type === 'prompt') {
         const { in_transaction: inTransaction } = message;
-        setState((now) => (now.is === 'open' && now.inTransaction !== inTransaction ? { ...now, inTransaction } : now));
+        setState((now) =>
+          now.is === 'open' && now.inTransaction !== inTransaction
+            ? { ...now, inTransaction }
+            : now,
+        );
         const ahead = editor.ask(message.text);
         if (ahead.some((a) => a.type === 'line')) screen.write(editor.draw(screen.columns));
         perform(ahead);
@@ -126,7 +138,11 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
   const open = useCallback(
     (place: Place) => {
       setState({ is: 'opening' });
-      const lost = () => setState({ is: 'ended', ended: { code: 'lost', reason: 'Mainstay is not responding. Databases keep running.' } });
+      const lost = () =>
+        setState({
+          is: 'ended',
+          ended: { code: 'lost', reason: 'Mainstay is not responding. Databases keep running.' },
+        });
       import('./screen').then(({ Screen }) => {
         const session = parts.current;
         if (!host.current) return;
@@ -134,7 +150,13 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
         session.screen?.dispose();
         session.editor = new LineEditor();
         session.paper = new Paper();
-        session.screen = new Screen(host.current, `Console of ${place.node}`, latestLooks.current, keys, () => latestLeave.current());
+        session.screen = new Screen(
+          host.current,
+          `Console of ${place.node}`,
+          latestLooks.current,
+          keys,
+          () => latestLeave.current(),
+        );
         session.link = new Link(place, {
           said: (message) => handleMessage(place, message),
           ended: (ended) => {
@@ -163,14 +185,18 @@ export function useConsole(host: RefObject<HTMLDivElement | null>, fontSize: num
       () => say('The browser blocked access to the clipboard.'),
     );
   }, []);
-  const hasUnsentLines = useCallback(() => parts.current.link !== undefined && parts.current.editor.hasUnsentLines, []);
+  const hasUnsentLines = useCallback(
+    () => parts.current.link !== undefined && parts.current.editor.hasUnsentLines,
+    [],
+  );
   return { state, open, close, clear, copy, keys, hasUnsentLines };
 }
 
 /** Discards the lines that were typed ahead, and says on the screen how many there were. */
 function reportUnsent(editor: LineEditor, screen: Screen | undefined) {
   const forgotten = editor.forget();
-  if (forgotten > 0) screen?.lines([`${forgotten} more ${forgotten === 1 ? 'line was' : 'lines were'} not sent.`]);
+  if (forgotten > 0)
+    screen?.lines([`${forgotten} more ${forgotten === 1 ? 'line was' : 'lines were'} not sent.`]);
 }
 
 /** Returns the appearance settings as an object that stays the same until one of them, or the colour scheme, changes. */
@@ -178,8 +204,18 @@ function useLooks(fontSize: number): Looks {
   const scheme = useComputedColorScheme('light');
   const screenReader = usePreference('screenReader');
   const still = useReducedMotion();
-  const [looks, setLooks] = useState<Looks & { scheme: string }>({ fontSize, screenReader, still, scheme });
-  if (looks.fontSize !== fontSize || looks.screenReader !== screenReader || looks.still !== still || looks.scheme !== scheme) {
+  const [looks, setLooks] = useState<Looks & { scheme: string }>({
+    fontSize,
+    screenReader,
+    still,
+    scheme,
+  });
+  if (
+    looks.fontSize !== fontSize ||
+    looks.screenReader !== screenReader ||
+    looks.still !== still ||
+    looks.scheme !== scheme
+  ) {
     setLooks({ fontSize, screenReader, still, scheme });
   }
   return looks;

@@ -11,7 +11,10 @@ import { useCreateToken } from '../queries';
 import { LimitFields } from './LimitFields';
 
 const roles: readonly Role[] = ['viewer', 'operator', 'admin', 'owner'];
-const choices = [...roles.map((r) => ({ value: r, label: `${r}: ${roleSays[r]}` })), { value: 'copies', label: 'limited: only masked copies' }];
+const choices = [
+  ...roles.map((r) => ({ value: r, label: `${r}: ${roleSays[r]}` })),
+  { value: 'copies', label: 'limited: only masked copies' },
+];
 
 export function CreateTokenDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [name, setName] = useState('');
@@ -21,34 +24,84 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
   const [tried, setTried] = useState(false);
   const [key] = useState(newKey);
   const act = useCreateToken(project);
-  const fault = name.trim() === '' ? 'Enter a name that shows what the token is used for.' : undefined;
-  const late = days === '' || (typeof days === 'number' && days > 0) ? undefined : 'Enter a number of days, such as 30, or leave the field empty.';
+  const fault =
+    name.trim() === '' ? 'Enter a name that shows what the token is used for.' : undefined;
+  const late =
+    days === '' || (typeof days === 'number' && days > 0)
+      ? undefined
+      : 'Enter a number of days, such as 30, or leave the field empty.';
   const send = () => {
     setTried(true);
     if (fault || late || (role === 'copies' && Object.keys(limitFaults(copies)).length > 0)) return;
     const access = role === 'copies' ? { copies } : { role };
-    act.mutate({ key, body: { name: name.trim(), ...access, project, ...(typeof days === 'number' && days > 0 ? { expires: days } : {}) } });
+    act.mutate({
+      key,
+      body: {
+        name: name.trim(),
+        ...access,
+        project,
+        ...(typeof days === 'number' && days > 0 ? { expires: days } : {}),
+      },
+    });
   };
   if (act.data) {
     const leftBehind = act.data.copies_left_behind ?? [];
     return (
-      <ConfirmDialog opened onClose={onClose} title={`Token ${name}`} action="I have copied it" onConfirm={onClose} result>
+      <ConfirmDialog
+        opened
+        onClose={onClose}
+        title={`Token ${name}`}
+        action="I have copied it"
+        onConfirm={onClose}
+        result
+      >
         <Sentence tone="warn">Copy the token now; it is not shown again.</Sentence>
         <CopyField value={act.data.token} what="the token" />
         {leftBehind.length > 0 ? (
           <Sentence tone="warn" banner>
-            The new token cannot see, replace or delete the copies that were masked with another script: {leftBehind.join(', ')}. Delete each on the Clusters page, or let them expire.
+            The new token cannot see, replace or delete the copies that were masked with another
+            script: {leftBehind.join(', ')}. Delete each on the Clusters page, or let them expire.
           </Sentence>
         ) : null}
       </ConfirmDialog>
     );
   }
   return (
-    <ConfirmDialog opened onClose={onClose} title="Create token" action="Create token" busy={act.isPending} error={act.error} focus="action" onConfirm={send}>
-      <TextInput label="Name" placeholder="nightly-report" value={name} onChange={(e) => setName(e.currentTarget.value)} error={tried ? fault : undefined} autoComplete="off" />
-      <Select label={`Role in ${project}`} data={choices} value={role} onChange={(next) => setRole((next ?? 'viewer') as typeof role)} allowDeselect={false} />
-      {role === 'copies' ? <LimitFields project={project} value={copies} showFaults={tried} onChange={setCopies} /> : null}
-      <DaysInput label="Token expires after" description="In days. Leave empty for a token that never expires" value={days} onChange={setDays} error={late} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title="Create token"
+      action="Create token"
+      busy={act.isPending}
+      error={act.error}
+      focus="action"
+      onConfirm={send}
+    >
+      <TextInput
+        label="Name"
+        placeholder="nightly-report"
+        value={name}
+        onChange={(e) => setName(e.currentTarget.value)}
+        error={tried ? fault : undefined}
+        autoComplete="off"
+      />
+      <Select
+        label={`Role in ${project}`}
+        data={choices}
+        value={role}
+        onChange={(next) => setRole((next ?? 'viewer') as typeof role)}
+        allowDeselect={false}
+      />
+      {role === 'copies' ? (
+        <LimitFields project={project} value={copies} showFaults={tried} onChange={setCopies} />
+      ) : null}
+      <DaysInput
+        label="Token expires after"
+        description="In days. Leave empty for a token that never expires"
+        value={days}
+        onChange={setDays}
+        error={late}
+      />
     </ConfirmDialog>
   );
 }

@@ -34,13 +34,22 @@ export function TokensPage() {
   const [revoking, setRevoking] = useState<Token>();
   const [showingLimits, setShowingLimits] = useState<Token>();
   const create = (
-    <ActButton needs="owner" leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setCreating(true)}>
+    <ActButton
+      needs="owner"
+      leftSection={<IconPlus size={16} stroke={1.75} />}
+      onClick={() => setCreating(true)}
+    >
       Create token
     </ActButton>
   );
   const menu = (t: Token): MenuItem[] => [
     ...(t.copies ? [{ label: 'Show limits', onClick: () => setShowingLimits(t) }] : []),
-    { label: 'Revoke…', danger: true, blocked: t.revoked_at ? 'This token is already revoked.' : undefined, onClick: () => setRevoking(t) },
+    {
+      label: 'Revoke…',
+      danger: true,
+      blocked: t.revoked_at ? 'This token is already revoked.' : undefined,
+      onClick: () => setRevoking(t),
+    },
   ];
   return (
     <>
@@ -48,7 +57,10 @@ export function TokensPage() {
       <Loaded query={query} things="the tokens">
         {({ items }) =>
           items.length === 0 ? (
-            <EmptyState action={create}>No tokens in {project}. A token gives a program API access with the permissions of a role.</EmptyState>
+            <EmptyState action={create}>
+              No tokens in {project}. A token gives a program API access with the permissions of a
+              role.
+            </EmptyState>
           ) : (
             <DataTable
               caption="Tokens"
@@ -65,7 +77,14 @@ export function TokensPage() {
                     <Badge look={tokenLook(t, serverNow())} />
                   </Group>
                   <Text size="sm" c="dimmed">
-                    {accessText(t)} · {t.last_used_at ? <>last used <Time at={t.last_used_at} as="age" /></> : 'never used'}
+                    {accessText(t)} ·{' '}
+                    {t.last_used_at ? (
+                      <>
+                        last used <Time at={t.last_used_at} as="age" />
+                      </>
+                    ) : (
+                      'never used'
+                    )}
                   </Text>
                 </>
               )}
@@ -74,8 +93,16 @@ export function TokensPage() {
         }
       </Loaded>
       {creating ? <CreateTokenDialog project={project} onClose={() => setCreating(false)} /> : null}
-      {showingLimits?.copies ? <LimitsDialog name={showingLimits.name} limits={showingLimits.copies} onClose={() => setShowingLimits(undefined)} /> : null}
-      {revoking ? <RevokeDialog project={project} token={revoking} onClose={() => setRevoking(undefined)} /> : null}
+      {showingLimits?.copies ? (
+        <LimitsDialog
+          name={showingLimits.name}
+          limits={showingLimits.copies}
+          onClose={() => setShowingLimits(undefined)}
+        />
+      ) : null}
+      {revoking ? (
+        <RevokeDialog project={project} token={revoking} onClose={() => setRevoking(undefined)} />
+      ) : null}
     </>
   );
 }
@@ -83,21 +110,63 @@ export function TokensPage() {
 function columns(): Column<Token>[] {
   return [
     { id: 'name', head: 'Name', cell: (t) => t.name },
-    { id: 'state', head: 'State', text: (t) => tokenLook(t, serverNow()).word, cell: (t) => <Badge look={tokenLook(t, serverNow())} /> },
+    {
+      id: 'state',
+      head: 'State',
+      text: (t) => tokenLook(t, serverNow()).word,
+      cell: (t) => <Badge look={tokenLook(t, serverNow())} />,
+    },
     { id: 'role', head: 'Role', cell: accessText },
     { id: 'project', head: 'Project', cell: (t) => t.project_name ?? 'all' },
-    { id: 'created', head: 'Created', sort: (t) => parse(t.created_at), cell: (t) => <Time at={t.created_at} /> },
+    {
+      id: 'created',
+      head: 'Created',
+      sort: (t) => parse(t.created_at),
+      cell: (t) => <Time at={t.created_at} />,
+    },
     { id: 'by', head: 'Created by', cell: (t) => (t.made_by ? actorName(t.made_by) : 'No user') },
-    { id: 'used', head: 'Last used', sort: (t) => parse(t.last_used_at), cell: (t) => <Time at={t.last_used_at} as="age" none="Never used" /> },
-    { id: 'expires', head: 'Expires', sort: (t) => parse(t.expires_at), cell: (t) => (t.expires_at ? <Time at={t.expires_at} /> : 'Never') },
-    { id: 'revoked', head: 'Revoked', sort: (t) => parse(t.revoked_at), cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : '') },
+    {
+      id: 'used',
+      head: 'Last used',
+      sort: (t) => parse(t.last_used_at),
+      cell: (t) => <Time at={t.last_used_at} as="age" none="Never used" />,
+    },
+    {
+      id: 'expires',
+      head: 'Expires',
+      sort: (t) => parse(t.expires_at),
+      cell: (t) => (t.expires_at ? <Time at={t.expires_at} /> : 'Never'),
+    },
+    {
+      id: 'revoked',
+      head: 'Revoked',
+      sort: (t) => parse(t.revoked_at),
+      cell: (t) => (t.revoked_at ? <Time at={t.revoked_at} /> : ''),
+    },
   ];
 }
 
-function RevokeDialog({ project, token, onClose }: { project: string; token: Token; onClose: () => void }) {
+function RevokeDialog({
+  project,
+  token,
+  onClose,
+}: {
+  project: string;
+  token: Token;
+  onClose: () => void;
+}) {
   const act = useRevokeToken(project);
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Revoke ${token.name}`} action="Revoke token" danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(token.id, { onSuccess: onClose })}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Revoke ${token.name}`}
+      action="Revoke token"
+      danger
+      busy={act.isPending}
+      error={act.error}
+      onConfirm={() => act.mutate(token.id, { onSuccess: onClose })}
+    >
       <p style={{ margin: 0 }}>
         Programs that use this token lose access immediately.{' '}
         {token.last_used_at ? (
@@ -107,7 +176,9 @@ function RevokeDialog({ project, token, onClose }: { project: string; token: Tok
         ) : (
           'The token was never used.'
         )}{' '}
-        {token.administrator ? 'This is an administrator token. Make sure that you can sign in without it.' : ''}
+        {token.administrator
+          ? 'This is an administrator token. Make sure that you can sign in without it.'
+          : ''}
       </p>
     </ConfirmDialog>
   );

@@ -8,16 +8,53 @@ import type { Scope } from '../scopes';
 import { CredentialsDialog } from './CredentialsDialog';
 import { plain, UserFields } from './UserFields';
 
-export function CreateUserDialog({ project, cluster, scope, onClose }: Place & { scope: Scope; onClose: () => void }) {
+export function CreateUserDialog({
+  project,
+  cluster,
+  scope,
+  onClose,
+}: Place & { scope: Scope; onClose: () => void }) {
   const [name, setName] = useState('');
-  const [form, setForm] = useState<UserForm>(scope.levels.consume ? { ...emptyForm, access: 'consume' } : emptyForm);
+  const [form, setForm] = useState<UserForm>(
+    scope.levels.consume ? { ...emptyForm, access: 'consume' } : emptyForm,
+  );
   const [key] = useState(newKey);
   const act = useCreateUser(project, cluster, key);
-  if (act.data) return <CredentialsDialog project={project} cluster={cluster} user={act.variables.name} after={act.data.id} onClose={onClose} />;
+  if (act.data)
+    return (
+      <CredentialsDialog
+        project={project}
+        cluster={cluster}
+        user={act.variables.name}
+        after={act.data.id}
+        onClose={onClose}
+      />
+    );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Create a user in ${cluster}`} action="Create user" busy={act.isPending} error={act.error} blocked={name.trim() ? formFault(form) : 'Enter a name.'} onConfirm={() => act.mutate({ name: name.trim(), ...requestOf(form) })}>
-      <TextInput label="Name" data-autofocus value={name} onChange={(event) => setName(event.currentTarget.value)} {...plain} />
-      <UserFields project={project} cluster={cluster} scope={scope} form={form} onChange={setForm} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Create a user in ${cluster}`}
+      action="Create user"
+      busy={act.isPending}
+      error={act.error}
+      blocked={name.trim() ? formFault(form) : 'Enter a name.'}
+      onConfirm={() => act.mutate({ name: name.trim(), ...requestOf(form) })}
+    >
+      <TextInput
+        label="Name"
+        data-autofocus
+        value={name}
+        onChange={(event) => setName(event.currentTarget.value)}
+        {...plain}
+      />
+      <UserFields
+        project={project}
+        cluster={cluster}
+        scope={scope}
+        form={form}
+        onChange={setForm}
+      />
     </ConfirmDialog>
   );
 }

@@ -21,24 +21,42 @@ interface Props extends Place {
 export function CredentialsDialog({ project, cluster, user, after, onClose }: Props) {
   const open = useDialog();
   // A short operation can end before its first state is in the cache, and then no event follows.
-  const { data: operation } = useQuery({ ...operationQuery(project, after ?? ''), enabled: after !== undefined, refetchInterval: ({ state }) => (state.data && !active(state.data) ? false : 1000) });
+  const { data: operation } = useQuery({
+    ...operationQuery(project, after ?? ''),
+    enabled: after !== undefined,
+    refetchInterval: ({ state }) => (state.data && !active(state.data) ? false : 1000),
+  });
   const isReady = after === undefined || operation?.status === 'succeeded';
   const restart = () => {
     onClose();
     open({ what: 'restart' });
   };
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Credentials of ${user}`} action="Close" result onConfirm={onClose} size={640}>
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Credentials of ${user}`}
+      action="Close"
+      result
+      onConfirm={onClose}
+      size={640}
+    >
       {isReady ? (
         <Credentials project={project} cluster={cluster} user={user} />
       ) : operation?.error || (operation && !active(operation)) ? (
         <div role="alert">
-          <Sentence tone="bad"><Message text={operation.error?.message ?? 'the operation was cancelled'} actions={operation.error?.actions} /></Sentence>
+          <Sentence tone="bad">
+            <Message
+              text={operation.error?.message ?? 'the operation was cancelled'}
+              actions={operation.error?.actions}
+            />
+          </Sentence>
         </div>
       ) : (
         <Sentence tone="busy">Applying the change to every node…</Sentence>
       )}
-      {isReady && (operation?.output as { restart_needed?: boolean } | null | undefined)?.restart_needed ? (
+      {isReady &&
+      (operation?.output as { restart_needed?: boolean } | null | undefined)?.restart_needed ? (
         <Sentence
           tone="warn"
           action={
@@ -80,7 +98,11 @@ function Credentials({ project, cluster, user }: Place & { user: string }) {
               </div>
             ) : null,
           )}
-          {login.note ? <Sentence tone="idle"><Message text={login.note} actions={login.note_actions} /></Sentence> : null}
+          {login.note ? (
+            <Sentence tone="idle">
+              <Message text={login.note} actions={login.note_actions} />
+            </Sentence>
+          ) : null}
           {login.tls_url ? <CaCertificateLink /> : null}
           <Text size="xs" c="dimmed">
             You can show these credentials again later. Viewing them is logged.

@@ -8,7 +8,13 @@ import { Bytes } from '~/shared/ui/Bytes';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { retainedText, slotDatabase, slotState } from '../model';
-import { databasesQuery, slotsQuery, useRefreshAfterOperations, type Change, type Place } from '../queries';
+import {
+  databasesQuery,
+  slotsQuery,
+  useRefreshAfterOperations,
+  type Change,
+  type Place,
+} from '../queries';
 import { ChangeDialog, CreateDatabaseDialog, DeleteSlotDialog } from './dialogs';
 import { card, nameOf, Part } from './parts';
 
@@ -35,7 +41,12 @@ function Databases(place: Place) {
   const common = { ...place, onClose: () => setDialog(undefined) };
   const title = (d: Database) => (d.default ? `${d.name} (default)` : d.name);
   const menu = (d: Database): MenuItem[] => [
-    { label: 'Delete…', danger: true, blocked: d.default ? 'The cluster’s connection URL uses this database.' : undefined, onClick: () => setDialog({ verb: 'delete-database', name: d.name }) },
+    {
+      label: 'Delete…',
+      danger: true,
+      blocked: d.default ? 'The cluster’s connection URL uses this database.' : undefined,
+      onClick: () => setDialog({ verb: 'delete-database', name: d.name }),
+    },
   ];
   return (
     <Part title="Databases" action="Create database" onAction={() => setDialog('create')}>
@@ -47,7 +58,13 @@ function Databases(place: Place) {
             rows={databases}
             columns={[
               { id: 'name', head: 'Name', cell: title },
-              { id: 'size', head: 'Size', number: true, sort: (d) => d.size_bytes, cell: (d) => <Bytes value={d.size_bytes} /> },
+              {
+                id: 'size',
+                head: 'Size',
+                number: true,
+                sort: (d) => d.size_bytes,
+                cell: (d) => <Bytes value={d.size_bytes} />,
+              },
             ]}
             id={nameOf}
             name={(d) => `database ${d.name}`}
@@ -56,7 +73,11 @@ function Databases(place: Place) {
           />
         )}
       </Loaded>
-      {dialog === 'create' ? <CreateDatabaseDialog {...common} /> : dialog ? <ChangeDialog {...common} change={dialog} /> : null}
+      {dialog === 'create' ? (
+        <CreateDatabaseDialog {...common} />
+      ) : dialog ? (
+        <ChangeDialog {...common} change={dialog} />
+      ) : null}
     </Part>
   );
 }
@@ -70,7 +91,10 @@ function Slots(place: Place) {
       <Loaded query={query} things="the replication slots">
         {(slots) =>
           slots.length === 0 ? (
-            <Text c="dimmed">No replication slots. A tool for change data capture creates its own slot, as a user with replication access.</Text>
+            <Text c="dimmed">
+              No replication slots. A tool for change data capture creates its own slot, as a user
+              with replication access.
+            </Text>
           ) : (
             <DataTable<ReplicationSlot>
               caption={`Replication slots of ${place.cluster}`}
@@ -80,18 +104,45 @@ function Slots(place: Place) {
                 { id: 'name', head: 'Name', cell: nameOf },
                 { id: 'database', head: 'Database', cell: slotDatabase },
                 { id: 'state', head: 'Status', cell: slotState },
-                { id: 'failover', head: 'Follows a promotion', cell: (s) => (s.failover ? 'Yes' : 'No') },
-                { id: 'retained', head: 'Retained WAL', number: true, sort: (s) => s.retained_bytes, cell: retainedText },
+                {
+                  id: 'failover',
+                  head: 'Follows a promotion',
+                  cell: (s) => (s.failover ? 'Yes' : 'No'),
+                },
+                {
+                  id: 'retained',
+                  head: 'Retained WAL',
+                  number: true,
+                  sort: (s) => s.retained_bytes,
+                  cell: retainedText,
+                },
               ]}
               id={nameOf}
               name={(s) => `slot ${s.name}`}
-              menu={admin ? (s) => [{ label: 'Delete…', danger: true, onClick: () => setSlotToDelete(s.name) }] : undefined}
-              card={(s) => card(s.name, `${slotDatabase(s)} · ${slotState(s)} · Retained WAL: ${retainedText(s)}`)}
+              menu={
+                admin
+                  ? (s) => [
+                      { label: 'Delete…', danger: true, onClick: () => setSlotToDelete(s.name) },
+                    ]
+                  : undefined
+              }
+              card={(s) =>
+                card(
+                  s.name,
+                  `${slotDatabase(s)} · ${slotState(s)} · Retained WAL: ${retainedText(s)}`,
+                )
+              }
             />
           )
         }
       </Loaded>
-      {slotToDelete === undefined ? null : <DeleteSlotDialog {...place} slot={slotToDelete} onClose={() => setSlotToDelete(undefined)} />}
+      {slotToDelete === undefined ? null : (
+        <DeleteSlotDialog
+          {...place}
+          slot={slotToDelete}
+          onClose={() => setSlotToDelete(undefined)}
+        />
+      )}
     </Part>
   );
 }

@@ -8,14 +8,41 @@ import { ChangeDialog } from './dialogs';
 import { UserFields } from './UserFields';
 
 /** The form, and then the server's plan for what was edited. */
-export function EditUserDialog({ project, cluster, scope, user, onClose }: Place & { scope: Scope; user: DbUser; onClose: () => void }) {
+export function EditUserDialog({
+  project,
+  cluster,
+  scope,
+  user,
+  onClose,
+}: Place & { scope: Scope; user: DbUser; onClose: () => void }) {
   const [form, setForm] = useState(() => formOf(user));
   const [isReviewed, setReviewed] = useState(false);
   const patch = patchOf(user, form);
-  if (isReviewed) return <ChangeDialog project={project} cluster={cluster} change={{ verb: 'set', name: user.name, patch }} onClose={onClose} />;
+  if (isReviewed)
+    return (
+      <ChangeDialog
+        project={project}
+        cluster={cluster}
+        change={{ verb: 'set', name: user.name, patch }}
+        onClose={onClose}
+      />
+    );
   return (
-    <ConfirmDialog opened onClose={onClose} title={`Access and limits of ${user.name}`} action="Review change" blocked={Object.keys(patch).length > 0 ? formFault(form) : 'Nothing is changed yet.'} onConfirm={() => setReviewed(true)}>
-      <UserFields project={project} cluster={cluster} scope={scope} form={form} onChange={setForm} />
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`Access and limits of ${user.name}`}
+      action="Review change"
+      blocked={Object.keys(patch).length > 0 ? formFault(form) : 'Nothing is changed yet.'}
+      onConfirm={() => setReviewed(true)}
+    >
+      <UserFields
+        project={project}
+        cluster={cluster}
+        scope={scope}
+        form={form}
+        onChange={setForm}
+      />
     </ConfirmDialog>
   );
 }

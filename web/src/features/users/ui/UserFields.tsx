@@ -25,8 +25,12 @@ interface Props extends Place {
  */
 export function UserFields({ project, cluster, scope, form, onChange }: Props) {
   const engine = useQuery(clusterQuery(project, cluster)).data?.engine ?? '';
-  const listsDatabases = useEngine(project, { engine })?.capabilities.includes('databases') ?? false;
-  const { data: known = [] } = useQuery({ ...databasesQuery(project, cluster), enabled: listsDatabases });
+  const listsDatabases =
+    useEngine(project, { engine })?.capabilities.includes('databases') ?? false;
+  const { data: known = [] } = useQuery({
+    ...databasesQuery(project, cluster),
+    enabled: listsDatabases,
+  });
   const hasBinaryLog = ['mariadb', 'mysql'].includes(engine);
   const hasKeys = scope.field === 'keys';
   // A user can be limited to a database that was deleted since.
@@ -34,10 +38,20 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
   const set = (changed: Partial<UserForm>) => onChange({ ...form, ...changed });
   const [firstExpiry] = useState(form.expires);
   // A partly filled input fires no change, so it is also read after each key and when it is left.
-  const readExpiry = ({ currentTarget: input }: { currentTarget: HTMLInputElement }) => set({ expires: input.validity.badInput ? INCOMPLETE_TIME : input.value });
+  const readExpiry = ({ currentTarget: input }: { currentTarget: HTMLInputElement }) =>
+    set({ expires: input.validity.badInput ? INCOMPLETE_TIME : input.value });
   return (
     <>
-      <Radio.Group label="Access" description={form.keepsGrants ? 'This user keeps the grants of its source until you choose an access level.' : undefined} value={form.keepsGrants ? '' : form.access} onChange={(next) => set({ access: next as DbAccess, keepsGrants: false })}>
+      <Radio.Group
+        label="Access"
+        description={
+          form.keepsGrants
+            ? 'This user keeps the grants of its source until you choose an access level.'
+            : undefined
+        }
+        value={form.keepsGrants ? '' : form.access}
+        onChange={(next) => set({ access: next as DbAccess, keepsGrants: false })}
+      >
         <Stack gap="xs" mt={4}>
           {Object.entries(scope.levels).map(([value, description]) => (
             <Radio key={value} value={value} label={accessTitle(value)} description={description} />
@@ -45,14 +59,35 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
         </Stack>
       </Radio.Group>
       {hasBinaryLog && !form.keepsGrants && form.access === 'owner' ? (
-        <Checkbox label="Also read the binary log" description="Tools such as gh-ost need this. The log has the changes of all databases." checked={form.binaryLog} onChange={(event) => set({ binaryLog: event.currentTarget.checked })} />
+        <Checkbox
+          label="Also read the binary log"
+          description="Tools such as gh-ost need this. The log has the changes of all databases."
+          checked={form.binaryLog}
+          onChange={(event) => set({ binaryLog: event.currentTarget.checked })}
+        />
       ) : null}
       {form.keepsGrants ? null : form.access === 'replication' ? (
-        hasKeys ? null : <Sentence tone="idle">The first replication user may need settings that take effect after a restart. The cluster is not restarted until you ask for it.</Sentence>
+        hasKeys ? null : (
+          <Sentence tone="idle">
+            The first replication user may need settings that take effect after a restart. The
+            cluster is not restarted until you ask for it.
+          </Sentence>
+        )
       ) : hasKeys ? (
-        <TextInput {...scope.input} description={`Separated by spaces or commas. Leave empty for all ${scope.things}.`} value={form.patterns} onChange={(event) => set({ patterns: event.currentTarget.value })} {...plain} />
+        <TextInput
+          {...scope.input}
+          description={`Separated by spaces or commas. Leave empty for all ${scope.things}.`}
+          value={form.patterns}
+          onChange={(event) => set({ patterns: event.currentTarget.value })}
+          {...plain}
+        />
       ) : listsDatabases ? (
-        <Checkbox.Group label={`Limit to ${scope.things}`} description="If you select none, the user can use all of them, including those created later." value={form.databases} onChange={(next) => set({ databases: next })}>
+        <Checkbox.Group
+          label={`Limit to ${scope.things}`}
+          description="If you select none, the user can use all of them, including those created later."
+          value={form.databases}
+          onChange={(next) => set({ databases: next })}
+        >
           <Stack gap="xs" mt={8}>
             {databases.map((name) => (
               <Checkbox key={name} value={name} label={name} />
@@ -60,15 +95,50 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
           </Stack>
         </Checkbox.Group>
       ) : (
-        <Textarea {...scope.input} description={`One on each line. Leave empty for all ${scope.things}.`} autosize minRows={2} value={form.databases.join('\n')} onChange={(event) => set({ databases: event.currentTarget.value.split('\n') })} {...plain} />
+        <Textarea
+          {...scope.input}
+          description={`One on each line. Leave empty for all ${scope.things}.`}
+          autosize
+          minRows={2}
+          value={form.databases.join('\n')}
+          onChange={(event) => set({ databases: event.currentTarget.value.split('\n') })}
+          {...plain}
+        />
       )}
       {scope.hasLimits ? (
         <>
-          <NumberInput label="Connection limit" description="For each node. Leave empty for no limit." min={1} allowDecimal={false} allowNegative={false} hideControls value={form.connections} onChange={(connections) => set({ connections })} />
-          <AmountInput label="Statement timeout in seconds" description={engine === 'mysql' ? 'Leave empty. MySQL cannot set a timeout for one user.' : 'Leave empty for no timeout.'} read={secondsOf} value={form.timeoutSeconds} onChange={(timeoutSeconds) => set({ timeoutSeconds })} />
+          <NumberInput
+            label="Connection limit"
+            description="For each node. Leave empty for no limit."
+            min={1}
+            allowDecimal={false}
+            allowNegative={false}
+            hideControls
+            value={form.connections}
+            onChange={(connections) => set({ connections })}
+          />
+          <AmountInput
+            label="Statement timeout in seconds"
+            description={
+              engine === 'mysql'
+                ? 'Leave empty. MySQL cannot set a timeout for one user.'
+                : 'Leave empty for no timeout.'
+            }
+            read={secondsOf}
+            value={form.timeoutSeconds}
+            onChange={(timeoutSeconds) => set({ timeoutSeconds })}
+          />
         </>
       ) : null}
-      <TextInput type="datetime-local" label="Expires" description="The user is disabled at this time, in your time zone. Leave empty for never." defaultValue={firstExpiry} onChange={readExpiry} onKeyUp={readExpiry} onBlur={readExpiry} />
+      <TextInput
+        type="datetime-local"
+        label="Expires"
+        description="The user is disabled at this time, in your time zone. Leave empty for never."
+        defaultValue={firstExpiry}
+        onChange={readExpiry}
+        onKeyUp={readExpiry}
+        onBlur={readExpiry}
+      />
     </>
   );
 }

@@ -35,7 +35,9 @@ function Login({ user }: { user: DbUser }) {
       {user.login ?? user.name}
       {until ? (
         <>
-          {Date.parse(until) > serverNow() ? ' · Old password until ' : ' · Old password not removed yet, due '}
+          {Date.parse(until) > serverNow()
+            ? ' · Old password until '
+            : ' · Old password not removed yet, due '}
           <Time at={until} />
         </>
       ) : null}
@@ -59,7 +61,12 @@ function Users({ project, cluster }: TabProps) {
   useNow(10_000);
   useRefreshAfterOperations(project, cluster.name);
   const query = useQuery(usersQuery(place.project, place.cluster));
-  const [dialog, setDialog] = useState<Change | { verb: 'create' } | { verb: 'edit'; user: DbUser } | { verb: 'credentials'; name: string }>();
+  const [dialog, setDialog] = useState<
+    | Change
+    | { verb: 'create' }
+    | { verb: 'edit'; user: DbUser }
+    | { verb: 'credentials'; name: string }
+  >();
   const admin = useMay('admin');
   const common = { ...place, onClose: () => setDialog(undefined) };
   const menu = (user: DbUser): MenuItem[] => {
@@ -68,17 +75,33 @@ function Users({ project, cluster }: TabProps) {
       { label: 'Show credentials', onClick: () => setDialog({ verb: 'credentials', name }) },
       { label: 'Change access and limits…', onClick: () => setDialog({ verb: 'edit', user }) },
       { label: 'Rotate password…', onClick: () => setDialog({ verb: 'rotate', name }) },
-      ...(user.old_password_until ? [{ label: 'End old password…', onClick: () => setDialog({ verb: 'end-overlap', name }) }] : []),
-      { label: disabled ? 'Enable…' : 'Disable…', onClick: () => setDialog({ verb: disabled ? 'enable' : 'disable', name }) },
-      { label: 'Delete…', danger: true, divided: true, onClick: () => setDialog({ verb: 'delete', name }) },
+      ...(user.old_password_until
+        ? [{ label: 'End old password…', onClick: () => setDialog({ verb: 'end-overlap', name }) }]
+        : []),
+      {
+        label: disabled ? 'Enable…' : 'Disable…',
+        onClick: () => setDialog({ verb: disabled ? 'enable' : 'disable', name }),
+      },
+      {
+        label: 'Delete…',
+        danger: true,
+        divided: true,
+        onClick: () => setDialog({ verb: 'delete', name }),
+      },
     ];
   };
   return (
-    <Part title="Database users" action="Create user" onAction={() => setDialog({ verb: 'create' })}>
+    <Part
+      title="Database users"
+      action="Create user"
+      onAction={() => setDialog({ verb: 'create' })}
+    >
       <Loaded query={query} things="the users">
         {(users) =>
           users.length === 0 ? (
-            <Text c="dimmed">No users besides the cluster’s own user. Its credentials are on the Overview page.</Text>
+            <Text c="dimmed">
+              No users besides the cluster’s own user. Its credentials are on the Overview page.
+            </Text>
           ) : (
             <DataTable<DbUser>
               caption={`Users of ${place.cluster}`}
@@ -87,13 +110,32 @@ function Users({ project, cluster }: TabProps) {
               columns={[
                 { id: 'name', head: 'Name', cell: nameOf },
                 { id: 'access', head: 'Access', cell: (u) => accessText(u) },
-                { id: 'scope', head: scope.things.charAt(0).toUpperCase() + scope.things.slice(1), cell: (u) => scopeText(u, scope) },
+                {
+                  id: 'scope',
+                  head: scope.things.charAt(0).toUpperCase() + scope.things.slice(1),
+                  cell: (u) => scopeText(u, scope),
+                },
                 { id: 'status', head: 'Status', cell: status },
-                { id: 'expires', head: 'Expires', sort: (u) => parse(u.expires_at), cell: (u) => (u.expires_at ? <Time at={u.expires_at} /> : 'Never') },
+                {
+                  id: 'expires',
+                  head: 'Expires',
+                  sort: (u) => parse(u.expires_at),
+                  cell: (u) => (u.expires_at ? <Time at={u.expires_at} /> : 'Never'),
+                },
                 ...(scope.hasLimits ? [{ id: 'limits', head: 'Limits', cell: limitsText }] : []),
                 { id: 'login', head: 'Login', cell: (u) => <Login user={u} /> },
-                { id: 'last-login', head: 'Last login', sort: (u) => parse(u.last_login_at), cell: (u) => <LastLogin user={u} /> },
-                { id: 'created', head: 'Created', sort: (u) => parse(u.created_at), cell: (u) => <Time at={u.created_at} as="age" /> },
+                {
+                  id: 'last-login',
+                  head: 'Last login',
+                  sort: (u) => parse(u.last_login_at),
+                  cell: (u) => <LastLogin user={u} />,
+                },
+                {
+                  id: 'created',
+                  head: 'Created',
+                  sort: (u) => parse(u.created_at),
+                  cell: (u) => <Time at={u.created_at} as="age" />,
+                },
               ]}
               id={nameOf}
               name={(u) => `user ${u.name}`}

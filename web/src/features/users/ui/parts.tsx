@@ -2,7 +2,17 @@ import type { ReactNode } from 'react';
 import { Group, Stack, Text, Title } from '@mantine/core';
 import { ActButton } from '~/shared/ui/RoleGate';
 
-export function Part({ title, action, onAction, children }: { title: string; action?: string; onAction?: () => void; children: ReactNode }) {
+export function Part({
+  title,
+  action,
+  onAction,
+  children,
+}: {
+  title: string;
+  action?: string;
+  onAction?: () => void;
+  children: ReactNode;
+}) {
   return (
     <Stack gap="sm" component="section" aria-label={title}>
       <Group justify="space-between" gap="sm">

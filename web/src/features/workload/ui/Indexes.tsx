@@ -20,12 +20,15 @@ const sections: readonly [IndexProblem, string][] = [
 
 /** One section for each problem that this build does not know. */
 function otherSections(findings: readonly IndexFinding[]) {
-  const others = findings.map((finding) => finding.problem).filter((problem) => !sections.some(([known]) => known === problem));
+  const others = findings
+    .map((finding) => finding.problem)
+    .filter((problem) => !sections.some(([known]) => known === problem));
   return [...new Set(others)].map((problem) => [problem, valueName(problem)] as const);
 }
 
 function reason(finding: IndexFinding) {
-  const counted = typeof finding.counted_seconds === 'number' ? ` in ${duration(finding.counted_seconds)}` : '';
+  const counted =
+    typeof finding.counted_seconds === 'number' ? ` in ${duration(finding.counted_seconds)}` : '';
   switch (finding.problem) {
     case 'scanned':
       return `Scans have read ${count(finding.rows_read ?? 0, 'row')}${counted}.${finding.statement ? '' : ' The plans of its queries may show whether an index helps.'}`;
@@ -51,14 +54,29 @@ function Finding({ finding, onOpen }: { finding: IndexFinding; onOpen: (query: s
       <Stack gap="xs" className={classes.wraps}>
         <div>
           <code className={classes.query}>{index ?? table}</code>
-          <span className={classes.dim}>{[index && `table ${table}`, `database ${database}`, typeof size === 'number' && bytes(size)].filter(Boolean).join(' · ')}</span>
+          <span className={classes.dim}>
+            {[
+              index && `table ${table}`,
+              `database ${database}`,
+              typeof size === 'number' && bytes(size),
+            ]
+              .filter(Boolean)
+              .join(' · ')}
+          </span>
         </div>
         <Text>{reason(finding)}</Text>
         {statement ? <CopyField value={statement} what="statement" multiline wraps /> : null}
         {queries.length > 0 ? (
           <Group gap="md">
             {queries.map((id, n) => (
-              <Anchor key={id} component="button" type="button" size="sm" mih={24} onClick={() => onOpen(id)}>
+              <Anchor
+                key={id}
+                component="button"
+                type="button"
+                size="sm"
+                mih={24}
+                onClick={() => onOpen(id)}
+              >
                 Open query {n + 1}
               </Anchor>
             ))}
@@ -70,17 +88,38 @@ function Finding({ finding, onOpen }: { finding: IndexFinding; onOpen: (query: s
 }
 
 /** Shows the index advice: large tables that are scanned, and invalid, duplicate or unused indexes. */
-export function Indexes({ project, cluster, onOpen }: { project: string; cluster: string; onOpen: (query: string) => void }) {
+export function Indexes({
+  project,
+  cluster,
+  onOpen,
+}: {
+  project: string;
+  cluster: string;
+  onOpen: (query: string) => void;
+}) {
   const query = useQuery(indexAdviceQuery(project, cluster));
   return (
     <Loaded query={query} things="the index advice">
       {({ findings, statistics, warnings }) => (
         <Stack gap="md">
           <Text size="sm" c="dimmed">
-            Age of the statistics: {statistics.map(({ node, counted_seconds: age }) => `${node} ${typeof age === 'number' ? duration(age) : 'not counted'}`).join(', ')}. Mainstay runs none of these statements.
+            Age of the statistics:{' '}
+            {statistics
+              .map(
+                ({ node, counted_seconds: age }) =>
+                  `${node} ${typeof age === 'number' ? duration(age) : 'not counted'}`,
+              )
+              .join(', ')}
+            . Mainstay runs none of these statements.
           </Text>
           <Warnings warnings={warnings} />
-          {findings.length === 0 ? <EmptyState>{warnings.length === 0 ? 'No unused, duplicate or invalid index, and no large table that is often scanned.' : 'No findings in what could be read.'}</EmptyState> : null}
+          {findings.length === 0 ? (
+            <EmptyState>
+              {warnings.length === 0
+                ? 'No unused, duplicate or invalid index, and no large table that is often scanned.'
+                : 'No findings in what could be read.'}
+            </EmptyState>
+          ) : null}
           {[...sections, ...otherSections(findings)].map(([problem, title]) => {
             const found = findings.filter((finding) => finding.problem === problem);
             return found.length === 0 ? null : (
@@ -89,7 +128,11 @@ export function Indexes({ project, cluster, onOpen }: { project: string; cluster
                   {title}
                 </Title>
                 {found.map((finding) => (
-                  <Finding key={`${finding.database} ${finding.table} ${finding.index}`} finding={finding} onOpen={onOpen} />
+                  <Finding
+                    key={`${finding.database} ${finding.table} ${finding.index}`}
+                    finding={finding}
+                    onOpen={onOpen}
+                  />
                 ))}
               </Stack>
             );

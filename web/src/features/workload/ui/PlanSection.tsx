@@ -18,7 +18,15 @@ const MAX_INDENT = 10;
  * Shows the execution plan of the recorded query `id`. Planning takes locks for a moment and is recorded in the audit log, so it runs only
  * on request.
  */
-export function PlanSection({ project, cluster, id }: { project: string; cluster: string; id: string }) {
+export function PlanSection({
+  project,
+  cluster,
+  id,
+}: {
+  project: string;
+  cluster: string;
+  id: string;
+}) {
   const explain = useExplain(project, cluster, id);
   const mayGiveValues = useMay('admin');
   // The query's placeholders, from the last plan. They are kept after a failed request, so that a wrong value can be corrected.
@@ -30,7 +38,10 @@ export function PlanSection({ project, cluster, id }: { project: string; cluster
   const submit = () => {
     const typed = parameters.map((_, n) => values[n] ?? '');
     // If all fields are empty, no values are sent, unless the engine needs values and the user may give them.
-    const body = { values: typed.some(Boolean) || (needsValues && mayGiveValues) ? typed : [], statement: statement.trim() || undefined };
+    const body = {
+      values: typed.some(Boolean) || (needsValues && mayGiveValues) ? typed : [],
+      statement: statement.trim() || undefined,
+    };
     explain.mutate(body, { onSuccess: (found) => setParameters(found.parameters) });
   };
   const fields = parameters.map(({ label, is_list: isList }, n) => (
@@ -50,7 +61,9 @@ export function PlanSection({ project, cluster, id }: { project: string; cluster
       <Title order={2} fz="md">
         Plan
       </Title>
-      <Text c="dimmed">The primary estimates how it would run the query. The query is not run.</Text>
+      <Text c="dimmed">
+        The primary estimates how it would run the query. The query is not run.
+      </Text>
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -58,12 +71,19 @@ export function PlanSection({ project, cluster, id }: { project: string; cluster
         }}
       >
         <Stack gap="sm" maw={560}>
-          {needsValues ? <Sentence tone="idle">{mayGiveValues ? 'This plan needs a value for each placeholder.' : 'This plan needs values. A plan for values can reveal data, so it requires the admin role.'}</Sentence> : null}
+          {needsValues ? (
+            <Sentence tone="idle">
+              {mayGiveValues
+                ? 'This plan needs a value for each placeholder.'
+                : 'This plan needs values. A plan for values can reveal data, so it requires the admin role.'}
+            </Sentence>
+          ) : null}
           {mayGiveValues && fields.length > 0 ? (
             <>
               {fields}
               <Text size="sm" c="dimmed">
-                Use values that the application sends. Put a text that consists of digits in single quotes.
+                Use values that the application sends. Put a text that consists of digits in single
+                quotes.
               </Text>
             </>
           ) : null}
@@ -99,7 +119,10 @@ export function PlanSection({ project, cluster, id }: { project: string; cluster
 }
 
 function figures({ cost_percent: cost, rows }: QueryPlanStep): string {
-  const parts = [typeof cost === 'number' && `${Math.round(cost)} % of the cost`, typeof rows === 'number' && `about ${count(Math.round(rows), 'row')}`];
+  const parts = [
+    typeof cost === 'number' && `${Math.round(cost)} % of the cost`,
+    typeof rows === 'number' && `about ${count(Math.round(rows), 'row')}`,
+  ];
   return parts.filter(Boolean).join(' · ');
 }
 
@@ -108,7 +131,11 @@ function Steps({ plan }: { plan: QueryPlan }) {
     <>
       <ol className={classes.steps} aria-label={`Steps of the plan on ${plan.node}`}>
         {plan.steps.map((step, n) => (
-          <li key={n} data-costliest={step.is_costliest || undefined} style={{ marginLeft: 12 * Math.min(step.depth, MAX_INDENT) }}>
+          <li
+            key={n}
+            data-costliest={step.is_costliest || undefined}
+            style={{ marginLeft: 12 * Math.min(step.depth, MAX_INDENT) }}
+          >
             <span className="ms-visually-hidden">Level {step.depth + 1}: </span>
             {step.is_costliest ? <strong>Costliest step</strong> : null}
             <code className={classes.query}>{step.operation}</code>
@@ -117,7 +144,12 @@ function Steps({ plan }: { plan: QueryPlan }) {
           </li>
         ))}
       </ol>
-      {plan.suggested_indexes.length > 0 ? <Text>An index may replace the full scan. Run the statement in the query’s database, and then show the plan again.</Text> : null}
+      {plan.suggested_indexes.length > 0 ? (
+        <Text>
+          An index may replace the full scan. Run the statement in the query’s database, and then
+          show the plan again.
+        </Text>
+      ) : null}
       {plan.suggested_indexes.map((statement) => (
         <CopyField key={statement} value={statement} what="statement" multiline wraps />
       ))}

@@ -32,7 +32,12 @@ export function QueryDetail({ project, cluster, id, hasPlans, search, onChange }
   return (
     <Stack gap="md">
       <div>
-        <Anchor component="button" type="button" mih={24} onClick={() => onChange({ query: undefined })}>
+        <Anchor
+          component="button"
+          type="button"
+          mih={24}
+          onClick={() => onChange({ query: undefined })}
+        >
           Back to the list
         </Anchor>
       </div>
@@ -53,7 +58,11 @@ export function QueryDetail({ project, cluster, id, hasPlans, search, onChange }
           {({ query: sum, nodes, warnings }) => (
             <>
               <Warnings warnings={warnings} />
-              {sum.calls === 0 ? <Text c="dimmed">No calls were recorded in this period.</Text> : <Charts nodes={nodes} calls={sum.calls} sync={id} />}
+              {sum.calls === 0 ? (
+                <Text c="dimmed">No calls were recorded in this period.</Text>
+              ) : (
+                <Charts nodes={nodes} calls={sum.calls} sync={id} />
+              )}
             </>
           )}
         </Loaded>
@@ -66,7 +75,15 @@ export function QueryDetail({ project, cluster, id, hasPlans, search, onChange }
 const rate = (value: number) => Number(value.toPrecision(3)).toLocaleString('en');
 
 /** The charts of the mean time and the call rate, with a line for each node. `sync` is the key by which they share their cursor. */
-function Charts({ nodes, calls, sync }: { nodes: readonly NodeTrend[]; calls: number; sync: string }) {
+function Charts({
+  nodes,
+  calls,
+  sync,
+}: {
+  nodes: readonly NodeTrend[];
+  calls: number;
+  sync: string;
+}) {
   const lines = nodes.map(({ node }, index) => ({ label: node, index }));
   const changes = nodes.flatMap((trend) => {
     const means = firstAndLast(trend);
@@ -79,8 +96,23 @@ function Charts({ nodes, calls, sync }: { nodes: readonly NodeTrend[]; calls: nu
     <>
       <Text>{[total, ...changes].join(' ')}</Text>
       <div className={classes.charts}>
-        <Chart title="Mean time" lines={lines} data={seriesOf(nodes, meanTime)} format={queryTime} least={0.0001} sync={sync} sentence={changes.join(' ') || 'The mean time is unknown.'} />
-        <Chart title="Calls per minute" lines={lines} data={seriesOf(nodes, callsPerMinute)} format={rate} sync={sync} sentence={total} />
+        <Chart
+          title="Mean time"
+          lines={lines}
+          data={seriesOf(nodes, meanTime)}
+          format={queryTime}
+          least={0.0001}
+          sync={sync}
+          sentence={changes.join(' ') || 'The mean time is unknown.'}
+        />
+        <Chart
+          title="Calls per minute"
+          lines={lines}
+          data={seriesOf(nodes, callsPerMinute)}
+          format={rate}
+          sync={sync}
+          sentence={total}
+        />
       </div>
     </>
   );

@@ -30,13 +30,17 @@ const MAX_SESSIONS = 500;
  */
 const MAX_HIGHLIGHTED = 5;
 
-const waitsFor = (s: DbSession) => [...s.blocked_by, ...(s.blocked_by_prepared ? ['a prepared transaction'] : [])].join(', ');
-const state = (s: DbSession) => (waitsFor(s) ? `Blocked by ${waitsFor(s)}` : wordOf(stateTitles, s.state));
+const waitsFor = (s: DbSession) =>
+  [...s.blocked_by, ...(s.blocked_by_prepared ? ['a prepared transaction'] : [])].join(', ');
+const state = (s: DbSession) =>
+  waitsFor(s) ? `Blocked by ${waitsFor(s)}` : wordOf(stateTitles, s.state);
 const stateFor = (s: DbSession) => `${state(s)} for ${duration(s.seconds)}`;
 const origin = (s: DbSession) => [s.database, s.application].filter(Boolean).join(' · ');
 /** A session of the pooler serves several clients in turn. */
-const clientAddress = ({ client }: DbSession) => (client ? (client.address ?? 'Connection pooler') : 'Unknown');
-const encryption = ({ client }: DbSession) => (typeof client?.tls === 'boolean' ? (client.tls ? 'TLS' : 'Plain text') : undefined);
+const clientAddress = ({ client }: DbSession) =>
+  client ? (client.address ?? 'Connection pooler') : 'Unknown';
+const encryption = ({ client }: DbSession) =>
+  typeof client?.tls === 'boolean' ? (client.tls ? 'TLS' : 'Plain text') : undefined;
 
 const columns: Column<DbSession>[] = [
   { id: 'id', head: 'Session', name: true, sort: (s) => s.id, cell: (s) => s.id },
@@ -75,9 +79,27 @@ const columns: Column<DbSession>[] = [
       </>
     ),
   },
-  { id: 'seconds', head: 'Duration', number: true, sort: (s) => s.seconds, cell: (s) => <Duration seconds={s.seconds} /> },
-  { id: 'transaction', head: 'Transaction', number: true, sort: (s) => s.transaction_seconds, cell: (s) => <Duration seconds={s.transaction_seconds} none="No open transaction" /> },
-  { id: 'query', head: 'Current or last query', width: 280, text: (s) => s.query, cell: (s) => <QueryText text={s.query} /> },
+  {
+    id: 'seconds',
+    head: 'Duration',
+    number: true,
+    sort: (s) => s.seconds,
+    cell: (s) => <Duration seconds={s.seconds} />,
+  },
+  {
+    id: 'transaction',
+    head: 'Transaction',
+    number: true,
+    sort: (s) => s.transaction_seconds,
+    cell: (s) => <Duration seconds={s.transaction_seconds} none="No open transaction" />,
+  },
+  {
+    id: 'query',
+    head: 'Current or last query',
+    width: 280,
+    text: (s) => s.query,
+    cell: (s) => <QueryText text={s.query} />,
+  },
 ];
 
 /**
@@ -90,8 +112,16 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
   const [ending, setEnding] = useState<{ session: DbSession; verb: Ending }>();
   const mayEnd = useMay('operator');
   const menu = (session: DbSession): MenuItem[] => [
-    { label: 'Cancel query…', blocked: session.state.startsWith('idle') ? 'No query is running.' : undefined, onClick: () => setEnding({ session, verb: 'cancel' }) },
-    { label: 'Terminate session…', danger: true, onClick: () => setEnding({ session, verb: 'terminate' }) },
+    {
+      label: 'Cancel query…',
+      blocked: session.state.startsWith('idle') ? 'No query is running.' : undefined,
+      onClick: () => setEnding({ session, verb: 'cancel' }),
+    },
+    {
+      label: 'Terminate session…',
+      danger: true,
+      onClick: () => setEnding({ session, verb: 'terminate' }),
+    },
   ];
   return (
     <Loaded query={query} things="the sessions">
@@ -99,20 +129,27 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
         <Stack gap="md">
           {query.error ? (
             <Sentence tone="unknown">
-              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />. <ErrorMessage error={query.error} />
+              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />.{' '}
+              <ErrorMessage error={query.error} />
             </Sentence>
           ) : null}
           <Warnings warnings={warnings} />
           {prepared.slice(0, MAX_HIGHLIGHTED).map((p) => (
             <Sentence key={`${p.node} ${p.name}`} tone="idle">
-              Transaction {p.name} on {p.node} is prepared{typeof p.seconds === 'number' ? ` for ${duration(p.seconds)}` : ''} and keeps its locks. To roll it back, run <code>{p.rollback}</code>
+              Transaction {p.name} on {p.node} is prepared
+              {typeof p.seconds === 'number' ? ` for ${duration(p.seconds)}` : ''} and keeps its
+              locks. To roll it back, run <code>{p.rollback}</code>
               {p.database ? ` in database ${p.database}` : ''}.
             </Sentence>
           ))}
           {blockers(sessions)
             .slice(0, MAX_HIGHLIGHTED)
             .map((blocker) => (
-              <Blocking key={sessionKey(blocker)} blocker={blocker} onTerminate={(session) => setEnding({ session, verb: 'terminate' })} />
+              <Blocking
+                key={sessionKey(blocker)}
+                blocker={blocker}
+                onTerminate={(session) => setEnding({ session, verb: 'terminate' })}
+              />
             ))}
           {sessions.length === 0 ? (
             <EmptyState>No client is connected.</EmptyState>
@@ -134,7 +171,14 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
           <Text size="xs" c="dimmed">
             {count(sessions.length, 'session')}. Refreshed every 3 seconds.
           </Text>
-          {ending ? <EndDialog project={project} cluster={cluster.name} {...ending} onClose={() => setEnding(undefined)} /> : null}
+          {ending ? (
+            <EndDialog
+              project={project}
+              cluster={cluster.name}
+              {...ending}
+              onClose={() => setEnding(undefined)}
+            />
+          ) : null}
         </Stack>
       )}
     </Loaded>
@@ -147,22 +191,43 @@ function Summary({ session: s }: { session: DbSession }) {
       <strong>
         Session {s.id} · {s.user}
       </strong>
-      <span className={classes.dim}>{[stateFor(s), s.node, origin(s), s.client && clientAddress(s), encryption(s)].filter(Boolean).join(' · ')}</span>
+      <span className={classes.dim}>
+        {[stateFor(s), s.node, origin(s), s.client && clientAddress(s), encryption(s)]
+          .filter(Boolean)
+          .join(' · ')}
+      </span>
       <QueryText text={s.query} />
     </div>
   );
 }
 
 /** The card of a session that blocks others, with the sessions that wait for it. */
-function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { blocker: Blocker; onTerminate: (session: DbSession) => void }) {
+function Blocking({
+  blocker: { id, node, session, waiting },
+  onTerminate,
+}: {
+  blocker: Blocker;
+  onTerminate: (session: DbSession) => void;
+}) {
   return (
-    <Card withBorder padding="md" radius="md" component="section" aria-label={`Blocked by session ${id} on ${node}`}>
+    <Card
+      withBorder
+      padding="md"
+      radius="md"
+      component="section"
+      aria-label={`Blocked by session ${id} on ${node}`}
+    >
       <Stack gap="sm">
         <Sentence
           tone="warn"
           action={
             session ? (
-              <ActButton needs="operator" size="compact-md" variant="default" onClick={() => onTerminate(session)}>
+              <ActButton
+                needs="operator"
+                size="compact-md"
+                variant="default"
+                onClick={() => onTerminate(session)}
+              >
                 Terminate session…
               </ActButton>
             ) : undefined
@@ -171,14 +236,22 @@ function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { bl
           Session {id}
           {session ? ` of ${session.user}` : ''} blocks {count(waiting.length, 'session')}.
         </Sentence>
-        {session ? <Summary session={session} /> : <Text c="dimmed">It is not a client session. It may belong to a backup or to the database server.</Text>}
+        {session ? (
+          <Summary session={session} />
+        ) : (
+          <Text c="dimmed">
+            It is not a client session. It may belong to a backup or to the database server.
+          </Text>
+        )}
         <ul className={classes.waiting} aria-label="Waiting sessions">
           {waiting.slice(0, MAX_HIGHLIGHTED).map((s) => (
             <li key={s.id}>
               <Summary session={s} />
             </li>
           ))}
-          {waiting.length > MAX_HIGHLIGHTED ? <li>and {waiting.length - MAX_HIGHLIGHTED} more</li> : null}
+          {waiting.length > MAX_HIGHLIGHTED ? (
+            <li>and {waiting.length - MAX_HIGHLIGHTED} more</li>
+          ) : null}
         </ul>
       </Stack>
     </Card>
@@ -186,12 +259,34 @@ function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { bl
 }
 
 const words = {
-  cancel: { title: 'Cancel the query of', action: 'Cancel query', says: 'The running query will fail with an error. The client stays connected.', done: 'Query cancelled' },
-  terminate: { title: 'Terminate', action: 'Terminate session', says: 'The connection will be closed, and an open transaction will be rolled back.', done: 'Session terminated' },
+  cancel: {
+    title: 'Cancel the query of',
+    action: 'Cancel query',
+    says: 'The running query will fail with an error. The client stays connected.',
+    done: 'Query cancelled',
+  },
+  terminate: {
+    title: 'Terminate',
+    action: 'Terminate session',
+    says: 'The connection will be closed, and an open transaction will be rolled back.',
+    done: 'Session terminated',
+  },
 };
 
 /** Confirms cancelling a query or terminating a session, and says so if the session has ended meanwhile. */
-function EndDialog({ project, cluster, session, verb, onClose }: { project: string; cluster: string; session: DbSession; verb: Ending; onClose: () => void }) {
+function EndDialog({
+  project,
+  cluster,
+  session,
+  verb,
+  onClose,
+}: {
+  project: string;
+  cluster: string;
+  session: DbSession;
+  verb: Ending;
+  onClose: () => void;
+}) {
   const end = useEndSession(project, cluster, session, verb);
   const { title, action, says, done } = words[verb];
   const frame = { opened: true, onClose, title: `${title} session ${session.id}` };
@@ -209,7 +304,15 @@ function EndDialog({ project, cluster, session, verb, onClose }: { project: stri
     onClose();
   };
   return (
-    <ConfirmDialog {...frame} action={action} dismiss={verb === 'cancel' ? 'Keep running' : undefined} danger={verb === 'terminate'} busy={end.isPending} error={end.error} onConfirm={() => end.mutate(undefined, { onSuccess: ended })}>
+    <ConfirmDialog
+      {...frame}
+      action={action}
+      dismiss={verb === 'cancel' ? 'Keep running' : undefined}
+      danger={verb === 'terminate'}
+      busy={end.isPending}
+      error={end.error}
+      onConfirm={() => end.mutate(undefined, { onSuccess: ended })}
+    >
       <Summary session={session} />
       <Text>{says}</Text>
     </ConfirmDialog>

@@ -22,13 +22,33 @@ import classes from './Activity.module.css';
 const MAX_QUERIES = 50;
 
 const mean = (q: QueryStats) => q.total_seconds / Math.max(1, q.calls);
-const time = (seconds: number) => <span style={{ whiteSpace: 'nowrap' }}>{queryTime(seconds)}</span>;
+const time = (seconds: number) => (
+  <span style={{ whiteSpace: 'nowrap' }}>{queryTime(seconds)}</span>
+);
 
 const figures: Column<QueryStats>[] = [
-  { id: 'total', head: 'Total time', number: true, sort: (q) => q.total_seconds, cell: (q) => time(q.total_seconds) },
-  { id: 'calls', head: 'Calls', number: true, sort: (q) => q.calls, cell: (q) => q.calls.toLocaleString('en') },
+  {
+    id: 'total',
+    head: 'Total time',
+    number: true,
+    sort: (q) => q.total_seconds,
+    cell: (q) => time(q.total_seconds),
+  },
+  {
+    id: 'calls',
+    head: 'Calls',
+    number: true,
+    sort: (q) => q.calls,
+    cell: (q) => q.calls.toLocaleString('en'),
+  },
   { id: 'mean', head: 'Mean time', number: true, sort: mean, cell: (q) => time(mean(q)) },
-  { id: 'rows', head: 'Rows', number: true, sort: (q) => q.rows, cell: (q) => q.rows?.toLocaleString('en') ?? <Unknown why="Not recorded" /> },
+  {
+    id: 'rows',
+    head: 'Rows',
+    number: true,
+    sort: (q) => q.rows,
+    cell: (q) => q.rows?.toLocaleString('en') ?? <Unknown why="Not recorded" />,
+  },
 ];
 
 interface Props {
@@ -43,7 +63,9 @@ interface Props {
 /** Lists the queries that took the most total time in a period. `onOpen` gets the ID of a query whose details are to be shown. */
 export function TopQueries({ project, cluster, period: asked, hasPlans, onChange, onOpen }: Props) {
   const period = { ...asked, range: asked.range ?? '1h' };
-  const query = useQuery(topQueriesQuery(project, cluster, useSettled(periodQuery(period)).settled));
+  const query = useQuery(
+    topQueriesQuery(project, cluster, useSettled(periodQuery(period)).settled),
+  );
   const [sort, setSort] = useState<Sort>({ by: 'total', down: true });
   const described = (q: QueryStats) => (
     <>
@@ -56,7 +78,10 @@ export function TopQueries({ project, cluster, period: asked, hasPlans, onChange
       </div>
     </>
   );
-  const columns: Column<QueryStats>[] = [{ id: 'query', head: 'Query', width: 280, text: (q) => q.query, cell: described }, ...figures];
+  const columns: Column<QueryStats>[] = [
+    { id: 'query', head: 'Query', width: 280, text: (q) => q.query, cell: described },
+    ...figures,
+  ];
   return (
     <Stack gap="md">
       <Group gap="sm" align="flex-start">
@@ -67,8 +92,19 @@ export function TopQueries({ project, cluster, period: asked, hasPlans, onChange
           <>
             <Warnings warnings={warnings} />
             {needs_setting ? (
-              <Sentence tone="warn" action={<LinkButton size="compact-md" to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(cluster)}/settings`}>Open settings</LinkButton>}>
-                Queries are not recorded. To record them, set <code>{needs_setting}</code>. This restarts the cluster.
+              <Sentence
+                tone="warn"
+                action={
+                  <LinkButton
+                    size="compact-md"
+                    to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(cluster)}/settings`}
+                  >
+                    Open settings
+                  </LinkButton>
+                }
+              >
+                Queries are not recorded. To record them, set <code>{needs_setting}</code>. This
+                restarts the cluster.
               </Sentence>
             ) : null}
             {queries.length === 0 ? (
@@ -76,7 +112,8 @@ export function TopQueries({ project, cluster, period: asked, hasPlans, onChange
             ) : (
               <>
                 <Text size="sm" c="dimmed">
-                  All nodes, from <Time at={since} /> to <Time at={until} />. Recorded in steps of 5 minutes.
+                  All nodes, from <Time at={since} /> to <Time at={until} />. Recorded in steps of 5
+                  minutes.
                 </Text>
                 <DataTable
                   caption={`Top queries of ${cluster}`}
@@ -91,7 +128,8 @@ export function TopQueries({ project, cluster, period: asked, hasPlans, onChange
                   card={(q) => (
                     <>
                       <strong>
-                        {queryTime(q.total_seconds)} in {count(q.calls, 'call')}, mean {queryTime(mean(q))}
+                        {queryTime(q.total_seconds)} in {count(q.calls, 'call')}, mean{' '}
+                        {queryTime(mean(q))}
                       </strong>
                       {described(q)}
                     </>

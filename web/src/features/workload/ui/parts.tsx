@@ -10,13 +10,21 @@ import classes from './Activity.module.css';
 export function QueryText({ text }: { text?: string | null }) {
   const [whole, setWhole] = useState(false);
   const seesQueries = useMay('operator');
-  if (!text) return <span className={classes.dim}>{seesQueries ? 'No query text' : 'Query hidden'}</span>;
+  if (!text)
+    return <span className={classes.dim}>{seesQueries ? 'No query text' : 'Query hidden'}</span>;
   const short = shortQuery(text);
   return (
     <div>
       <code className={classes.query}>{whole ? text : short}</code>
       {short !== text ? (
-        <Anchor component="button" type="button" size="xs" mih={24} aria-expanded={whole} onClick={() => setWhole(!whole)}>
+        <Anchor
+          component="button"
+          type="button"
+          size="xs"
+          mih={24}
+          aria-expanded={whole}
+          onClick={() => setWhole(!whole)}
+        >
           {whole ? 'Show less' : 'Show whole query'}
         </Anchor>
       ) : null}
