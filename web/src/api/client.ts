@@ -53,22 +53,24 @@ interface Answer<T> {
 }
 
 /** Returns the body of a response. The middleware has already thrown if the request failed. */
-export async function ask<T>(answer: Promise<Answer<T>>): Promise<T> {
+export async function readBody<T>(answer: Promise<Answer<T>>): Promise<T> {
   return (await answer).data as T;
 }
 
-/** Like `ask`, for a request that is not a dry run: the type of the result excludes `Plan`. */
-export const askResult = <T>(answer: Promise<Answer<T>>) =>
-  ask(answer) as Promise<Exclude<T, Plan>>;
+/** Like `readBody`, for a request that is not a dry run: the type of the result excludes `Plan`. */
+export const readResult = <T>(answer: Promise<Answer<T>>) =>
+  readBody(answer) as Promise<Exclude<T, Plan>>;
 
 /** Returns the body and its ETag. A later change sends the tag as `If-Match`, so that it fails if the object has changed since. */
-export async function askTagged<T>(answer: Promise<Answer<T>>): Promise<{ data: T; tag?: string }> {
+export async function readWithEtag<T>(
+  answer: Promise<Answer<T>>,
+): Promise<{ data: T; tag?: string }> {
   const { data, response } = await answer;
   return { data: data as T, tag: response.headers.get('etag') ?? undefined };
 }
 
 /** Returns the body and the server's warning header. The browser reads headers as Latin-1, so the warning is decoded again as UTF-8. */
-export async function askWarned<T>(
+export async function readWithWarning<T>(
   answer: Promise<Answer<T>>,
 ): Promise<{ data: T; warning?: string }> {
   const { data, response } = await answer;
@@ -82,4 +84,4 @@ export async function askWarned<T>(
 }
 
 /** Returns a new idempotency key. A dialog keeps one while it is open, so that a double click or a retry takes effect only once. */
-export const newKey = () => crypto.randomUUID();
+export const newIdempotencyKey = () => crypto.randomUUID();

@@ -7,7 +7,7 @@ export const keys = {
   lists: (project: string, noun: string) => [project, noun, 'list'] as const,
   list: (project: string, noun: string, filters: Record<string, unknown> = {}) =>
     [project, noun, 'list', filters] as const,
-  one: (project: string, noun: string, id: string) => [project, noun, 'one', id] as const,
+  detail: (project: string, noun: string, id: string) => [project, noun, 'one', id] as const,
   /**
    * What an act would do. It is no part of its noun: when the act has begun, what is shown of the noun is asked for anew, and a plan
    * that is asked for anew then is refused.

@@ -17,17 +17,17 @@ const put = (
 
 it('changes an object wherever it is shown, and only there', () => {
   const client = new QueryClient();
-  client.setQueryData(keys.one('p', 'clusters', 'shop'), { id: 'cl_1', status: 'running' });
-  client.setQueryData(keys.one('p', 'clusters', 'cache'), { id: 'cl_2', status: 'running' });
+  client.setQueryData(keys.detail('p', 'clusters', 'shop'), { id: 'cl_1', status: 'running' });
+  client.setQueryData(keys.detail('p', 'clusters', 'cache'), { id: 'cl_2', status: 'running' });
   client.setQueryData(keys.list('p', 'clusters'), {
     items: [{ id: 'cl_2' }, { id: 'cl_1', status: 'running' }],
     next: null,
   });
   apply(client, 'p', [put(1, { id: 'cl_1', status: 'degraded' }, 'cluster')]);
-  expect(client.getQueryData(keys.one('p', 'clusters', 'shop'))).toMatchObject({
+  expect(client.getQueryData(keys.detail('p', 'clusters', 'shop'))).toMatchObject({
     status: 'degraded',
   });
-  expect(client.getQueryData(keys.one('p', 'clusters', 'cache'))).toMatchObject({
+  expect(client.getQueryData(keys.detail('p', 'clusters', 'cache'))).toMatchObject({
     status: 'running',
   });
   expect(client.getQueryData(keys.list('p', 'clusters'))).toEqual({

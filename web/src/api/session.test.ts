@@ -1,17 +1,17 @@
 import { expect, it, vi } from 'vitest';
-import { hearSession, tellSession } from './session';
+import { onSessionChange, broadcastSession } from './session';
 
 it('is heard by the other tabs until they stop listening; neither nonsense nor the own voice is', async () => {
   const [one, other] = [vi.fn(), vi.fn()];
-  const [deaf, stop] = [hearSession(one), hearSession(other)];
-  tellSession('in');
-  tellSession('out', 'another tab');
+  const [deaf, stop] = [onSessionChange(one), onSessionChange(other)];
+  broadcastSession('in');
+  broadcastSession('out', 'another tab');
   await vi.waitFor(() =>
     expect([one.mock.calls, other.mock.calls]).toEqual([[['out']], [['out']]]),
   );
   deaf();
-  tellSession('sideways' as 'in', 'another tab');
-  tellSession('in', 'another tab');
+  broadcastSession('sideways' as 'in', 'another tab');
+  broadcastSession('in', 'another tab');
   await vi.waitFor(() => expect(other.mock.calls).toEqual([['out'], ['in']]));
   expect(one).toHaveBeenCalledTimes(1);
   stop();

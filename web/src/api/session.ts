@@ -8,13 +8,13 @@ const NAME = 'mainstay-session';
 /** A channel brings what this tab says to its own ears too. */
 const here: string = crypto.randomUUID();
 
-export function tellSession(what: Told, from = here) {
+export function broadcastSession(what: Told, from = here) {
   const channel = new BroadcastChannel(NAME);
   channel.postMessage({ what, from });
   channel.close();
 }
 
-export function hearSession(hear: (what: Told) => void): () => void {
+export function onSessionChange(hear: (what: Told) => void): () => void {
   const channel = new BroadcastChannel(NAME);
   channel.addEventListener(
     'message',

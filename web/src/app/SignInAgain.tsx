@@ -3,7 +3,7 @@ import { Modal, Stack, Text } from '@mantine/core';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { setConnection, useConnection } from '~/api/connection';
 import { reconnect } from '~/api/events';
-import { hearSession } from '~/api/session';
+import { onSessionChange } from '~/api/session';
 import { meQuery, SignInForm } from '~/features/auth';
 import { SsoInNewTab } from '~/features/sso';
 
@@ -24,7 +24,9 @@ export function SignInAgain() {
     void client.invalidateQueries();
   }, [client]);
   useEffect(() => {
-    return hearSession((what) => (what === 'out' ? setConnection({ signedOut: true }) : resume()));
+    return onSessionChange((what) =>
+      what === 'out' ? setConnection({ signedOut: true }) : resume(),
+    );
   }, [resume]);
   return (
     <Modal

@@ -1,6 +1,6 @@
 import { useNavigate, useRouter, useSearch } from '@tanstack/react-router';
 import { useEffect, useEffectEvent } from 'react';
-import { hearSession } from '~/api/session';
+import { onSessionChange } from '~/api/session';
 import { SignInForm } from '~/features/auth';
 import { WithSso } from '~/features/sso';
 import { useTitle } from '~/shared/lib/title';
@@ -19,7 +19,7 @@ export function SignIn() {
   // Signed in in another tab is signed in here.
   const elsewhere = useEffectEvent(done);
   useEffect(() => {
-    return hearSession((what) => what === 'in' && elsewhere());
+    return onSessionChange((what) => what === 'in' && elsewhere());
   }, []);
   return (
     <Door title="Sign in">

@@ -1,15 +1,15 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { AllowEntry, Operation, Plan } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 /** The allow-list with its ETag as `tag`. `useSetAllowList` sends the tag back, and fails if somebody else has changed the list. */
 export const allowListQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'allow-list'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(
+      const { data, tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}/allow-list', {
           params: { path: { id: cluster }, query: { project } },
         }),
@@ -25,7 +25,7 @@ export const allowPlanQuery = (project: string, cluster: string, list: readonly 
     queryKey: keys.plan(project, 'clusters', cluster, 'allow-plan', { list }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(
+      return (await readBody(
         api.PUT('/api/v1/clusters/{id}/allow-list', {
           params,
           body: { allow_list: [...list], clear: list.length === 0 },
@@ -40,14 +40,14 @@ export function useSetAllowList(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ list, tag }: { list: readonly AllowEntry[]; tag?: string }) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/allow-list', {
           params: { path: { id: cluster }, query: { project }, header: { 'If-Match': tag } },
           // The dialog has the user confirm an empty list.
           body: { allow_list: [...list], clear: list.length === 0 },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -55,7 +55,7 @@ export const tlsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'tls'),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/tls', {
           params: { path: { id: cluster }, query: { project } },
         }),
@@ -70,7 +70,7 @@ export const tlsPlanQuery = (project: string, cluster: string, requireTls: boole
     queryKey: keys.plan(project, 'clusters', cluster, 'tls-plan', { requireTls }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(
+      return (await readBody(
         api.PUT('/api/v1/clusters/{id}/tls', { params, body: { require_tls: requireTls } }),
       )) as Plan;
     },
@@ -82,13 +82,13 @@ export function useSetTls(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (requireTls: boolean) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/tls', {
           params: { path: { id: cluster }, query: { project } },
           body: { require_tls: requireTls },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -102,7 +102,7 @@ export const connectionLogQuery = (
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'connections', filter),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/connections', {
           params: {
             path: { id: cluster },

@@ -1,5 +1,5 @@
 import { queryOptions } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 
 /** Events of several nouns: the stream changes none of them here, so they are asked for again. */
@@ -7,7 +7,7 @@ export const activityQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'activity'),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/activity', {
           params: { path: { id: cluster }, query: { project } },
         }),

@@ -4,9 +4,9 @@ import {
   useMutation,
   useQueryClient,
 } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { AddNotifier, Alert, PatchNotifier } from '~/api/schema';
 
@@ -15,9 +15,9 @@ export const alertsQuery = (project: string) =>
     queryKey: keys.list(project, 'alerts'),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/alerts', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/alerts', { params: { query: { project, ...paging } } })),
       ),
-    refetchInterval: pace(10_000),
+    refetchInterval: pollUnlessLive(10_000),
     meta: { belongs: (a: Alert) => a.state !== 'cleared' },
   });
 
@@ -25,7 +25,7 @@ export const resolvedAlertsQuery = (project: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, 'alerts', { state: 'cleared' }),
     queryFn: ({ pageParam }) =>
-      ask(
+      readBody(
         api.GET('/api/v1/alerts', {
           params: {
             query: {
@@ -39,7 +39,7 @@ export const resolvedAlertsQuery = (project: string) =>
       ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
-    refetchInterval: pace(10_000),
+    refetchInterval: pollUnlessLive(10_000),
     meta: { belongs: (a: Alert) => a.state === 'cleared' },
   });
 
@@ -47,7 +47,7 @@ export function useAcknowledge(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (id: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/alerts/{id}/acknowledge', {
           params: { path: { id }, query: { project } },
         }),
@@ -59,14 +59,15 @@ export function useAcknowledge(project: string) {
 export const thresholdsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.part(project, 'alerts', project, 'thresholds'),
-    queryFn: () => ask(api.GET('/api/v1/alerts/thresholds', { params: { query: { project } } })),
+    queryFn: () =>
+      readBody(api.GET('/api/v1/alerts/thresholds', { params: { query: { project } } })),
   });
 
 export function usePatchThresholds(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (thresholds: Record<string, number | null>) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/alerts/thresholds', {
           params: { query: { project } },
           body: { thresholds },
@@ -81,9 +82,9 @@ export const notifiersQuery = (project: string) =>
     queryKey: keys.list(project, 'notifiers'),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/notifiers', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/notifiers', { params: { query: { project, ...paging } } })),
       ),
-    refetchInterval: pace(10_000),
+    refetchInterval: pollUnlessLive(10_000),
   });
 
 function useRefreshNotifiers(project: string) {
@@ -95,7 +96,7 @@ export function useAddNotifier(project: string) {
   const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AddNotifier }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/notifiers', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -108,7 +109,7 @@ export function useAddNotifier(project: string) {
 /** Fetches the channel's current ETag, to send as `If-Match` with a change. */
 async function tagOf(project: string, id: string) {
   return (
-    await askTagged(
+    await readWithEtag(
       api.GET('/api/v1/notifiers/{id}', { params: { path: { id }, query: { project } } }),
     )
   ).tag;
@@ -118,7 +119,7 @@ export function usePatchNotifier(project: string, id: string) {
   const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: async (body: PatchNotifier) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/notifiers/{id}', {
           params: {
             path: { id },
@@ -136,7 +137,7 @@ export function useTestNotifier(project: string, id: string) {
   const onSettled = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.POST('/api/v1/notifiers/{id}/test', { params: { path: { id }, query: { project } } }),
       ),
     onSettled,
@@ -147,7 +148,7 @@ export function useRemoveNotifier(project: string, id: string) {
   const onSuccess = useRefreshNotifiers(project);
   return useMutation({
     mutationFn: async () =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/notifiers/{id}', {
           params: {
             path: { id },

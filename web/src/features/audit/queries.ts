@@ -1,7 +1,7 @@
 import { infiniteQueryOptions, useMutation } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
-import { polled } from '~/api/pace';
+import { polled } from '~/api/polling';
 
 const NOUN = 'audit';
 
@@ -18,7 +18,7 @@ export const auditQuery = (project: string, filters: AuditFilters, isWhole: bool
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { ...filters, isWhole }),
     queryFn: ({ pageParam }) =>
-      ask(
+      readBody(
         api.GET('/api/v1/audit', {
           params: {
             query: {
@@ -51,6 +51,7 @@ export function exportAddress(
 /** Each entry holds the sum of the one before: a change made outside shows. */
 export function useVerifyAudit(project: string) {
   return useMutation({
-    mutationFn: () => ask(api.POST('/api/v1/audit/verify', { params: { query: { project } } })),
+    mutationFn: () =>
+      readBody(api.POST('/api/v1/audit/verify', { params: { query: { project } } })),
   });
 }

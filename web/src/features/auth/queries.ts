@@ -1,9 +1,9 @@
 import { notifications } from '@mantine/notifications';
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { setConnection } from '~/api/connection';
 import { isProblem } from '~/api/problem';
-import { tellSession } from '~/api/session';
+import { broadcastSession } from '~/api/session';
 import { asSentence } from '~/shared/lib/messages';
 import { setDrift } from '~/shared/lib/now';
 
@@ -15,7 +15,7 @@ export const meQuery = queryOptions({
   queryKey: ['me'],
   queryFn: async () => {
     const sent = Date.now();
-    const me = await ask(api.GET('/api/v1/me'));
+    const me = await readBody(api.GET('/api/v1/me'));
     setConnection({ signedOut: false });
     // The server is assumed to have read its clock halfway between the request and the response.
     setDrift(Date.parse(me.server_time) - (sent + Date.now()) / 2);
@@ -29,11 +29,11 @@ export function useSignIn() {
   return useMutation({
     gcTime: 0,
     mutationFn: (body: { user: string; password: string; code?: string }) =>
-      ask(api.POST('/api/v1/session', { body })),
+      readBody(api.POST('/api/v1/session', { body })),
     onSuccess: (me) => {
       setConnection({ signedOut: false });
       client.setQueryData(meQuery.queryKey, me);
-      tellSession('in');
+      broadcastSession('in');
     },
   });
 }
@@ -43,7 +43,7 @@ export function useSetUpAtSignIn() {
   return useMutation({
     gcTime: 0,
     mutationFn: (body: { user: string; password: string }) =>
-      ask(api.POST('/api/v1/session/second-factor', { body })),
+      readBody(api.POST('/api/v1/session/second-factor', { body })),
   });
 }
 
@@ -52,7 +52,7 @@ export function useSignOut() {
   return useMutation({
     /** `leave` navigates to a public page. It runs before the cache is cleared, or the current page would fetch its data again. */
     mutationFn: async (leave: () => Promise<void>) => {
-      await ask(api.DELETE('/api/v1/session')).catch((error: unknown) => {
+      await readBody(api.DELETE('/api/v1/session')).catch((error: unknown) => {
         if (!isProblem(error, 401)) throw error;
       });
       await leave();
@@ -67,7 +67,7 @@ export function useSignOut() {
       }),
     onSuccess: () => {
       client.clear();
-      tellSession('out');
+      broadcastSession('out');
     },
   });
 }
@@ -75,7 +75,7 @@ export function useSignOut() {
 /** Looks up what a one-time link is for, without using it. */
 export function useLinkLook() {
   return useMutation({
-    mutationFn: (token: string) => ask(api.POST('/api/v1/welcome/look', { body: { token } })),
+    mutationFn: (token: string) => readBody(api.POST('/api/v1/welcome/look', { body: { token } })),
   });
 }
 
@@ -85,12 +85,12 @@ export function useAcceptLink() {
   return useMutation({
     gcTime: 0,
     mutationFn: (body: { token: string; name?: string; email?: string; password: string }) =>
-      ask(api.POST('/api/v1/welcome', { body })),
+      readBody(api.POST('/api/v1/welcome', { body })),
     onSuccess: (me) => {
       // A link does not sign in a user who needs a second factor.
       if (!me.session) return;
       client.setQueryData(meQuery.queryKey, me);
-      tellSession('in');
+      broadcastSession('in');
     },
   });
 }

@@ -4,12 +4,12 @@ import {
   useMutation,
   useQueryClient,
 } from '@tanstack/react-query';
-import { api, ask, askResult, askTagged } from '~/api/client';
+import { api, readBody, readResult, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { newestPages } from '~/api/pages';
 import type { Backup, ExtractRequest, MissingRowsRequest, Operation, Plan } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { serverNow } from '~/shared/lib/now';
 
 const NOUN = 'backups';
@@ -19,7 +19,7 @@ export const backupsOfQuery = (project: string, cluster: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { cluster }),
     queryFn: ({ pageParam }) =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/backups', {
           params: {
             path: { id: cluster },
@@ -29,7 +29,7 @@ export const backupsOfQuery = (project: string, cluster: string) =>
       ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
     meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
 
@@ -44,7 +44,7 @@ export const allBackupsQuery = (project: string, filters: Filters = {}) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { all: true, ...filters }),
     queryFn: ({ pageParam }) =>
-      ask(
+      readBody(
         api.GET('/api/v1/backups', {
           params: {
             query: {
@@ -58,7 +58,7 @@ export const allBackupsQuery = (project: string, filters: Filters = {}) =>
       ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
     meta: {
       belongs: (b: Backup) =>
         (!filters.status || b.status === filters.status) &&
@@ -75,20 +75,21 @@ export const recentBackupsQuery = (project: string, days = Infinity) =>
     queryKey: keys.list(project, NOUN, { days: String(days) }),
     queryFn: () =>
       newestPages(
-        (paging) => ask(api.GET('/api/v1/backups', { params: { query: { project, ...paging } } })),
+        (paging) =>
+          readBody(api.GET('/api/v1/backups', { params: { query: { project, ...paging } } })),
         serverNow() - days * 86_400_000,
         MOST_RECENT,
       ),
-    refetchInterval: pace(30_000),
+    refetchInterval: pollUnlessLive(30_000),
     meta: { belongs: () => true },
   });
 
 export const backupQuery = (project: string, id: string) =>
   queryOptions({
-    queryKey: keys.one(project, NOUN, id),
+    queryKey: keys.detail(project, NOUN, id),
     queryFn: () =>
-      ask(api.GET('/api/v1/backups/{id}', { params: { path: { id }, query: { project } } })),
-    refetchInterval: pace(),
+      readBody(api.GET('/api/v1/backups/{id}', { params: { path: { id }, query: { project } } })),
+    refetchInterval: pollUnlessLive(),
   });
 
 export interface ByHandCommands {
@@ -102,7 +103,7 @@ export const commandsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'commands'),
     queryFn: async (): Promise<ByHandCommands[]> => {
-      const body = await ask(
+      const body = await readBody(
         api.GET('/api/v1/backups/{id}/commands', { params: { path: { id }, query: { project } } }),
       );
       const { copies } = body;
@@ -116,7 +117,9 @@ export const stepsQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'steps'),
     queryFn: () =>
-      ask(api.GET('/api/v1/backups/{id}/steps', { params: { path: { id }, query: { project } } })),
+      readBody(
+        api.GET('/api/v1/backups/{id}/steps', { params: { path: { id }, query: { project } } }),
+      ),
     retry: false,
   });
 
@@ -144,20 +147,20 @@ function send(
     ...(key ? { 'Idempotency-Key': key } : {}),
   };
   if (verb === 'delete')
-    return ask(
+    return readBody(
       api.DELETE('/api/v1/backups/{id}', {
         params: { path, query, header },
         body: isDryRun ? {} : { confirm: id },
       }),
     );
   if (verb === 'copy')
-    return ask(
+    return readBody(
       api.POST('/api/v1/backups/{id}/copies', {
         params: { path, query, header },
         body: { storage },
       }),
     );
-  return ask(api.POST(`/api/v1/backups/{id}/${verb}`, { params: { path, query, header } }));
+  return readBody(api.POST(`/api/v1/backups/{id}/${verb}`, { params: { path, query, header } }));
 }
 
 /** A dry run of the operation, with the backup's ETag. `useBackupAct` sends the tag back, and fails if the backup has changed since. */
@@ -165,7 +168,7 @@ export const backupPlanQuery = (act: Act) =>
   queryOptions({
     queryKey: keys.plan(act.project, NOUN, act.id, 'plan', { ...act }),
     queryFn: async () => {
-      const { tag } = await askTagged(
+      const { tag } = await readWithEtag(
         api.GET('/api/v1/backups/{id}', {
           params: { path: { id: act.id }, query: { project: act.project } },
         }),
@@ -183,7 +186,7 @@ export function useBackupAct(act: Act) {
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) => send(act, false, key, tag),
     onSuccess: (operation) => {
-      began(client, act.project, operation as Operation);
+      trackOperation(client, act.project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.all(act.project, NOUN) });
     },
   });
@@ -194,7 +197,7 @@ export function useMark(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ id, mark }: { id: string; mark: 'pin' | 'unpin' | 'undelete' }) =>
-      ask(
+      readBody(
         api.POST(`/api/v1/backups/{id}/${mark}`, { params: { path: { id }, query: { project } } }),
       ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) }),
@@ -217,13 +220,13 @@ export function useOpenBackup(project: string, body: Browsed['when']) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (key: string) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/opened-backups', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }
 
@@ -237,7 +240,7 @@ export const contentsQuery = (
   queryOptions({
     queryKey: keys.part(project, 'opened-backups', id, 'contents', { database }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/opened-backups/{id}/contents', {
           params: { path: { id }, query: { project, ...(database ? { database } : {}) } },
         }),
@@ -251,7 +254,7 @@ export const contentsQuery = (
 export function useQueryBackup(project: string, id: string, database: string | undefined) {
   return useMutation({
     mutationFn: (query: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/opened-backups/{id}/query', {
           params: { path: { id }, query: { project } },
           body: { query, ...(database ? { database } : {}) },
@@ -280,7 +283,7 @@ export const extractPlanQuery = (project: string, body: ExtractRequest, isComple
   queryOptions({
     queryKey: keys.plan(project, 'restores', 'extract', 'plan', { ...body }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/restores/extract', {
           params: { query: { project, dry_run: 'true' } },
           body,
@@ -296,13 +299,13 @@ export function useExtract(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: ExtractRequest }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/restores/extract', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -311,12 +314,12 @@ export function useMissingRows(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: async ({ key, body }: { key: string; body: MissingRowsRequest }) =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/restores/missing-rows', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       )) as Operation,
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }

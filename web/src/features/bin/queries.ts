@@ -1,23 +1,23 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { Backup, Cluster, Operation, Plan } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 export const deletedClustersQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'clusters', { deleted: true }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/clusters', {
             params: { query: { project, deleted: 'true', ...paging } },
           }),
         ),
       ),
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
     meta: { belongs: () => true },
   });
 
@@ -27,13 +27,13 @@ export const goingBackupsQuery = (project: string) =>
     queryKey: keys.list(project, 'backups', { going: true }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/backups', {
             params: { query: { project, status: 'deleting', ...paging } },
           }),
         ),
       ),
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
     meta: { belongs: (b: Backup) => b.status === 'deleting' },
   });
 
@@ -45,7 +45,7 @@ export const undeletePlanQuery = (project: string, id: string, as: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'undelete', { as }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/clusters/{id}/undelete', {
           params: { path: { id }, query: { project, dry_run: 'true' } },
           body: as ? { as } : {},
@@ -60,14 +60,14 @@ export function useUndelete(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, as }: { key: string; as: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/undelete', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
           body: as ? { as } : {},
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
     },
   });
@@ -78,11 +78,11 @@ export const purgePlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'purge'),
     queryFn: async () => {
-      const { tag } = await askTagged(
+      const { tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }),
       );
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.DELETE('/api/v1/clusters/{id}', {
             params: { path: { id }, query: { project, dry_run: 'true' } },
             body: { now: true },
@@ -100,14 +100,14 @@ export function usePurge(project: string, cluster: Cluster) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ tag }: { tag?: string }) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/clusters/{id}', {
           params: { path: { id: cluster.id }, query: { project }, header: { 'If-Match': tag } },
           body: { now: true, confirm: cluster.name },
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
     },
   });
@@ -118,7 +118,7 @@ export function useKeep(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (id: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/backups/{id}/undelete', { params: { path: { id }, query: { project } } }),
       ),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'backups') }),

@@ -1,5 +1,5 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged, askWarned } from '~/api/client';
+import { api, readBody, readWithEtag, readWithWarning } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
 import { newestPages, wholeList } from '~/api/pages';
@@ -18,7 +18,7 @@ import type {
   SetShards,
   UpgradeCluster,
 } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { serverNow } from '~/shared/lib/now';
 import { offsiteNames } from '~/shared/lib/storageList';
 
@@ -31,7 +31,7 @@ export const clustersQuery = (project: string) =>
     queryKey: keys.list(project, NOUN),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/clusters', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/clusters', { params: { query: { project, ...paging } } })),
       ),
     refetchInterval: pace,
     meta: { belongs: (c: Cluster) => c.status !== 'deleted' },
@@ -39,9 +39,11 @@ export const clustersQuery = (project: string) =>
 
 export const clusterQuery = (project: string, name: string) =>
   queryOptions({
-    queryKey: keys.one(project, NOUN, name),
+    queryKey: keys.detail(project, NOUN, name),
     queryFn: () =>
-      ask(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } })),
+      readBody(
+        api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } }),
+      ),
     // `host_failover` depends on hosts and etcd, which are not in the event stream. Nor are the keys and memory of shards.
     refetchInterval: ({ state: { data } }) =>
       data?.host_failover || data?.shards?.length ? 3000 : pace(),
@@ -51,7 +53,7 @@ export const enginesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'engines'),
     queryFn: () =>
-      ask(api.GET('/api/v1/engines', { params: { query: { project, limit: '100' } } })),
+      readBody(api.GET('/api/v1/engines', { params: { query: { project, limit: '100' } } })),
     staleTime: 60_000,
   });
 
@@ -68,7 +70,7 @@ export const plansQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'plans'),
     queryFn: async () => {
-      const { data, warning } = await askWarned(
+      const { data, warning } = await readWithWarning(
         api.GET('/api/v1/plans', { params: { query: { project, limit: '100' } } }),
       );
       return { ...data, warning };
@@ -80,14 +82,14 @@ export function useCreateCluster(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateCluster }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
     },
   });
@@ -98,7 +100,7 @@ export const copyPlanQuery = (project: string, source: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, source, 'copy', { name }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/clusters/{id}/copy', {
           params: { path: { id: source }, query: { project, dry_run: 'true' } },
           body: { name },
@@ -112,7 +114,7 @@ export function useCopyCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CopyCluster }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/copy', {
           params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -121,7 +123,7 @@ export function useCopyCluster(project: string, name: string) {
     // The script may hold secrets.
     gcTime: 0,
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
     },
   });
@@ -131,7 +133,7 @@ export function useAttachCluster(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AttachCluster }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/attachments', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -140,7 +142,7 @@ export function useAttachCluster(project: string) {
     // The body may hold a password.
     gcTime: 0,
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
     },
   });
@@ -152,7 +154,7 @@ export function usePatchCluster(project: string, name: string) {
     // Mutations with the same scope run one at a time, in order.
     scope: { id: `patch ${project} ${name}` },
     mutationFn: (body: PatchCluster) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/clusters/{id}', {
           params: { path: { id: name }, query: { project } },
           body,
@@ -176,7 +178,7 @@ export type Verb = 'start' | 'stop' | 'restart' | 'rotate' | 'refresh' | 'reinde
 
 async function tagOf(project: string, name: string): Promise<string | undefined> {
   return (
-    await askTagged(
+    await readWithEtag(
       api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } }),
     )
   ).tag;
@@ -189,7 +191,7 @@ export const verbPlanQuery = (project: string, name: string, verb: Verb) =>
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(api.POST(`/api/v1/clusters/{id}/${verb}`, { params }))) as Plan,
+        plan: (await readBody(api.POST(`/api/v1/clusters/{id}/${verb}`, { params }))) as Plan,
         tag,
       };
     },
@@ -205,7 +207,7 @@ export const shardsPlanQuery = (project: string, name: string, shards: number) =
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.PUT('/api/v1/clusters/{id}/shards', { params, body: { shards } }),
         )) as Plan,
         tag,
@@ -220,13 +222,13 @@ export function useSetShards(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ body, tag }: { body: SetShards; tag?: string }) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/shards', {
           params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -234,7 +236,7 @@ export function useVerb(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ verb, key, tag }: { verb: Verb | 'move-endpoint'; key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST(`/api/v1/clusters/{id}/${verb}`, {
           params: {
             path: { id: name },
@@ -243,7 +245,7 @@ export function useVerb(project: string, name: string) {
           },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -256,7 +258,7 @@ export const deletePlanQuery = (project: string, name: string, options: DeleteCl
         params: { path: { id: name }, query: { project, dry_run: 'true' } },
         body: options,
       });
-      return { plan: (await ask(answer)) as Plan, tag };
+      return { plan: (await readBody(answer)) as Plan, tag };
     },
     gcTime: 0,
     staleTime: 0,
@@ -267,13 +269,13 @@ export function useDeleteCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ tag, ...body }: DeleteCluster & { tag?: string }) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/clusters/{id}', {
           params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -289,7 +291,7 @@ export const upgradePlanQuery = (
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/clusters/{id}/upgrade', {
             params,
             body: { to, rehearse_only: rehearse },
@@ -308,7 +310,7 @@ export function useUpgrade(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag, ...body }: UpgradeCluster & { key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/upgrade', {
           params: {
             path: { id: name },
@@ -318,7 +320,7 @@ export function useUpgrade(project: string, name: string) {
           body: { ...body, confirm: name },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -329,7 +331,7 @@ export const undoUpgradePlanQuery = (project: string, name: string) =>
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/clusters/{id}/undo-upgrade', { params, body: {} }),
         )) as Plan,
         tag,
@@ -347,7 +349,7 @@ export const finalizeUpgradePlanQuery = (project: string, name: string) =>
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/clusters/{id}/finalize-upgrade', { params, body: {} }),
         )) as Plan,
         tag,
@@ -362,7 +364,7 @@ export function useFinalizeUpgrade(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/finalize-upgrade', {
           params: {
             path: { id: name },
@@ -372,7 +374,7 @@ export function useFinalizeUpgrade(project: string, name: string) {
           body: { confirm: name },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -380,7 +382,7 @@ export function useUndoUpgrade(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/undo-upgrade', {
           params: {
             path: { id: name },
@@ -390,13 +392,13 @@ export function useUndoUpgrade(project: string, name: string) {
           body: { confirm: name },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
 /** Fetches the cluster's credentials. It is not a query, so that the password never gets into the cache. */
 export function loadCredentials(project: string, name: string) {
-  return ask(
+  return readBody(
     api.GET('/api/v1/clusters/{id}/credentials', {
       params: { path: { id: name }, query: { project } },
     }),
@@ -408,7 +410,7 @@ export const stopPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'backup', { stop_nodes: true }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/clusters/{id}/backups', {
           params: { path: { id: name }, query: { project, dry_run: 'true' } },
           body: { stop_nodes: true },
@@ -422,13 +424,13 @@ export function useBackUp(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateBackup }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/backups', {
           params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -439,7 +441,7 @@ export const startEmptyPlanQuery = (project: string, name: string) =>
       const tag = await tagOf(project, name);
       const params = { path: { id: name }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/clusters/{id}/start-empty', { params, body: {} }),
         )) as Plan,
         tag,
@@ -454,7 +456,7 @@ export function useStartEmpty(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/start-empty', {
           params: {
             path: { id: name },
@@ -464,7 +466,7 @@ export function useStartEmpty(project: string, name: string) {
           body: { confirm: name },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }
 
@@ -472,7 +474,7 @@ export const addToStoragesPlanQuery = (project: string, name: string, storage: s
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'storages', { storage }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/clusters/{id}/storages', {
           params: { path: { id: name }, query: { project, dry_run: 'true' } },
           body: { storage },
@@ -485,7 +487,7 @@ export const addToStoragesPlanQuery = (project: string, name: string, storage: s
 
 /** Adds a storage to the cluster's storages, its schedule and its WAL archive, and starts the first backup there. */
 export const addToStorages = async (project: string, name: string, storage: string, key: string) =>
-  (await ask(
+  (await readBody(
     api.POST('/api/v1/clusters/{id}/storages', {
       params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
       body: { storage },
@@ -497,7 +499,7 @@ export function useAddToStorages(project: string, name: string, storage: string)
   return useMutation({
     mutationFn: (key: string) => addToStorages(project, name, storage, key),
     onSuccess: (operation) => {
-      began(client, project, operation);
+      trackOperation(client, project, operation);
       return Promise.all(
         [NOUN, 'schedules'].map((noun) =>
           client.invalidateQueries({ queryKey: keys.all(project, noun) }),
@@ -512,7 +514,7 @@ export const storageNamesQuery = (project: string) =>
     queryKey: keys.list(project, 'storages'),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } })),
       ),
     select: (page) => page.items.map((s) => s.name),
   });
@@ -541,7 +543,7 @@ export const schedulesQuery = (project: string, cluster: string) =>
     queryKey: keys.list(project, 'schedules', { cluster }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/clusters/{id}/schedules', {
             params: { path: { id: cluster }, query: { project, ...paging } },
           }),
@@ -557,7 +559,7 @@ export const clusterBackupsQuery = (project: string, cluster: string) =>
     queryFn: () =>
       newestPages(
         (paging) =>
-          ask(
+          readBody(
             api.GET('/api/v1/clusters/{id}/backups', {
               params: { path: { id: cluster }, query: { project, ...paging } },
             }),
@@ -577,7 +579,7 @@ export const createPlanQuery = (project: string, wanted: Omit<CreateCluster, 'na
   queryOptions({
     queryKey: keys.plan(project, NOUN, 'new', 'plan', { ...wanted }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/clusters', {
           params: { query: { project, dry_run: 'true' } },
           body: { ...wanted, name: PLACEHOLDER_NAME },

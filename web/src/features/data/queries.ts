@@ -1,5 +1,5 @@
 import { queryOptions } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 
 export interface Source {
@@ -19,7 +19,7 @@ export const itemsQuery = (
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'data', { database, pattern, cursor }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/data', {
           params: { path: { id: cluster }, query: { project, database, pattern, cursor } },
         }),
@@ -41,7 +41,7 @@ export const rowsQuery = (
       cursor,
     }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/data/rows', {
           params: {
             path: { id: cluster },

@@ -1,5 +1,5 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { AcceptFinding, ReopenFinding } from '~/api/schema';
 
@@ -9,7 +9,7 @@ const LOOK_AGAIN = 60_000;
 export const doctorQuery = (project: string) =>
   queryOptions({
     queryKey: keys.part(project, 'doctor', project, 'report'),
-    queryFn: () => ask(api.GET('/api/v1/doctor', { params: { query: { project } } })),
+    queryFn: () => readBody(api.GET('/api/v1/doctor', { params: { query: { project } } })),
     refetchInterval: LOOK_AGAIN,
     // People come back from the page on which they mended a finding.
     refetchOnMount: 'always',
@@ -24,7 +24,7 @@ export function useAcceptFinding(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: (body: AcceptFinding) =>
-      ask(api.POST('/api/v1/doctor/accept', { params: { query: { project } }, body })),
+      readBody(api.POST('/api/v1/doctor/accept', { params: { query: { project } }, body })),
     onSuccess,
   });
 }
@@ -33,7 +33,7 @@ export function useReopenFinding(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: (body: ReopenFinding) =>
-      ask(api.POST('/api/v1/doctor/reopen', { params: { query: { project } }, body })),
+      readBody(api.POST('/api/v1/doctor/reopen', { params: { query: { project } }, body })),
     onSuccess,
   });
 }

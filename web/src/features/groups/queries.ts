@@ -1,11 +1,11 @@
 import { useEffect, useRef } from 'react';
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { CreateBackup, CreateGroup, Group, Operation, Plan, RestoreGroup } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 const NOUN = 'groups';
 
@@ -14,9 +14,9 @@ export const groupsQuery = (project: string) =>
     queryKey: keys.list(project, NOUN),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/groups', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/groups', { params: { query: { project, ...paging } } })),
       ),
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
   });
 
 const groupBackupsQuery = (project: string, group: string) =>
@@ -24,13 +24,13 @@ const groupBackupsQuery = (project: string, group: string) =>
     queryKey: keys.list(project, 'group_backups', { group }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/groups/{id}/backups', {
             params: { path: { id: group }, query: { project, ...paging } },
           }),
         ),
       ),
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
   });
 
 /** Loads the backups of a group. Events report only the group itself, so its backups are loaded again whenever it changes. */
@@ -49,7 +49,7 @@ export function useCreateGroup(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateGroup }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/groups', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -65,8 +65,8 @@ export function useSetMembers(project: string, id: string) {
   return useMutation({
     mutationFn: async (members: string[]) => {
       const params = { path: { id }, query: { project } };
-      const { tag } = await askTagged(api.GET('/api/v1/groups/{id}', { params }));
-      return ask(
+      const { tag } = await readWithEtag(api.GET('/api/v1/groups/{id}', { params }));
+      return readBody(
         api.PATCH('/api/v1/groups/{id}', {
           params: { ...params, header: { 'If-Match': tag } },
           body: { members },
@@ -82,8 +82,8 @@ export function useDeleteGroup(project: string, id: string) {
   return useMutation({
     mutationFn: async () => {
       const params = { path: { id }, query: { project } };
-      const { tag } = await askTagged(api.GET('/api/v1/groups/{id}', { params }));
-      await ask(
+      const { tag } = await readWithEtag(api.GET('/api/v1/groups/{id}', { params }));
+      await readBody(
         api.DELETE('/api/v1/groups/{id}', { params: { ...params, header: { 'If-Match': tag } } }),
       );
     },
@@ -95,14 +95,14 @@ export function useBackUpGroup(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateBackup }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/groups/{id}/backups', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       void client.invalidateQueries({ queryKey: keys.lists(project, 'group_backups') });
     },
   });
@@ -116,7 +116,7 @@ export const groupRestorePlanQuery = (
   queryOptions({
     queryKey: keys.plan(project, 'group_backups', id, 'restore', { ...body }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/group-backups/{id}/restore', {
           params: { path: { id }, query: { project, dry_run: 'true' } },
           body: body as RestoreGroup,
@@ -132,12 +132,12 @@ export function useRestoreGroup(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: RestoreGroup }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/group-backups/{id}/restore', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }

@@ -1,9 +1,9 @@
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult, askWarned } from '~/api/client';
+import { api, readBody, readResult, readWithWarning } from '~/api/client';
 import { keys } from '~/api/keys';
 import { wholeList } from '~/api/pages';
 import type { ChangeHost, Host, Plan, RemoveHost } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 const NOUN = 'hosts';
 
@@ -13,7 +13,7 @@ export const hostsQuery = (project: string) =>
     queryKey: keys.list(project, NOUN),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/hosts', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/hosts', { params: { query: { project, ...paging } } })),
       ),
     refetchInterval: 3000,
     staleTime: 3000,
@@ -32,7 +32,7 @@ function useReload(project: string) {
 export function useCreateHostToken(project: string) {
   return useMutation({
     mutationFn: ({ key, region }: { key: string; region: string }) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/hosts/tokens', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body: region ? { region } : {},
@@ -47,7 +47,9 @@ export function useChangeHost(project: string, id: string) {
   const reload = useReload(project);
   return useMutation({
     mutationFn: (body: ChangeHost) =>
-      ask(api.PATCH('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body })),
+      readBody(
+        api.PATCH('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body }),
+      ),
     // Nodes carry the name of their host.
     onSuccess: () =>
       Promise.all([
@@ -62,7 +64,7 @@ export function useChangeHost(project: string, id: string) {
 export function useDrainHost(project: string, id: string) {
   return useMutation({
     mutationFn: (key: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/hosts/{id}/drain', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
         }),
@@ -74,7 +76,7 @@ export function useDrainHost(project: string, id: string) {
 export function useReplaceGateway(project: string, id: string) {
   return useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.POST('/api/v1/hosts/{id}/replace-gateway', {
           params: { path: { id }, query: { project } },
         }),
@@ -88,7 +90,7 @@ export const removePlanQuery = (project: string, id: string, how: RemoveHost) =>
     queryKey: keys.plan(project, NOUN, id, 'remove', { ...how }),
     // A dry run returns a plan, but the API schema has only the type of the real answer.
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.DELETE('/api/v1/hosts/{id}', {
           params: { path: { id }, query: { project, dry_run: 'true' } },
           body: how,
@@ -104,14 +106,14 @@ export function useRemoveHost(project: string, { id, name }: Host) {
   const reload = useReload(project);
   return useMutation({
     mutationFn: (how: RemoveHost) =>
-      askResult(
+      readResult(
         api.DELETE('/api/v1/hosts/{id}', {
           params: { path: { id }, query: { project } },
           body: { ...how, confirm: name },
         }),
       ),
     onSuccess: ({ operation }) => {
-      if (operation) began(client, project, operation);
+      if (operation) trackOperation(client, project, operation);
       return reload();
     },
   });
@@ -120,17 +122,17 @@ export function useRemoveHost(project: string, { id, name }: Host) {
 /** The state of the etcd cluster that failover between hosts needs. */
 export const coordinationQuery = (project: string) =>
   queryOptions({
-    queryKey: keys.one(project, 'coordination', 'etcd'),
-    queryFn: () => ask(api.GET('/api/v1/coordination', { params: { query: { project } } })),
+    queryKey: keys.detail(project, 'coordination', 'etcd'),
+    queryFn: () => readBody(api.GET('/api/v1/coordination', { params: { query: { project } } })),
     refetchInterval: 3000,
   });
 
 /** Whether the control plane survives the loss of a host. */
 export const highAvailabilityQuery = (project: string) =>
   queryOptions({
-    queryKey: keys.one(project, 'system', 'high-availability'),
+    queryKey: keys.detail(project, 'system', 'high-availability'),
     queryFn: () =>
-      ask(api.GET('/api/v1/system/high-availability', { params: { query: { project } } })),
+      readBody(api.GET('/api/v1/system/high-availability', { params: { query: { project } } })),
     refetchInterval: 3000,
   });
 
@@ -138,7 +140,7 @@ export function useSetHighAvailability(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (enabled: boolean) =>
-      askWarned(
+      readWithWarning(
         api.PATCH('/api/v1/system/high-availability', {
           params: { query: { project } },
           body: { enabled },
@@ -150,8 +152,8 @@ export function useSetHighAvailability(project: string) {
 
 export const acmeQuery = (project: string) =>
   queryOptions({
-    queryKey: keys.one(project, 'system', 'acme'),
-    queryFn: () => ask(api.GET('/api/v1/system/acme', { params: { query: { project } } })),
+    queryKey: keys.detail(project, 'system', 'acme'),
+    queryFn: () => readBody(api.GET('/api/v1/system/acme', { params: { query: { project } } })),
     refetchInterval: 15_000,
   });
 
@@ -159,7 +161,7 @@ export function useRebuildCoordination(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (key: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/coordination/rebuild', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
         }),
@@ -172,7 +174,7 @@ export function useSetLease(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (seconds: number) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/coordination', {
           params: { query: { project } },
           body: { lease_seconds: seconds },
@@ -187,7 +189,7 @@ export const replacePlanQuery = (project: string, id: string, heir: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'replace', { heir }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/hosts/{id}/replace', {
           params: { path: { id }, query: { project, dry_run: 'true' } },
           body: { with: heir },
@@ -201,7 +203,7 @@ export const replacePlanQuery = (project: string, id: string, heir: string) =>
 export function useReplaceHost(project: string, { id, name }: Host) {
   return useMutation({
     mutationFn: ({ key, heir }: { key: string; heir: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/hosts/{id}/replace', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
           body: { with: heir, confirm: name },

@@ -1,15 +1,15 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { AddHost, Operation, Plan } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 // Not in queries.ts, which is part of the first script.
 
 export const sshKeyQuery = (project: string) =>
   queryOptions({
-    queryKey: keys.one(project, 'ssh-key', 'own'),
-    queryFn: () => ask(api.GET('/api/v1/ssh-key', { params: { query: { project } } })),
+    queryKey: keys.detail(project, 'ssh-key', 'own'),
+    queryFn: () => readBody(api.GET('/api/v1/ssh-key', { params: { query: { project } } })),
     staleTime: Infinity,
   });
 
@@ -17,7 +17,7 @@ export const sshKeyQuery = (project: string) =>
 export function usePlanHost(project: string) {
   return useMutation({
     mutationFn: async (body: AddHost) =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/hosts', { params: { query: { project, dry_run: 'true' } }, body }),
       )) as Plan,
     gcTime: 0,
@@ -28,13 +28,13 @@ export function useAddHost(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: async ({ key, body }: { key: string; body: AddHost }) =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/hosts', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       )) as Operation,
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
     gcTime: 0,
   });
 }
@@ -43,7 +43,7 @@ export const upgradePlanQuery = (project: string) =>
   queryOptions({
     queryKey: keys.plan(project, 'hosts', 'all', 'upgrade'),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/host-upgrades', {
           params: { query: { project, dry_run: 'true' } },
           body: {},
@@ -58,12 +58,12 @@ export function useUpgradeHosts(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: async (key: string) =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/host-upgrades', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body: {},
         }),
       )) as Operation,
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }

@@ -1,5 +1,5 @@
 import { queryOptions } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 import { appended, type Found } from './model';
 
@@ -38,7 +38,7 @@ export const logQuery = (
         entries = [],
         matches = 0,
         cursor = '',
-      } = await ask(
+      } = await readBody(
         api.GET('/api/v1/clusters/{id}/nodes/{node}/logs', {
           params: { path: { id: cluster, node }, query },
           signal,

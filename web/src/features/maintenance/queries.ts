@@ -1,9 +1,9 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { NodeSize, Operation, Plan, SetMaintenanceWindow } from '~/api/schema';
 import { clusterQuery, type Planned } from '~/features/clusters';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 export interface Wanted {
   /** Without it, the cluster is restarted. */
@@ -28,7 +28,7 @@ function send(
     header: { 'If-Match': tag },
   };
   if (window !== undefined)
-    return ask(
+    return readBody(
       api.PUT('/api/v1/clusters/{id}/maintenance', {
         params,
         body: { window, time_zone: timeZone(), size },
@@ -36,15 +36,15 @@ function send(
     );
   const once = { ...params, header: { ...params.header, 'Idempotency-Key': key } };
   return size
-    ? ask(api.POST('/api/v1/clusters/{id}/resize', { params: once, body: size }))
-    : ask(api.POST('/api/v1/clusters/{id}/restart', { params: once }));
+    ? readBody(api.POST('/api/v1/clusters/{id}/resize', { params: once, body: size }))
+    : readBody(api.POST('/api/v1/clusters/{id}/restart', { params: once }));
 }
 
 export const maintenancePlanQuery = (project: string, id: string, wanted: Wanted) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', id, 'maintenance', { ...wanted }),
     queryFn: async (): Promise<Planned> => {
-      const { tag } = await askTagged(
+      const { tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }),
       );
       return { plan: (await send(project, id, wanted)) as Plan, tag };
@@ -61,7 +61,7 @@ export function useMaintenance(project: string, id: string, wanted: Wanted) {
       send(project, id, wanted, key, tag),
     onSuccess: (operation) =>
       wanted.window === undefined
-        ? began(client, project, operation as Operation)
+        ? trackOperation(client, project, operation as Operation)
         : client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey }),
   });
 }
@@ -70,7 +70,7 @@ export function useCancelMaintenance(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/clusters/{id}/maintenance', {
           params: { path: { id }, query: { project } },
         }),
@@ -83,7 +83,7 @@ export function useSetWindow(project: string, id: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (body: SetMaintenanceWindow) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/clusters/{id}/maintenance-window', {
           params: { path: { id }, query: { project } },
           body,

@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult } from '~/api/client';
+import { api, readBody, readResult } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace, polled } from '~/api/pace';
+import { pollUnlessLive, polled } from '~/api/polling';
 import { allPages, wholeList } from '~/api/pages';
 import type { Invite, Plan, Role } from '~/api/schema';
 
@@ -12,13 +12,13 @@ export const membersQuery = (project: string) =>
     queryKey: keys.list(project, NOUN),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/projects/{id}/members', {
             params: { path: { id: project }, query: paging },
           }),
         ),
       ),
-    refetchInterval: pace(15_000),
+    refetchInterval: pollUnlessLive(15_000),
     retry: false,
   });
 
@@ -27,7 +27,7 @@ export const invitationsQuery = (project: string) =>
     queryKey: keys.list(project, NOUN, { invited: true }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/projects/{id}/invitations', {
             params: { path: { id: project }, query: paging },
           }),
@@ -48,7 +48,7 @@ export function useInvite(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, body }: { key: string; body: Invite }) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/projects/{id}/invitations', {
           params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } },
           body,
@@ -63,7 +63,7 @@ export function useWithdraw(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: (invitation: string) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/projects/{id}/invitations/{invitation}', {
           params: { path: { id: project, invitation }, query: {} },
         }),
@@ -76,7 +76,7 @@ export function useSetRole(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: ({ user, role }: { user: string; role: Role }) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/projects/{id}/members/{user}', {
           params: { path: { id: project, user }, query: {} },
           body: { role },
@@ -91,7 +91,7 @@ export const removalPlanQuery = (project: string, user: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, user, 'remove'),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.DELETE('/api/v1/projects/{id}/members/{user}', {
           params: { path: { id: project, user }, query: { dry_run: 'true' } },
         }),
@@ -105,7 +105,7 @@ export function useRemoveMember(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: (user: string) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/projects/{id}/members/{user}', {
           params: { path: { id: project, user }, query: {} },
         }),
@@ -119,7 +119,7 @@ export function usePasswordLink() {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, user }: { key: string; user: string }) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/users/{id}/password-link', {
           params: { path: { id: user }, query: {}, header: { 'Idempotency-Key': key } },
         }),
@@ -130,14 +130,15 @@ export function usePasswordLink() {
 /** The users of the installation. The query key begins with a slash, so that it cannot be mistaken for a project's name. */
 export const peopleQuery = queryOptions({
   queryKey: ['/users', 'all'],
-  queryFn: () => allPages((paging) => ask(api.GET('/api/v1/users', { params: { query: paging } }))),
+  queryFn: () =>
+    allPages((paging) => readBody(api.GET('/api/v1/users', { params: { query: paging } }))),
   ...polled(15_000),
   retry: false,
 });
 
 export const secondFactorPolicyQuery = queryOptions({
   queryKey: ['/users', 'second-factor-policy'],
-  queryFn: () => ask(api.GET('/api/v1/second-factor-policy', { params: { query: {} } })),
+  queryFn: () => readBody(api.GET('/api/v1/second-factor-policy', { params: { query: {} } })),
   ...polled(15_000),
   retry: false,
 });
@@ -151,7 +152,9 @@ export function useRequireSecondFactor() {
   const onSuccess = usePeopleChanged();
   return useMutation({
     mutationFn: (required: boolean) =>
-      ask(api.PUT('/api/v1/second-factor-policy', { params: { query: {} }, body: { required } })),
+      readBody(
+        api.PUT('/api/v1/second-factor-policy', { params: { query: {} }, body: { required } }),
+      ),
     onSuccess,
   });
 }
@@ -160,7 +163,9 @@ export function useResetSecondFactor() {
   const onSuccess = usePeopleChanged();
   return useMutation({
     mutationFn: (id: string) =>
-      ask(api.DELETE('/api/v1/users/{id}/second-factor', { params: { path: { id }, query: {} } })),
+      readBody(
+        api.DELETE('/api/v1/users/{id}/second-factor', { params: { path: { id }, query: {} } }),
+      ),
     onSuccess,
   });
 }

@@ -1,5 +1,5 @@
 import { queryOptions, useQuery } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 
 export type Range = '15m' | '1h' | '24h' | '7d' | '30d';
@@ -16,7 +16,7 @@ export const curvesQuery = (
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'curves', period),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/metrics', {
           params: { path: { id: cluster }, query: { project, ...period } },
         }),
@@ -36,7 +36,7 @@ export const nodeMetricsQuery = (project: string, cluster: string, node: string)
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'metrics', { node }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/nodes/{node}/metrics', {
           params: { path: { id: cluster, node }, query: { project } },
         }),

@@ -1,9 +1,9 @@
 import { useEffect, useRef, useState } from 'react';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult } from '~/api/client';
+import { api, readBody, readResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { MigrationPlan, MigrationRequest, Operation } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { partsOf } from './model';
 
 /**
@@ -19,7 +19,7 @@ export function useCheckMigration(project: string) {
       running.current = new AbortController();
       const { signal } = running.current;
       const check = async (): Promise<MigrationPlan> => {
-        const plan = await ask(
+        const plan = await readBody(
           api.POST('/api/v1/migrations/check', { params: { query: { project } }, body, signal }),
         );
         return plan.pending ? check() : plan;
@@ -60,12 +60,12 @@ export function useCutOver(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (key: string) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/clusters/{id}/cutover', {
           params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }
 
@@ -73,14 +73,14 @@ export function useStartMigration(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, hash, body }: { key: string; hash: string; body: MigrationRequest }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/migrations', {
           params: { query: { project }, header: { 'Idempotency-Key': key, 'If-Match': hash } },
           body,
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
     },
     gcTime: 0,

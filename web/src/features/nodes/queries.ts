@@ -1,8 +1,8 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { MachineOrder, NodeSize, Operation, Plan } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 export type NodeVerb = 'add' | 'move' | 'promote' | 'reboot' | 'remove';
 
@@ -42,12 +42,12 @@ async function tagOf({
   const query = { project };
   if (!node)
     return (
-      await askTagged(
+      await readWithEtag(
         api.GET('/api/v1/clusters/{id}', { params: { path: { id: cluster }, query } }),
       )
     ).tag;
   return (
-    await askTagged(
+    await readWithEtag(
       api.GET('/api/v1/clusters/{id}/nodes/{node}', {
         params: { path: { id: cluster, node }, query },
       }),
@@ -67,34 +67,34 @@ function send(
   const path = { id: cluster, node };
   const body = dry ? {} : { confirm: node };
   if (verb === 'add')
-    return ask(
+    return readBody(
       api.POST('/api/v1/clusters/{id}/nodes', {
         params: { path: { id: cluster }, query, header },
         body: machine ? { shard, machine } : { host, shard, size },
       }),
     );
   if (verb === 'move')
-    return ask(
+    return readBody(
       api.POST('/api/v1/clusters/{id}/nodes/{node}/move', {
         params: { path, query, header },
         body: { host },
       }),
     );
   if (verb === 'remove')
-    return ask(
+    return readBody(
       api.DELETE('/api/v1/clusters/{id}/nodes/{node}', {
         params: { path, query, header: { 'If-Match': tag } },
         body: { ...body, destroy: destroy || undefined, allow_data_loss: force || undefined },
       }),
     );
   if (verb === 'promote')
-    return ask(
+    return readBody(
       api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', {
         params: { path, query, header },
         body: { ...body, allow_data_loss: Boolean(force) },
       }),
     );
-  return ask(
+  return readBody(
     api.POST(`/api/v1/clusters/{id}/nodes/{node}/${verb}`, {
       params: { path, query, header },
       body,
@@ -118,7 +118,7 @@ export function useNodeAct(act: Act) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) => send(act, false, key, tag),
-    onSuccess: (operation) => began(client, act.project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, act.project, operation as Operation),
   });
 }
 
@@ -134,7 +134,7 @@ export const resyncPlanQuery = (
       const tag = await tagOf({ project, cluster });
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/clusters/{id}/resync', { params, body: { nodes: [...nodes], rewind } }),
         )) as Plan,
         tag,
@@ -160,7 +160,7 @@ export function useResync(project: string, cluster: string) {
       nodes: readonly string[];
       rewind: boolean;
     }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/resync', {
           params: {
             path: { id: cluster },
@@ -170,6 +170,6 @@ export function useResync(project: string, cluster: string) {
           body: { nodes: [...nodes], rewind, confirm: cluster },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }

@@ -1,6 +1,6 @@
 export {
   activeOperationsQuery,
-  began,
+  trackOperation,
   clusterOperationsQuery,
   clusterRemediesQuery,
   hasBar,

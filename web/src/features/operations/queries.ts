@@ -4,7 +4,7 @@ import {
   useMutation,
   useQueryClient,
 } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
 import { wholeList } from '~/api/pages';
@@ -24,7 +24,7 @@ export const recentOperationsQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, NOUN, { recent: true }),
     queryFn: () =>
-      ask(api.GET('/api/v1/operations', { params: { query: { project, limit: '50' } } })),
+      readBody(api.GET('/api/v1/operations', { params: { query: { project, limit: '50' } } })),
     refetchInterval: (query) => pace(query.state.data?.items),
     meta: { belongs: () => true, most: 100 },
   });
@@ -34,7 +34,7 @@ export const allOperationsQuery = (project: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { all: true }),
     queryFn: ({ pageParam }) =>
-      ask(
+      readBody(
         api.GET('/api/v1/operations', {
           params: { query: { project, limit: '100', ...(pageParam ? { cursor: pageParam } : {}) } },
         }),
@@ -51,7 +51,7 @@ export const activeOperationsQuery = (project: string) =>
     queryKey: keys.list(project, NOUN, { active: true }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/operations', {
             params: { query: { project, active: 'true', ...paging } },
           }),
@@ -66,7 +66,7 @@ export const clusterOperationsQuery = (project: string, cluster: string, id = cl
   queryOptions({
     queryKey: keys.list(project, NOUN, { cluster, id }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/operations', { params: { query: { project, cluster: id, limit: '10' } } }),
       ),
     refetchInterval: (query) => pace(query.state.data?.items),
@@ -75,9 +75,11 @@ export const clusterOperationsQuery = (project: string, cluster: string, id = cl
 
 export const operationQuery = (project: string, id: string) =>
   queryOptions({
-    queryKey: keys.one(project, NOUN, id),
+    queryKey: keys.detail(project, NOUN, id),
     queryFn: () =>
-      ask(api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } })),
+      readBody(
+        api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }),
+      ),
     refetchInterval: (query) => pace(query.state.data ? [query.state.data] : undefined),
   });
 
@@ -88,12 +90,12 @@ export function useChoose(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ id, choice }: { id: string; choice: Choice }) =>
-      ask(
+      readBody(
         api.POST(`/api/v1/operations/{id}/${choice}`, {
           params: { path: { id }, query: { project } },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }
 
@@ -106,7 +108,7 @@ export const clusterRemediesQuery = (project: string, cluster: string) =>
     queryKey: keys.part(project, REMEDIES, cluster, 'cluster'),
     queryFn: async () =>
       (
-        await ask(
+        await readBody(
           api.GET('/api/v1/clusters/{id}/repair', {
             params: { path: { id: cluster }, query: { project } },
           }),
@@ -122,7 +124,7 @@ export const operationRemediesQuery = (project: string, id: string) =>
     queryKey: keys.part(project, REMEDIES, id, 'operation'),
     queryFn: async () =>
       (
-        await ask(
+        await readBody(
           api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }),
         )
       ).remedies ?? [],
@@ -140,13 +142,13 @@ export function usePerformRemedy(project: string, cluster: string) {
       remedy: Remedy;
       key: string;
     }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/repair', {
           params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } },
           body: { action, target, loss, loses_after },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
     onSettled: () => void client.invalidateQueries({ queryKey: keys.all(project, REMEDIES) }),
   });
 }
@@ -176,9 +178,9 @@ type Client = ReturnType<typeof useQueryClient>;
  * Records an operation that a request has just started: marks it as the user's own, and puts it into its own cache entry and at the top of
  * the cached lists. The objects that it changes are updated by events.
  */
-export function began(client: Client, project: string, operation: Operation) {
+export function trackOperation(client: Client, project: string, operation: Operation) {
   mine.add(operation.id);
-  client.setQueryData(keys.one(project, NOUN, operation.id), operation);
+  client.setQueryData(keys.detail(project, NOUN, operation.id), operation);
   for (const [key, data] of client.getQueriesData<{ items: Operation[]; next?: string | null }>({
     queryKey: keys.lists(project, NOUN),
   })) {

@@ -1,6 +1,6 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
-import { polled } from '~/api/pace';
+import { api, readBody } from '~/api/client';
+import { polled } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { ChangeSecondFactor, PatchMe } from '~/api/schema';
 import { meQuery } from '~/features/auth';
@@ -8,7 +8,7 @@ import { meQuery } from '~/features/auth';
 export const sessionsQuery = queryOptions({
   queryKey: ['me', 'sessions'],
   queryFn: () =>
-    wholeList((paging) => ask(api.GET('/api/v1/me/sessions', { params: { query: paging } }))),
+    wholeList((paging) => readBody(api.GET('/api/v1/me/sessions', { params: { query: paging } }))),
   ...polled(30_000),
   retry: false,
 });
@@ -18,7 +18,8 @@ export function usePatchMe() {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: (body: PatchMe) => ask(api.PATCH('/api/v1/me', { params: { query: {} }, body })),
+    mutationFn: (body: PatchMe) =>
+      readBody(api.PATCH('/api/v1/me', { params: { query: {} }, body })),
     onSuccess: () => client.invalidateQueries({ queryKey: meQuery.queryKey, exact: true }),
   });
 }
@@ -28,7 +29,7 @@ export function useChangePassword() {
   return useMutation({
     gcTime: 0,
     mutationFn: (body: { current: string; new: string }) =>
-      ask(api.POST('/api/v1/me/password', { params: { query: {} }, body })),
+      readBody(api.POST('/api/v1/me/password', { params: { query: {} }, body })),
     onSuccess: () => client.invalidateQueries({ queryKey: sessionsQuery.queryKey }),
   });
 }
@@ -37,7 +38,7 @@ export function useEndSession() {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (id: string) =>
-      ask(api.DELETE('/api/v1/me/sessions/{id}', { params: { path: { id }, query: {} } })),
+      readBody(api.DELETE('/api/v1/me/sessions/{id}', { params: { path: { id }, query: {} } })),
     onSuccess: () => client.invalidateQueries({ queryKey: sessionsQuery.queryKey }),
   });
 }
@@ -46,14 +47,14 @@ export function useEndSession() {
 export function useEndOthers() {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.DELETE('/api/v1/me/sessions', { params: { query: {} } })),
+    mutationFn: () => readBody(api.DELETE('/api/v1/me/sessions', { params: { query: {} } })),
     onSuccess: () => client.invalidateQueries({ queryKey: sessionsQuery.queryKey }),
   });
 }
 
 export const secondFactorQuery = queryOptions({
   queryKey: ['me', 'second-factor'],
-  queryFn: () => ask(api.GET('/api/v1/me/second-factor', { params: { query: {} } })),
+  queryFn: () => readBody(api.GET('/api/v1/me/second-factor', { params: { query: {} } })),
   retry: false,
 });
 
@@ -68,7 +69,7 @@ export function useSetUpSecondFactor() {
   return useMutation({
     gcTime: 0,
     mutationFn: (body: ChangeSecondFactor) =>
-      ask(api.POST('/api/v1/me/second-factor', { params: { query: {} }, body })),
+      readBody(api.POST('/api/v1/me/second-factor', { params: { query: {} }, body })),
     onSuccess,
   });
 }
@@ -77,7 +78,9 @@ export function useConfirmSecondFactor() {
   const onSuccess = useSecondFactorChanged();
   return useMutation({
     mutationFn: (code: string) =>
-      ask(api.POST('/api/v1/me/second-factor/confirm', { params: { query: {} }, body: { code } })),
+      readBody(
+        api.POST('/api/v1/me/second-factor/confirm', { params: { query: {} }, body: { code } }),
+      ),
     onSuccess,
   });
 }
@@ -87,7 +90,7 @@ export function useDisableSecondFactor() {
   return useMutation({
     gcTime: 0,
     mutationFn: (body: ChangeSecondFactor) =>
-      ask(api.DELETE('/api/v1/me/second-factor', { params: { query: {} }, body })),
+      readBody(api.DELETE('/api/v1/me/second-factor', { params: { query: {} }, body })),
     onSuccess,
   });
 }
@@ -96,7 +99,7 @@ export function useDisableSecondFactor() {
 export function useFindCliLogin() {
   return useMutation({
     mutationFn: (code: string) =>
-      ask(api.POST('/api/v1/cli-logins/look', { params: { query: {} }, body: { code } })),
+      readBody(api.POST('/api/v1/cli-logins/look', { params: { query: {} }, body: { code } })),
   });
 }
 
@@ -105,7 +108,7 @@ export function useDecideCliLogin(code: string) {
   return useMutation({
     mutationFn: (decision: 'approve' | 'deny') =>
       decision === 'approve'
-        ? ask(api.POST('/api/v1/cli-logins/approve', request))
-        : ask(api.POST('/api/v1/cli-logins/deny', request)),
+        ? readBody(api.POST('/api/v1/cli-logins/approve', request))
+        : readBody(api.POST('/api/v1/cli-logins/deny', request)),
   });
 }

@@ -1,12 +1,12 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 
 export const projectQuery = (project: string) =>
   queryOptions({
-    queryKey: keys.one(project, 'projects', project),
+    queryKey: keys.detail(project, 'projects', project),
     queryFn: () =>
-      ask(api.GET('/api/v1/projects/{id}', { params: { path: { id: project }, query: {} } })),
+      readBody(api.GET('/api/v1/projects/{id}', { params: { path: { id: project }, query: {} } })),
   });
 
 /** Who made it is its owner: what they may is asked for again. */
@@ -14,7 +14,7 @@ export function useCreateProject() {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, name }: { key: string; name: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/projects', {
           params: { query: {}, header: { 'Idempotency-Key': key } },
           body: { name },

@@ -1,11 +1,11 @@
 import { useEffect } from 'react';
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult, askWarned } from '~/api/client';
+import { api, readBody, readResult, readWithWarning } from '~/api/client';
 import { keys } from '~/api/keys';
 import { allPages } from '~/api/pages';
 import { isProblem } from '~/api/problem';
 import type { AddProvider, ChangeProvider, Machine, Operation, Plan, Provider } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { useStanding } from '~/shared/lib/role';
 import { rentedOf, type MachineDraft, type Rented } from './model';
 
@@ -19,7 +19,7 @@ export const providersQuery = (project: string) =>
     queryKey: keys.list(SHARED, 'providers'),
     queryFn: () =>
       allPages((paging) =>
-        ask(api.GET('/api/v1/providers', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/providers', { params: { query: { project, ...paging } } })),
       ),
     staleTime: 5000,
   });
@@ -36,7 +36,7 @@ export const regionsQuery = (project: string, id = '') =>
     queryKey: keys.list(SHARED, 'regions', { id }),
     queryFn: () =>
       allPages((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/providers/{id}/regions', {
             params: { path: { id }, query: { project, ...paging } },
           }),
@@ -51,7 +51,7 @@ export const machinePlansQuery = (project: string, id = '', region = '') =>
     queryKey: keys.list(SHARED, 'plans', { id, region }),
     queryFn: () =>
       allPages((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/providers/{id}/plans', {
             params: { path: { id }, query: { project, region, ...paging } },
           }),
@@ -90,7 +90,7 @@ export const machinesQuery = (project: string) =>
     queryFn: async () => {
       let warning: string | undefined;
       const items = await allPages(async (paging) => {
-        const page = await askWarned(
+        const page = await readWithWarning(
           api.GET('/api/v1/machines', { params: { query: { project, ...paging } } }),
         );
         warning ??= page.warning;
@@ -111,7 +111,7 @@ export function useReloadProviders() {
 export function useAddProvider(project: string) {
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AddProvider }) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/providers', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -125,7 +125,7 @@ export function useAddProvider(project: string) {
 export function useChangeProvider(project: string, id: string) {
   return useMutation({
     mutationFn: (body: ChangeProvider) =>
-      askResult(
+      readResult(
         api.PATCH('/api/v1/providers/{id}', { params: { path: { id }, query: { project } }, body }),
       ),
     onSuccess: useReloadProviders(),
@@ -136,7 +136,7 @@ export function useChangeProvider(project: string, id: string) {
 export function useRemoveProvider(project: string, { id, name }: Provider) {
   return useMutation({
     mutationFn: (keep: boolean) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/providers/{id}', {
           params: { path: { id }, query: { project } },
           body: { confirm: name, keep_machines: keep },
@@ -149,7 +149,7 @@ export function useRemoveProvider(project: string, { id, name }: Provider) {
 export function useCheckProvider(project: string, id: string) {
   return useMutation({
     mutationFn: () =>
-      askResult(
+      readResult(
         api.POST('/api/v1/providers/{id}/check', { params: { path: { id }, query: { project } } }),
       ),
   });
@@ -159,7 +159,7 @@ export const destroyPlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(SHARED, 'machines', id, 'destroy'),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.DELETE('/api/v1/machines/{id}', {
           params: { path: { id }, query: { project, dry_run: 'true' } },
           body: {},
@@ -173,12 +173,12 @@ export function useDestroyMachine(project: string, { id, name }: Machine) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: async () =>
-      (await ask(
+      (await readBody(
         api.DELETE('/api/v1/machines/{id}', {
           params: { path: { id }, query: { project } },
           body: { confirm: name },
         }),
       )) as Operation,
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }

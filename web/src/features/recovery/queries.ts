@@ -1,15 +1,15 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
-import { polled } from '~/api/pace';
+import { polled } from '~/api/polling';
 import type { Operation, SetRehearsalSchedule } from '~/api/schema';
-import { began, operationQuery } from '~/features/operations';
+import { trackOperation, operationQuery } from '~/features/operations';
 
 export const recoveryKeysQuery = (project: string) =>
   queryOptions({
     queryKey: keys.part(project, 'projects', project, 'recovery-keys'),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/projects/{id}/recovery-keys', {
           params: { path: { id: project }, query: {} },
         }),
@@ -24,7 +24,7 @@ function useChanged(project: string) {
   return async (operation?: string) => {
     await client.invalidateQueries({ queryKey: keys.all(project, 'projects') });
     if (operation)
-      began(client, project, await client.fetchQuery(operationQuery(project, operation)));
+      trackOperation(client, project, await client.fetchQuery(operationQuery(project, operation)));
   };
 }
 
@@ -34,7 +34,7 @@ export function useExportKey(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: () =>
-      ask(
+      readBody(
         api.POST('/api/v1/projects/{id}/recovery-key', {
           params: { path: { id: project }, query: {} },
         }),
@@ -48,7 +48,7 @@ export function useExportKit(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: () =>
-      ask(
+      readBody(
         api.POST('/api/v1/projects/{id}/recovery-kit', {
           params: { path: { id: project }, query: {} },
         }),
@@ -62,7 +62,7 @@ export function useRotateKey(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: (key: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/projects/{id}/recovery-keys/rotate', {
           params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } },
         }),
@@ -76,7 +76,7 @@ export function useAddKey(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, name }: { key: string; name: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/projects/{id}/recovery-keys', {
           params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } },
           body: { name },
@@ -90,13 +90,13 @@ export function useRemoveKey(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (name: string) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/projects/{id}/recovery-keys/{name}', {
           params: { path: { id: project, name }, query: {} },
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.all(project, 'projects') });
     },
   });
@@ -107,7 +107,7 @@ export function useTryKey(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, storage }: { key: string; storage: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/recoveries/look', {
           params: { query: { project } },
           body: { key, storage },
@@ -119,7 +119,7 @@ export function useTryKey(project: string) {
 /** The backups of Mainstay's own data (the control plane). Only administrators may read them. */
 export const ownBackupsQuery = queryOptions({
   queryKey: ['system', 'backups'],
-  queryFn: () => ask(api.GET('/api/v1/system/backups', { params: { query: {} } })),
+  queryFn: () => readBody(api.GET('/api/v1/system/backups', { params: { query: {} } })),
   ...polled(30_000),
   retry: false,
 });
@@ -127,7 +127,7 @@ export const ownBackupsQuery = queryOptions({
 export function useBackUpOwn() {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.POST('/api/v1/system/backups', { params: { query: {} } })),
+    mutationFn: () => readBody(api.POST('/api/v1/system/backups', { params: { query: {} } })),
     onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
   });
 }
@@ -139,14 +139,14 @@ export function useExportControlPlaneKit() {
     gcTime: 0,
     mutationFn: async ({ rotate, key }: { rotate: boolean; key: string }) => {
       if (rotate) {
-        const operation = await ask(
+        const operation = await readBody(
           api.POST('/api/v1/system/recovery-key/rotate', {
             params: { query: {}, header: { 'Idempotency-Key': key } },
           }),
         );
-        began(client, 'default', operation as Operation);
+        trackOperation(client, 'default', operation as Operation);
       }
-      return ask(api.POST('/api/v1/system/recovery-kit', { params: { query: {} } }));
+      return readBody(api.POST('/api/v1/system/recovery-kit', { params: { query: {} } }));
     },
     onSettled: () => client.invalidateQueries({ queryKey: ownBackupsQuery.queryKey }),
   });
@@ -158,7 +158,7 @@ export function useConfirmControlPlaneKit() {
   return useMutation({
     gcTime: 0,
     mutationFn: (key: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/system/recovery-kit/confirm', { params: { query: {} }, body: { key } }),
       ),
     onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
@@ -168,7 +168,7 @@ export function useConfirmControlPlaneKit() {
 /** The recovery rehearsals. They are polled more often while one waits or runs. */
 export const rehearsalsQuery = queryOptions({
   queryKey: ['system', 'rehearsals'],
-  queryFn: () => ask(api.GET('/api/v1/system/rehearsals', { params: { query: {} } })),
+  queryFn: () => readBody(api.GET('/api/v1/system/rehearsals', { params: { query: {} } })),
   refetchInterval: ({ state: { data } }) => (data?.requested_at ? 2000 : 30_000),
   staleTime: 0,
   retry: false,
@@ -177,7 +177,7 @@ export const rehearsalsQuery = queryOptions({
 export function useStartRehearsal() {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: () => ask(api.POST('/api/v1/system/rehearsals', { params: { query: {} } })),
+    mutationFn: () => readBody(api.POST('/api/v1/system/rehearsals', { params: { query: {} } })),
     onSettled: () => client.invalidateQueries({ queryKey: rehearsalsQuery.queryKey }),
   });
 }
@@ -186,7 +186,7 @@ export function useScheduleRehearsals() {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (body: SetRehearsalSchedule) =>
-      ask(api.PUT('/api/v1/system/rehearsal-schedule', { params: { query: {} }, body })),
+      readBody(api.PUT('/api/v1/system/rehearsal-schedule', { params: { query: {} }, body })),
     onSuccess: () => client.invalidateQueries({ queryKey: rehearsalsQuery.queryKey }),
   });
 }
@@ -195,7 +195,7 @@ export function useScheduleRehearsals() {
 export const useRehearsalReport = (id: string) =>
   useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/system/rehearsals/{id}/report', { params: { path: { id }, query: {} } }),
       ),
   });

@@ -4,12 +4,12 @@ import {
   useMutation,
   useQueryClient,
 } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { Operation, Plan, Restore, RestorePlan, RestoreRequest } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 const NOUN = 'restores';
 
@@ -17,7 +17,7 @@ export const restoresQuery = (project: string, cluster: string) =>
   infiniteQueryOptions({
     queryKey: keys.list(project, NOUN, { cluster }),
     queryFn: ({ pageParam }) =>
-      ask(
+      readBody(
         api.GET('/api/v1/restores', {
           params: {
             query: { project, cluster, limit: '100', ...(pageParam ? { cursor: pageParam } : {}) },
@@ -26,7 +26,7 @@ export const restoresQuery = (project: string, cluster: string) =>
       ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
     meta: { belongs: (r: Restore) => r.target_cluster === cluster },
   });
 
@@ -36,7 +36,7 @@ export const tableRestoresQuery = (project: string, cluster: string) =>
     queryKey: keys.list(project, 'operations', { cluster, kind: 'extract' }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/operations', {
             params: { query: { project, cluster, kind: 'extract', ...paging } },
           }),
@@ -44,15 +44,15 @@ export const tableRestoresQuery = (project: string, cluster: string) =>
       ),
     // `began` adds every operation that this browser starts to all cached lists of the cluster, whatever its kind.
     select: (page) => page.items.filter((o) => o.kind === 'extract'),
-    refetchInterval: pace(),
+    refetchInterval: pollUnlessLive(),
     meta: { belongs: (o: Operation) => o.cluster === cluster && o.kind === 'extract' },
   });
 
 export const restoreQuery = (project: string, id: string) =>
   queryOptions({
-    queryKey: keys.one(project, NOUN, id),
+    queryKey: keys.detail(project, NOUN, id),
     queryFn: () =>
-      ask(api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } })),
+      readBody(api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } })),
   });
 
 /** The cluster's point-in-time recovery state with its ETag. The window grows all the time, so it is polled each `every` ms. */
@@ -60,7 +60,7 @@ export const momentsQuery = (project: string, cluster: string, every: number | f
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'point-in-time'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(
+      const { data, tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}/point-in-time', {
           params: { path: { id: cluster }, query: { project } },
         }),
@@ -76,7 +76,7 @@ export const restorePlanQuery = (project: string, body: RestoreRequest | undefin
   queryOptions({
     queryKey: keys.plan(project, NOUN, 'new', 'plan', { ...body }),
     queryFn: (): Promise<RestorePlan> =>
-      ask(
+      readBody(
         api.POST('/api/v1/restores/plan', {
           params: { query: { project } },
           body: body as RestoreRequest,
@@ -92,14 +92,14 @@ export function useRestore(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, hash, body }: { key: string; hash: string; body: RestoreRequest }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/restores', {
           params: { query: { project }, header: { 'Idempotency-Key': key, 'If-Match': hash } },
           body,
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       void client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
       return client.invalidateQueries({ queryKey: keys.lists(project, 'clusters') });
     },
@@ -110,11 +110,11 @@ export const undoPlanQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, id, 'undo'),
     queryFn: async () => {
-      const { tag } = await askTagged(
+      const { tag } = await readWithEtag(
         api.GET('/api/v1/restores/{id}', { params: { path: { id }, query: { project } } }),
       );
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/restores/{id}/undo', {
             params: { path: { id }, query: { project, dry_run: 'true' } },
             body: {},
@@ -132,7 +132,7 @@ export function useUndo(project: string, restore: Restore) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/restores/{id}/undo', {
           params: {
             path: { id: restore.id },
@@ -143,7 +143,7 @@ export function useUndo(project: string, restore: Restore) {
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
     },
   });

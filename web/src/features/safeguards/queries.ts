@@ -1,8 +1,8 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { Assertion, Operation, Plan, SetBackupPolicy, SetPointInTime } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 const NOUN = 'clusters';
 const paramsOf = (project: string, id: string) => ({ path: { id }, query: { project } });
@@ -25,7 +25,7 @@ export const keepingPlanQuery = (
   queryOptions({
     queryKey: keys.plan(project, NOUN, cluster, 'point-in-time-plan', { ...body }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.PUT('/api/v1/clusters/{id}/point-in-time', {
           params: dryRunParamsOf(project, cluster),
           body,
@@ -40,14 +40,14 @@ export function useSetKeeping(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ body, tag }: { body: SetPointInTime; tag?: string }) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/point-in-time', {
           params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } },
           body,
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({
         queryKey: keys.part(project, NOUN, cluster, 'point-in-time'),
       });
@@ -62,7 +62,7 @@ export function useSetStorages(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (storages: string[]) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/clusters/{id}', {
           params: paramsOf(project, cluster),
           body: { storages },
@@ -83,7 +83,7 @@ export const policyQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, cluster, 'backup-policy'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(
+      const { data, tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}/backup-policy', { params: paramsOf(project, cluster) }),
       );
       return { ...data, tag };
@@ -101,7 +101,7 @@ export const policyPlanQuery = (
   queryOptions({
     queryKey: keys.plan(project, NOUN, cluster, 'backup-policy-plan', { ...body }),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.PUT('/api/v1/clusters/{id}/backup-policy', {
           params: dryRunParamsOf(project, cluster),
           body,
@@ -115,7 +115,7 @@ export function useSetPolicy(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ body, tag }: { body: SetBackupPolicy; tag?: string }) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/backup-policy', {
           params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } },
           body,
@@ -136,7 +136,7 @@ export const assertionsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, cluster, 'assertions'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(
+      const { data, tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}/assertions', { params: paramsOf(project, cluster) }),
       );
       return { ...data, tag };
@@ -149,7 +149,7 @@ export const assertionsQuery = (project: string, cluster: string) =>
 export function useTryAssertions(project: string, cluster: string) {
   return useMutation({
     mutationFn: (assertions: Assertion[]) =>
-      ask(
+      readBody(
         api.POST('/api/v1/clusters/{id}/assertions/try', {
           params: paramsOf(project, cluster),
           body: { assertions },
@@ -162,7 +162,7 @@ export function useSetAssertions(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ assertions, tag }: { assertions: Assertion[]; tag?: string }) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/assertions', {
           params: { ...paramsOf(project, cluster), header: { 'If-Match': tag } },
           body: { assertions },

@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { Schedule, SetSchedule } from '~/api/schema';
 import { schedulesQuery } from '~/features/clusters';
@@ -18,13 +18,13 @@ const groupSchedulesQuery = (project: string, { id, name }: Of) =>
     queryKey: keys.list(project, NOUN, { group: name }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(
+        readBody(
           api.GET('/api/v1/groups/{id}/schedules', {
             params: { path: { id }, query: { project, ...paging } },
           }),
         ),
       ),
-    refetchInterval: pace(30_000),
+    refetchInterval: pollUnlessLive(30_000),
     meta: { belongs: (s: Schedule) => s.group === name },
   });
 
@@ -33,7 +33,7 @@ export const previewQuery = (project: string, of: Of, body: SetSchedule, enabled
   queryOptions({
     queryKey: keys.part(project, NOUN, of.id, 'preview', { ...body }),
     queryFn: () =>
-      ask(
+      readBody(
         api.POST(`/api/v1/${of.kind}/{id}/schedules/preview`, {
           params: { path: { id: of.id }, query: { project, count: '5' } },
           body,
@@ -55,7 +55,7 @@ export function useSetSchedule(project: string, of: Of) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: SetSchedule }) =>
-      ask(
+      readBody(
         api.POST(`/api/v1/${of.kind}/{id}/schedules`, {
           params: { path: { id: of.id }, query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -68,7 +68,7 @@ export function useSetSchedule(project: string, of: Of) {
 /** Loads the current ETag of a schedule, for `If-Match`. */
 async function tagOf(project: string, id: string): Promise<string | undefined> {
   return (
-    await askTagged(
+    await readWithEtag(
       api.GET('/api/v1/schedules/{id}', { params: { path: { id }, query: { project } } }),
     )
   ).tag;
@@ -78,7 +78,7 @@ export function usePause(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: async ({ id, verb }: { id: string; verb: 'pause' | 'resume' }) =>
-      ask(
+      readBody(
         api.POST(`/api/v1/schedules/{id}/${verb}`, {
           params: {
             path: { id },
@@ -95,7 +95,7 @@ export function useRemoveSchedule(project: string) {
   const onSuccess = useChanged(project);
   return useMutation({
     mutationFn: async (id: string) =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/schedules/{id}', {
           params: {
             path: { id },

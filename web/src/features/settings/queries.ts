@@ -1,8 +1,8 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askTagged } from '~/api/client';
+import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { Operation, Plan } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 
 /** The changed settings by name. `null` resets a setting to its default. */
 type Draft = Readonly<Record<string, string | null>>;
@@ -11,7 +11,7 @@ export const settingsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'settings'),
     queryFn: async () => {
-      const { data, tag } = await askTagged(
+      const { data, tag } = await readWithEtag(
         api.GET('/api/v1/clusters/{id}/settings', {
           params: { path: { id: cluster }, query: { project } },
         }),
@@ -26,7 +26,7 @@ export const settingsPlanQuery = (project: string, cluster: string, settings: Dr
     queryKey: keys.plan(project, 'clusters', cluster, 'settings-plan', { settings }),
     queryFn: async () => {
       const params = { path: { id: cluster }, query: { project, dry_run: 'true' } };
-      return (await ask(
+      return (await readBody(
         api.PATCH('/api/v1/clusters/{id}/settings', { params, body: { settings } }),
       )) as Plan;
     },
@@ -38,14 +38,14 @@ export function usePatchSettings(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ settings, tag }: { settings: Draft; tag?: string }) =>
-      ask(
+      readBody(
         api.PATCH('/api/v1/clusters/{id}/settings', {
           params: { path: { id: cluster }, query: { project }, header: { 'If-Match': tag } },
           body: { settings },
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({
         queryKey: keys.part(project, 'clusters', cluster, 'settings'),
       });
@@ -57,7 +57,7 @@ export const extensionsQuery = (project: string, cluster: string, database?: str
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'extensions', { database }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/extensions', {
           params: { path: { id: cluster }, query: { project, database, limit: '500' } },
         }),
@@ -70,17 +70,17 @@ export function useSetExtension(project: string, cluster: string, database?: str
   return useMutation({
     mutationFn: ({ name, wanted }: { name: string; wanted: boolean }) =>
       wanted
-        ? ask(
+        ? readBody(
             api.POST('/api/v1/clusters/{id}/extensions', {
               params: { path: { id: cluster }, query: { project } },
               body: { name, database },
             }),
           )
-        : ask(
+        : readBody(
             api.DELETE('/api/v1/clusters/{id}/extensions/{name}', {
               params: { path: { id: cluster, name }, query: { project, database } },
             }),
           ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }

@@ -1,8 +1,8 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { wholeList } from '~/api/pages';
 import type { FinishSso, LinkSso, MapGroup, SetSso, SsoRedirect, StartSso } from '~/api/schema';
-import { tellSession } from '~/api/session';
+import { broadcastSession } from '~/api/session';
 
 /** The start of all query keys here. Single sign-on belongs to no project, and no project's name begins with a slash. */
 const KEY = '/sso';
@@ -13,20 +13,20 @@ const params = { query: {} };
 /** What the sign-in page offers of single sign-on. It needs no session. */
 export const offerQuery = queryOptions({
   queryKey: [KEY, 'offer'],
-  queryFn: () => ask(api.POST('/api/v1/session/sso/look')),
+  queryFn: () => readBody(api.POST('/api/v1/session/sso/look')),
   retry: false,
 });
 
 /** Whether the signed-in user is linked to an account at the identity provider. */
 export const linkQuery = queryOptions({
   queryKey: [KEY, 'link'],
-  queryFn: () => ask(api.GET('/api/v1/me/sso')),
+  queryFn: () => readBody(api.GET('/api/v1/me/sso')),
   retry: false,
 });
 
 export const ssoQuery = queryOptions({
   queryKey: [KEY, 'settings'],
-  queryFn: () => ask(api.GET('/api/v1/sso')),
+  queryFn: () => readBody(api.GET('/api/v1/sso')),
   refetchInterval: POLL_MS,
   retry: false,
 });
@@ -34,7 +34,7 @@ export const ssoQuery = queryOptions({
 export const accountsQuery = queryOptions({
   queryKey: [KEY, 'accounts'],
   queryFn: () =>
-    wholeList((paging) => ask(api.GET('/api/v1/sso/accounts', { params: { query: paging } }))),
+    wholeList((paging) => readBody(api.GET('/api/v1/sso/accounts', { params: { query: paging } }))),
   refetchInterval: POLL_MS,
   retry: false,
 });
@@ -44,7 +44,7 @@ const follow = (redirect: SsoRedirect) => location.assign(redirect.location);
 export function useStartSignIn() {
   return useMutation({
     gcTime: 0,
-    mutationFn: (body: StartSso) => ask(api.POST('/api/v1/session/sso/start', { body })),
+    mutationFn: (body: StartSso) => readBody(api.POST('/api/v1/session/sso/start', { body })),
     onSuccess: follow,
   });
 }
@@ -53,7 +53,7 @@ export function useStartSignIn() {
 export function useStartLink() {
   return useMutation({
     gcTime: 0,
-    mutationFn: (body: LinkSso) => ask(api.POST('/api/v1/me/sso', { body })),
+    mutationFn: (body: LinkSso) => readBody(api.POST('/api/v1/me/sso', { body })),
     onSuccess: follow,
   });
 }
@@ -64,9 +64,9 @@ export function useStartLink() {
  */
 export function useFinishSignIn() {
   return useMutation({
-    mutationFn: (body: FinishSso) => ask(api.POST('/api/v1/session/sso', { body })),
+    mutationFn: (body: FinishSso) => readBody(api.POST('/api/v1/session/sso', { body })),
     onSuccess: (redirect) => {
-      tellSession('in');
+      broadcastSession('in');
       location.replace(redirect.location);
     },
   });
@@ -77,7 +77,7 @@ export const isTest = (body: FinishSso) => body.state.startsWith('test.');
 
 export function useFinishTest() {
   return useMutation({
-    mutationFn: (body: FinishSso) => ask(api.POST('/api/v1/session/sso/test', { body })),
+    mutationFn: (body: FinishSso) => readBody(api.POST('/api/v1/session/sso/test', { body })),
   });
 }
 
@@ -91,19 +91,21 @@ function useChange<T>(send: (body: T) => Promise<unknown>) {
 }
 
 export const useSetProvider = () =>
-  useChange((body: SetSso) => ask(api.PATCH('/api/v1/sso', { params, body })));
+  useChange((body: SetSso) => readBody(api.PATCH('/api/v1/sso', { params, body })));
 
 export const useRemoveProvider = () =>
-  useChange((confirm: string) => ask(api.DELETE('/api/v1/sso', { params, body: { confirm } })));
+  useChange((confirm: string) =>
+    readBody(api.DELETE('/api/v1/sso', { params, body: { confirm } })),
+  );
 
 /** Sets whether single sign-on is required, in which case passwords are refused. */
 export const useRequire = () =>
   useChange((required: boolean) =>
-    ask(api.PUT('/api/v1/sso/required', { params, body: { required } })),
+    readBody(api.PUT('/api/v1/sso/required', { params, body: { required } })),
   );
 
 export const useMapGroup = () =>
-  useChange((body: MapGroup) => ask(api.PUT('/api/v1/sso/mappings', { params, body })));
+  useChange((body: MapGroup) => readBody(api.PUT('/api/v1/sso/mappings', { params, body })));
 
 export const useUnmapGroup = () =>
-  useChange((body: MapGroup) => ask(api.DELETE('/api/v1/sso/mappings', { params, body })));
+  useChange((body: MapGroup) => readBody(api.DELETE('/api/v1/sso/mappings', { params, body })));

@@ -1,11 +1,11 @@
 import { queryOptions, useMutation, useQueryClient, type QueryClient } from '@tanstack/react-query';
-import { api, ask, askResult, askTagged, newKey } from '~/api/client';
+import { api, readBody, readResult, readWithEtag, newIdempotencyKey } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pace } from '~/api/pace';
+import { pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { AddStorage, Backup, Operation, PatchStorage, Plan, StorageCheck } from '~/api/schema';
 import { addToStorages } from '~/features/clusters';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import type { User } from './use';
 
 const NOUN = 'storages';
@@ -25,9 +25,9 @@ export const storagesQuery = (project: string) =>
     queryKey: keys.list(project, NOUN),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/storages', { params: { query: { project, ...paging } } })),
       ),
-    refetchInterval: pace(15_000),
+    refetchInterval: pollUnlessLive(15_000),
     meta: { belongs: () => true },
   });
 
@@ -36,7 +36,9 @@ export const trafficQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, name, 'traffic'),
     queryFn: () =>
-      ask(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } })),
+      readBody(
+        api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } }),
+      ),
     refetchInterval: 60_000,
   });
 
@@ -52,7 +54,7 @@ export const storedQuery = (project: string) =>
       const backups: Backup[] = [];
       let cursor: string | null | undefined;
       for (let page = 0; page < MOST_PAGES; page += 1) {
-        const part = await ask(
+        const part = await readBody(
           api.GET('/api/v1/backups', {
             params: { query: { project, limit: '500', ...(cursor ? { cursor } : {}) } },
           }),
@@ -71,7 +73,7 @@ export function useAddStorage(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: AddStorage }) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/storages', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -88,7 +90,7 @@ export const projectSchedulesQuery = (project: string) =>
     queryKey: keys.list(project, 'schedules', { all: true }),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/schedules', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/schedules', { params: { query: { project, ...paging } } })),
       ),
     meta: { belongs: () => true },
   });
@@ -111,7 +113,7 @@ export function useUseStorage(project: string, storage: string) {
       const query = { project };
       for (const u of users) {
         for (const s of u.schedules)
-          await ask(
+          await readBody(
             api.POST(`/api/v1/${u.kind}/{id}/schedules`, {
               params: { path: { id: u.name }, query },
               body: { name: s.name, storages: [...s.storages, storage] },
@@ -119,7 +121,7 @@ export function useUseStorage(project: string, storage: string) {
           );
       }
       for (const b of backups)
-        await ask(
+        await readBody(
           api.POST('/api/v1/backups/{id}/copies', {
             params: { path: { id: b.id }, query },
             body: { storage },
@@ -144,7 +146,7 @@ export function useUseForClusters(project: string, storage: string) {
     mutationFn: async (clusters: readonly string[]) => {
       const outcomes: ClusterOutcome[] = [];
       for (const cluster of clusters) {
-        const error = await addToStorages(project, cluster, storage, newKey()).then(
+        const error = await addToStorages(project, cluster, storage, newIdempotencyKey()).then(
           () => undefined,
           (refusal: Error) => refusal,
         );
@@ -173,7 +175,7 @@ export function useCheckStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.POST('/api/v1/storages/{id}/check', {
           params: { path: { id: name }, query: { project } },
         }),
@@ -190,8 +192,8 @@ export function useRemoveStorage(project: string, name: string) {
   return useMutation({
     mutationFn: async () => {
       const params = { path: { id: name }, query: { project } };
-      const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
-      await ask(
+      const { tag } = await readWithEtag(api.GET('/api/v1/storages/{id}', { params }));
+      await readBody(
         api.DELETE('/api/v1/storages/{id}', { params: { ...params, header: { 'If-Match': tag } } }),
       );
     },
@@ -203,7 +205,7 @@ export const retirePlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'retire'),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/storages/{id}/retire', {
           params: { path: { id: name }, query: { project, dry_run: 'true' } },
           body: {},
@@ -218,7 +220,7 @@ export function useRetireStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.POST('/api/v1/storages/{id}/retire', {
           params: { path: { id: name }, query: { project } },
           body: { confirm: name },
@@ -239,8 +241,8 @@ export function useSetStorage(project: string, name: string) {
   return useMutation({
     mutationFn: async (body: PatchStorage) => {
       const params = { path: { id: name }, query: { project } };
-      const { tag } = await askTagged(api.GET('/api/v1/storages/{id}', { params }));
-      return ask(
+      const { tag } = await readWithEtag(api.GET('/api/v1/storages/{id}', { params }));
+      return readBody(
         api.PATCH('/api/v1/storages/{id}', { params, headers: { 'If-Match': tag }, body }),
       );
     },
@@ -258,11 +260,11 @@ export const rekeyPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'rekey'),
     queryFn: async () => {
-      const { tag } = await askTagged(
+      const { tag } = await readWithEtag(
         api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } }),
       );
       return {
-        plan: (await ask(
+        plan: (await readBody(
           api.POST('/api/v1/storages/{id}/rekey', {
             params: { path: { id: name }, query: { project, dry_run: 'true' } },
           }),
@@ -279,7 +281,7 @@ export function useRekeyStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: ({ key, tag }: { key: string; tag?: string }) =>
-      ask(
+      readBody(
         api.POST('/api/v1/storages/{id}/rekey', {
           params: {
             path: { id: name },
@@ -289,7 +291,7 @@ export function useRekeyStorage(project: string, name: string) {
         }),
       ),
     onSuccess: (operation) => {
-      began(client, project, operation as Operation);
+      trackOperation(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
     },
   });
@@ -299,7 +301,7 @@ export const repairPlanQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.plan(project, NOUN, name, 'repair'),
     queryFn: async () =>
-      (await ask(
+      (await readBody(
         api.POST('/api/v1/storages/{id}/repair', {
           params: { path: { id: name }, query: { project, dry_run: 'true' } },
         }),
@@ -313,11 +315,11 @@ export function useRepairStorage(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (key: string) =>
-      ask(
+      readBody(
         api.POST('/api/v1/storages/{id}/repair', {
           params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
 }

@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult } from '~/api/client';
+import { api, readBody, readResult } from '~/api/client';
 import { keys } from '~/api/keys';
-import { polled } from '~/api/pace';
+import { polled } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { CreateToken } from '~/api/schema';
 
@@ -10,7 +10,7 @@ export const tokensQuery = (project: string) =>
     queryKey: keys.list(project, 'tokens'),
     queryFn: () =>
       wholeList((paging) =>
-        ask(api.GET('/api/v1/tokens', { params: { query: { project, ...paging } } })),
+        readBody(api.GET('/api/v1/tokens', { params: { query: { project, ...paging } } })),
       ),
     ...polled(30_000),
     retry: false,
@@ -22,7 +22,7 @@ export function useCreateToken(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, body }: { key: string; body: CreateToken }) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/tokens', {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
           body,
@@ -36,7 +36,7 @@ export function useRevokeToken(project: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (id: string) =>
-      ask(api.DELETE('/api/v1/tokens/{id}', { params: { path: { id }, query: { project } } })),
+      readBody(api.DELETE('/api/v1/tokens/{id}', { params: { path: { id }, query: { project } } })),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'tokens') }),
   });
 }

@@ -1,10 +1,10 @@
 import { useEffect } from 'react';
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask, askResult } from '~/api/client';
+import { api, readBody, readResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { allPages } from '~/api/pages';
 import type { CreateDbUser, Operation, PatchDbUser, Plan } from '~/api/schema';
-import { began, clusterOperationsQuery } from '~/features/operations';
+import { trackOperation, clusterOperationsQuery } from '~/features/operations';
 import { active } from '~/shared/ui/OperationBar';
 
 const NOUN = 'clusters';
@@ -19,7 +19,7 @@ export const usersQuery = (project: string, id: string) =>
     queryKey: keys.part(project, NOUN, id, 'users'),
     queryFn: () =>
       allPages((page) =>
-        ask(
+        readBody(
           api.GET('/api/v1/clusters/{id}/users', {
             params: { path: { id }, query: { project, ...page } },
           }),
@@ -33,7 +33,7 @@ export const databasesQuery = (project: string, id: string) =>
     queryKey: keys.part(project, NOUN, id, 'databases'),
     queryFn: () =>
       allPages((page) =>
-        ask(
+        readBody(
           api.GET('/api/v1/clusters/{id}/databases', {
             params: { path: { id }, query: { project, ...page } },
           }),
@@ -48,7 +48,7 @@ export const slotsQuery = (project: string, id: string) =>
     queryKey: keys.part(project, NOUN, id, 'slots'),
     queryFn: () =>
       allPages((page) =>
-        ask(
+        readBody(
           api.GET('/api/v1/clusters/{id}/slots', {
             params: { path: { id }, query: { project, ...page } },
           }),
@@ -78,7 +78,7 @@ export const credentialsQuery = (project: string, id: string, user: string) =>
   queryOptions({
     queryKey: keys.part(project, NOUN, id, 'user-credentials', { user }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/users/{user}/credentials', {
           params: { path: { id, user }, query: { project } },
         }),
@@ -91,13 +91,13 @@ export function useCreateUser(project: string, id: string, key: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (body: CreateDbUser) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/clusters/{id}/users', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }
 
@@ -105,13 +105,13 @@ export function useCreateDatabase(project: string, id: string, key: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: (name: string) =>
-      askResult(
+      readResult(
         api.POST('/api/v1/clusters/{id}/databases', {
           params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } },
           body: { name },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }
 
@@ -136,7 +136,7 @@ function send(
   const query = { project, dry_run: key ? undefined : 'true' };
   const body = { confirm: name };
   if (verb === 'delete-database')
-    return ask(
+    return readBody(
       api.DELETE('/api/v1/clusters/{id}/databases/{database}', {
         params: { path: { id, database: name }, query },
         body,
@@ -144,20 +144,22 @@ function send(
     );
   const path = { id, user: name };
   if (verb === 'delete')
-    return ask(api.DELETE('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body }));
+    return readBody(
+      api.DELETE('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body }),
+    );
   if (verb === 'set')
-    return ask(
+    return readBody(
       api.PATCH('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body: patch }),
     );
   const params = { path, query, header: { 'Idempotency-Key': key } };
   if (verb === 'rotate')
-    return ask(
+    return readBody(
       api.POST('/api/v1/clusters/{id}/users/{user}/rotate', {
         params,
         body: { overlap_seconds: overlap },
       }),
     );
-  return ask(api.POST(`/api/v1/clusters/{id}/users/{user}/${verb}`, { params }));
+  return readBody(api.POST(`/api/v1/clusters/{id}/users/{user}/${verb}`, { params }));
 }
 
 export const changePlanQuery = (project: string, id: string, change: Change) =>
@@ -177,7 +179,7 @@ export function useChange(project: string, id: string, change: Change, key: stri
   const client = useQueryClient();
   return useMutation({
     mutationFn: () => send(project, id, change, key) as Promise<Operation>,
-    onSuccess: (operation) => began(client, project, operation),
+    onSuccess: (operation) => trackOperation(client, project, operation),
   });
 }
 
@@ -185,7 +187,7 @@ export function useDeleteSlot(project: string, id: string, slot: string) {
   const client = useQueryClient();
   return useMutation({
     mutationFn: () =>
-      ask(
+      readBody(
         api.DELETE('/api/v1/clusters/{id}/slots/{slot}', {
           params: { path: { id, slot }, query: { project } },
           body: { confirm: slot },

@@ -1,5 +1,5 @@
 import { keepPreviousData, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { DbSession, ExplainQuery } from '~/api/schema';
 
@@ -7,7 +7,7 @@ export const sessionsQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'sessions'),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/sessions', {
           params: { path: { id: cluster }, query: { project } },
         }),
@@ -29,7 +29,9 @@ export function useEndSession(
   const params = { path: { id: cluster, node, session: String(id) }, query: { project } };
   return useMutation({
     mutationFn: () =>
-      ask(api.POST(`/api/v1/clusters/{id}/nodes/{node}/sessions/{session}/${verb}`, { params })),
+      readBody(
+        api.POST(`/api/v1/clusters/{id}/nodes/{node}/sessions/{session}/${verb}`, { params }),
+      ),
     onSettled: () =>
       void client.invalidateQueries({ queryKey: sessionsQuery(project, cluster).queryKey }),
   });
@@ -43,7 +45,7 @@ export const topQueriesQuery = (
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'top-queries', period),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/top-queries', {
           params: { path: { id: cluster }, query: { project, ...period } },
         }),
@@ -63,7 +65,7 @@ export const trendQuery = (
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'query-trend', { query, ...period }),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/top-queries/{query}', {
           params: { path: { id: cluster, query }, query: { project, ...period } },
         }),
@@ -78,7 +80,7 @@ export function useExplain(project: string, cluster: string, query: string) {
   const params = { path: { id: cluster, query }, query: { project } };
   return useMutation({
     mutationFn: (body: ExplainQuery) =>
-      ask(api.POST('/api/v1/clusters/{id}/top-queries/{query}/plan', { params, body })),
+      readBody(api.POST('/api/v1/clusters/{id}/top-queries/{query}/plan', { params, body })),
   });
 }
 
@@ -87,7 +89,7 @@ export const indexAdviceQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'index-advice'),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/index-advice', {
           params: { path: { id: cluster }, query: { project } },
         }),
@@ -101,7 +103,7 @@ export const largestQuery = (project: string, cluster: string) =>
   queryOptions({
     queryKey: keys.part(project, 'clusters', cluster, 'largest'),
     queryFn: () =>
-      ask(
+      readBody(
         api.GET('/api/v1/clusters/{id}/largest', {
           params: { path: { id: cluster }, query: { project } },
         }),

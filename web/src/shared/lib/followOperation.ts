@@ -1,4 +1,4 @@
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { failureText } from './failure';
 import { plainText } from './messages';
 import { lookOf } from './statuses';
@@ -12,7 +12,7 @@ export async function followOperation(
   id: string,
   onProgress: (text: string) => void,
 ): Promise<unknown> {
-  const operation = await ask(
+  const operation = await readBody(
     api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }),
   );
   if (operation.status === 'succeeded') return operation.output;

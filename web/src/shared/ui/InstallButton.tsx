@@ -2,7 +2,7 @@ import { Button, Group, Text } from '@mantine/core';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import { useState } from 'react';
-import { api, askResult } from '~/api/client';
+import { api, readResult } from '~/api/client';
 import type { InstallOffer } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
 import { followOperation } from '~/shared/lib/followOperation';
@@ -14,7 +14,7 @@ async function install(
   onProgress: (text: string) => void,
 ): Promise<void> {
   const body = { engines: offer.builds.map((b) => b.id), hosts: offer.hosts };
-  const begun = await askResult(
+  const begun = await readResult(
     api.POST('/api/v1/engine-builds', { params: { query: { project } }, body }),
   );
   await followOperation(project, begun.id, onProgress);

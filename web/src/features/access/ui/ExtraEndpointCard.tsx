@@ -1,9 +1,9 @@
 import { Box, Card, Stack, Text } from '@mantine/core';
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import type { Operation } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PageLink } from '~/shared/ui/PageLink';
@@ -17,13 +17,13 @@ export function ExtraEndpointCard({ project, cluster }: { project: string; clust
   const client = useQueryClient();
   const set = useMutation({
     mutationFn: (enabled: boolean) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/extra-endpoint', {
           params: { path: { id: cluster }, query: { project } },
           body: { enabled },
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
   const extra = c?.endpoints.extra;
   if (!extra) return null;

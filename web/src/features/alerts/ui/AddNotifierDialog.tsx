@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { NativeSelect, PasswordInput, Stack, TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -24,7 +24,7 @@ const visibilityToggle = { 'aria-label': 'Show value', tabIndex: 0 };
 export function AddNotifierDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [draft, setDraft] = useState<NotifierDraft>(emptyNotifier);
   const [tried, setTried] = useState(false);
-  const [key, setKey] = useState(newKey);
+  const [key, setKey] = useState(newIdempotencyKey);
   const add = useAddNotifier(project);
   // The server never returns a secret, so the one for a webhook without its own is generated here, and shown this once.
   const [generated] = useState(generateSecret);
@@ -42,7 +42,7 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   // A changed draft is another request, so it needs a new idempotency key.
   const change = (part: Partial<NotifierDraft>) => {
     setDraft((before) => ({ ...before, ...part }));
-    setKey(newKey());
+    setKey(newIdempotencyKey());
   };
   // A secret means something else for each kind, and only webhooks have a heartbeat, so a change of the kind resets both.
   const changeKind = (kind: NotifierDraft['kind']) =>

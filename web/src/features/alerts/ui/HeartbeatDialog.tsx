@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import {
   emptyNotifier,
@@ -26,7 +26,7 @@ export function HeartbeatDialog({ project, onClose }: { project: string; onClose
   const send = () => {
     setTried(true);
     if (Object.keys(faults).length === 0)
-      add.mutate({ key: newKey(), body: notifierBody(draft) }, { onSuccess: onClose });
+      add.mutate({ key: newIdempotencyKey(), body: notifierBody(draft) }, { onSuccess: onClose });
   };
   const input = (name: 'url' | 'name', label: string, placeholder?: string) => (
     <TextInput

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Select } from '@mantine/core';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup } from '~/api/schema';
 import { storageNamesQuery, useEngine } from '~/features/clusters';
@@ -115,7 +115,7 @@ function VerbDialog({
         !others.data || others.hasNextPage,
       );
   const run = useBackupAct(act);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const clock = useClock();
   const at = parse(backup.created_at);
   const { title, action, says } = words[verb];

@@ -1,7 +1,7 @@
 import { useState, type FormEvent } from 'react';
 import { Button, Group, NativeSelect, Stack, Text, Textarea } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { BackupItem } from '~/api/schema';
 import { useEngine, useHasKeys } from '~/features/clusters';
 import { operationQuery, useChoose } from '~/features/operations';
@@ -37,7 +37,7 @@ interface Props {
 export function BrowseBackup({ project, backup, onClose }: Props) {
   const open = useOpenBackup(project, backup.when);
   const choose = useChoose(project);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const id = open.data?.id;
   const close = () => {
     if (id) choose.mutate({ id, choice: 'cancel' });

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Checkbox, Select, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { BackupItem, ExtractRequest, Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
@@ -37,7 +37,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   const isKeys = item.name === '*' && !item.exportable;
   const [pattern, setPattern] = useState(item.name);
   const [replace, setReplace] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useExtract(project);
   const part = isKeys
     ? { name: pattern, missing_keys: !replace }

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Checkbox, MultiSelect, Select, Stack, Table, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { operationQuery } from '~/features/operations';
@@ -52,7 +52,7 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
   const toAdd = output && !isDone ? totalOf(output) : 0;
   const confirm = () =>
     start.mutate({
-      key: newKey(),
+      key: newIdempotencyKey(),
       body: {
         opened,
         to,

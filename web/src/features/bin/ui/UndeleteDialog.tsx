@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Backup, Cluster } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -37,7 +37,7 @@ export function UndeleteDialog({
     enabled: clusters !== undefined && !used(as || cluster.name),
   });
   const act = useUndelete(project, cluster.id);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const blocked =
     fault ??
     (taken && wanted === ''

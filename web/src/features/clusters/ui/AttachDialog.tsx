@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { EngineEntry } from '~/api/schema';
 import { useStanding } from '~/shared/lib/role';
@@ -40,7 +40,7 @@ export function AttachDialog({
   const [user, setUser] = useState('');
   const [password, setPassword] = useState('');
   const [submitted, setSubmitted] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useAttachCluster(project);
   const navigate = useNavigate();
   const { administrator } = useStanding();

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Checkbox, MultiSelect, Stack, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
@@ -41,7 +41,7 @@ export function BackUpDialog({
   const mayStop = cluster.status !== 'stopped' && engine?.capabilities?.includes('stopped_backups');
   const [stopNodes, setStopNodes] = useState(false);
   const stop = useQuery({ ...stopPlanQuery(project, cluster.name), enabled: stopNodes });
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useBackUp(project, cluster.name);
   const hasInvalidDays = !keep && (typeof days !== 'number' || days < 1);
   const copyErrors = copyFaults({

@@ -3,7 +3,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { useCallback, useMemo, useRef, useState } from 'react';
-import { polled } from '~/api/pace';
+import { polled } from '~/api/polling';
 import type { Cluster } from '~/api/schema';
 import { DoctorCard } from '~/features/doctor';
 import { useKeys } from '~/shared/lib/hotkeys';

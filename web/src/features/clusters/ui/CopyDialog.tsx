@@ -3,7 +3,7 @@ import { Checkbox, NativeSelect, Textarea, TextInput } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { PlanSelect } from '~/features/maintenance';
@@ -42,7 +42,7 @@ export function CopyDialog({
     expires: 'never',
   });
   // Each edit makes a different request, which needs a new idempotency key.
-  const [key, setKey] = useState(newKey);
+  const [key, setKey] = useState(newIdempotencyKey);
   const [allowNoChanges, setAllowNoChanges] = useState(false);
   const [tried, setTried] = useState(false);
   const { data: clusters } = useQuery(clustersQuery(project));
@@ -53,7 +53,7 @@ export function CopyDialog({
     value: draft[name],
     onChange: ({ currentTarget: { value } }: { currentTarget: { value: string } }) => {
       setDraft({ ...draft, [name]: value });
-      setKey(newKey());
+      setKey(newIdempotencyKey());
     },
   });
   const { name, script, refresh, plan, expires } = draft;
@@ -164,7 +164,7 @@ export function CopyDialog({
             checked={allowNoChanges}
             onChange={(event) => {
               setAllowNoChanges(event.currentTarget.checked);
-              setKey(newKey());
+              setKey(newIdempotencyKey());
             }}
           />
         </>

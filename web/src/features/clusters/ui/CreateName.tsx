@@ -2,7 +2,7 @@ import { useState, type ReactNode } from 'react';
 import { Button, Group, NumberInput, Radio, Stack, Switch, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import {
   suggestedWindow,
@@ -42,7 +42,7 @@ export function CreateName({
   const { data: clusters } = useQuery(clustersQuery(project));
   const { data: offsite } = useQuery(offsiteStoragesQuery(project));
   const backupChoice = keptOf(search, choice, offsite);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const [showsNameFault, setShowsNameFault] = useState(false);
   const [failover, setFailover] = useState(true);
   const hasFailover = !['single', 'multi-primary', 'sharded'].includes(choice.mode);

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Anchor, Stack } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Cluster } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -18,7 +18,7 @@ export function NetworkDialog({
   cluster: Cluster;
   onClose: () => void;
 }) {
-  const [key, setKey] = useState(newKey);
+  const [key, setKey] = useState(newIdempotencyKey);
   const act = useVerb(project, c.name);
   const access = (
     <Anchor
@@ -38,7 +38,7 @@ export function NetworkDialog({
   const move = () =>
     act.mutate(
       { verb: 'move-endpoint', key },
-      { onSuccess: onClose, onError: () => setKey(newKey()) },
+      { onSuccess: onClose, onError: () => setKey(newIdempotencyKey()) },
     );
   return (
     <ConfirmDialog

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -26,7 +26,7 @@ export function FinalizeUpgradeDialog({ project, cluster, onClose }: Props) {
     finalizeUpgradePlanQuery(project, cluster.name),
   );
   const act = useFinalizeUpgrade(project, cluster.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   return (
     <ConfirmDialog
       opened
@@ -56,7 +56,7 @@ export function ContinueUpgradeDialog({ project, cluster, onClose }: Props) {
     upgradePlanQuery(project, cluster.name, cluster.version, false),
   );
   const act = useUpgrade(project, cluster.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   return (
     <ConfirmDialog
       opened

@@ -1,6 +1,6 @@
 import { Button, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { polled } from '~/api/pace';
+import { polled } from '~/api/polling';
 import type { Backup, Cluster } from '~/api/schema';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow, useNow } from '~/shared/lib/now';

@@ -1,5 +1,5 @@
 import { useMutation } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import { engineBytes } from '~/shared/lib/bytes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -7,7 +7,8 @@ import { Sentence } from '~/shared/ui/Sentence';
 /** The first step out of a full disk. */
 export function ReleaseDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const release = useMutation({
-    mutationFn: () => ask(api.DELETE('/api/v1/disks/reserve', { params: { query: { project } } })),
+    mutationFn: () =>
+      readBody(api.DELETE('/api/v1/disks/reserve', { params: { query: { project } } })),
   });
   const freed = release.data?.bytes;
   const isDone = freed !== undefined;

@@ -2,7 +2,7 @@ import { Button, Group, Stack, Text } from '@mantine/core';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import { useState } from 'react';
-import { api, askResult } from '~/api/client';
+import { api, readResult } from '~/api/client';
 import { followOperation } from '~/shared/lib/followOperation';
 import { useMay } from '~/shared/lib/role';
 import { Message } from '~/shared/ui/Message';
@@ -12,7 +12,7 @@ async function update(
   engine: string,
   onProgress: (text: string) => void,
 ): Promise<string[]> {
-  const begun = await askResult(
+  const begun = await readResult(
     api.POST('/api/v1/engine-updates', { params: { query: { project } }, body: { engine } }),
   );
   const output = await followOperation(project, begun.id, onProgress);

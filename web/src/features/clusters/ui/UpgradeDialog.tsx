@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Radio, Select, Stack, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { timeZone } from '~/features/maintenance';
@@ -63,7 +63,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
     upgradePlanQuery(project, cluster.name, to, when === 'rehearse'),
   );
   const act = useUpgrade(project, cluster.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   // A minor upgrade only restarts the nodes, so it has no rehearsal and no maintenance window.
   const minor = data?.plan.kind === 'update_cluster';
   // The user need not type the cluster's name for a minor upgrade without warnings.
@@ -143,7 +143,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
 export function UndoUpgradeDialog({ project, cluster, onClose }: Props) {
   const { data, error, isPending, refetch } = useQuery(undoUpgradePlanQuery(project, cluster.name));
   const act = useUndoUpgrade(project, cluster.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   return (
     <ConfirmDialog
       opened

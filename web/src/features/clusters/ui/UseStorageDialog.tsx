@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Cluster } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -24,7 +24,7 @@ export function UseStorageDialog({
     addToStoragesPlanQuery(project, cluster.name, storage),
   );
   const act = useAddToStorages(project, cluster.name, storage);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   return (
     <ConfirmDialog
       opened

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -57,7 +57,7 @@ export function VerbDialog({
 }) {
   const { data, error, isPending, refetch } = useQuery(verbPlanQuery(project, cluster.name, verb));
   const act = useVerb(project, cluster.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const { title, action, says } = words[verb];
   const confirm = () =>
     act.mutate(

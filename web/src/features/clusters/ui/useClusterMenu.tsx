@@ -12,9 +12,9 @@ import {
 } from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
-import { api, ask, newKey } from '~/api/client';
+import { api, readBody, newIdempotencyKey } from '~/api/client';
 import type { Cluster, Operation } from '~/api/schema';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { say } from '~/shared/lib/announce';
 import { asSentence, plainText } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
@@ -55,13 +55,15 @@ export function useClusterMenu(project: string): {
     const params = {
       path: { id: c.name },
       query: { project },
-      header: { 'Idempotency-Key': newKey() },
+      header: { 'Idempotency-Key': newIdempotencyKey() },
     };
     try {
-      began(
+      trackOperation(
         client,
         project,
-        (await ask(api.POST('/api/v1/clusters/{id}/backups', { params, body: {} }))) as Operation,
+        (await readBody(
+          api.POST('/api/v1/clusters/{id}/backups', { params, body: {} }),
+        )) as Operation,
       );
     } catch (error) {
       const message =

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { nameWrong } from '~/shared/lib/name';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { membersFault } from '../model';
@@ -11,7 +11,7 @@ export function CreateGroupDialog({ project, onClose }: { project: string; onClo
   const [name, setName] = useState('');
   const [members, setMembers] = useState<string[]>([]);
   const [tried, setTried] = useState(false);
-  const [key, setKey] = useState(newKey);
+  const [key, setKey] = useState(newIdempotencyKey);
   const act = useCreateGroup(project);
   const nameFault = nameWrong(name);
   const send = () => {
@@ -19,7 +19,7 @@ export function CreateGroupDialog({ project, onClose }: { project: string; onClo
     if (!nameFault && !membersFault(members))
       act.mutate(
         { key, body: { name, members } },
-        { onSuccess: onClose, onError: () => setKey(newKey()) },
+        { onSuccess: onClose, onError: () => setKey(newIdempotencyKey()) },
       );
   };
   return (

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Checkbox, Stack, TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { CreateBackup, Group } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -18,7 +18,7 @@ export function BackUpGroupDialog({ project, group, onClose }: Props) {
   const [description, setDescription] = useState('');
   const [days, setDays] = useState<number | string>(7);
   const [keep, setKeep] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useBackUpGroup(project, group.id);
   const wrong = !keep && (typeof days !== 'number' || days < 1);
   const body = {

@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Radio, Stack, TextInput } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Group, GroupBackup, RestoreGroup } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { useMay } from '~/shared/lib/role';
@@ -47,7 +47,7 @@ export function RestoreGroupDialog({
     groupRestorePlanQuery(project, backup.id, settledRequest as RestoreGroup | undefined),
   );
   const act = useRestoreGroup(project, backup.id);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const isPlanCurrent = JSON.stringify(request) === JSON.stringify(settledRequest);
   const blocked =
     fault ??

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Button, Checkbox, Group, Radio, Stack, TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { AddHost, Host } from '~/api/schema';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import {
@@ -33,7 +33,7 @@ export function AddHostDialog({
   hosts: readonly Host[];
   onClose: () => void;
 }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const [method, setMethod] = useState('ssh');
   const [draft, setDraft] = useState({ name: '', region: '', address: '' });
   const [noEtcd, setNoEtcd] = useState(false);
@@ -105,7 +105,7 @@ export function AddHostDialog({
       method === 'ssh'
         ? { ssh: accessOf(ssh), region: region || undefined, address: address || undefined }
         : { machine: rented?.order };
-    if (method === 'command') token.mutate({ key: newKey(), region });
+    if (method === 'command') token.mutate({ key: newIdempotencyKey(), region });
     else plan.mutate({ name, no_etcd: noEtcd, ...where }, { onError: keepHostKey });
   };
   const choose = (chosen: string) => {

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Card, Group, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { secondsOf } from '~/shared/lib/amounts';
 import { useStanding } from '~/shared/lib/role';
 import { AmountInput } from '~/shared/ui/AmountInput';
@@ -74,7 +74,7 @@ export function CoordinationCard({ project }: { project: string }) {
 }
 
 function RebuildDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useRebuildCoordination(project);
   return (
     <ConfirmDialog

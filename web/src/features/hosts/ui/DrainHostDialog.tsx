@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Link } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Host, HostMove } from '~/api/schema';
 import { title } from '~/features/operations';
 import { count } from '~/shared/lib/bytes';
@@ -22,7 +22,7 @@ export function DrainHostDialog({
   host: Host;
   onClose: () => void;
 }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useDrainHost(project, h.id);
   if (act.data) {
     const { moves, refused, refused_messages: messages } = act.data;

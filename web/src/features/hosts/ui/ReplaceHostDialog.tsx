@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Select } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Host } from '~/api/schema';
 import { withActions } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -23,7 +23,7 @@ export function ReplaceHostDialog({
   host: Host;
   onClose: () => void;
 }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const [heir, setHeir] = useState('');
   const hosts = useHosts(project);
   const act = useReplaceHost(project, h);

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { OperationDialog } from '~/features/operations/ui/OperationDialog';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -9,7 +9,7 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { upgradePlanQuery, useUpgradeHosts } from '../setup';
 
 export function UpgradeHostsDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useUpgradeHosts(project);
   const { data, error } = useQuery({
     ...upgradePlanQuery(project),

@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Radio, Stack, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { planText } from '~/features/clusters/create';
@@ -30,7 +30,7 @@ export function MaintenanceDialog({
   const [choice, setChoice] = useState(NO_SIZE);
   const [inWindow, setInWindow] = useState(false);
   const [windowText, setWindowText] = useState('sun 03:00-05:00');
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const navigate = useNavigate();
   const resizes = verb === 'resize';
   const { settled: wanted, current } = useSettled<Wanted>({

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Select, TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Role } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -13,7 +13,7 @@ export function InviteDialog({ project, onClose }: { project: string; onClose: (
   const [email, setEmail] = useState('');
   const [role, setRole] = useState<Role>('operator');
   const [tried, setTried] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useInvite(project);
   const fault = /^\S+@\S+$/.test(email.trim())
     ? undefined

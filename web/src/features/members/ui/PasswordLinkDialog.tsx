@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Member } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { usePasswordLink } from '../queries';
@@ -13,7 +13,7 @@ export function PasswordLinkDialog({
   member: Pick<Member, 'id' | 'name'>;
   onClose: () => void;
 }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = usePasswordLink();
   if (act.data)
     return (

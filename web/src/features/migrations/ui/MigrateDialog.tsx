@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Modal, Stepper } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster, MigrationPlan, MigrationProfile, Operation } from '~/api/schema';
 import { clusterOperationsQuery } from '~/features/operations';
@@ -32,7 +32,7 @@ export function MigrateDialog({
   const [isDump, setIsDump] = useState(dump);
   const [draft, setDraft] = useState<Draft>(empty);
   const [choices, setChoices] = useState(defaultChoices);
-  const [key, setKey] = useState(newKey);
+  const [key, setKey] = useState(newIdempotencyKey);
   // The plan is kept in state, so that it stays on the screen while the checks run again.
   const [plan, setPlan] = useState<MigrationPlan>();
   const [operationId, setOperationId] = useState<string>();
@@ -54,7 +54,7 @@ export function MigrateDialog({
   const runChecks = (next: Draft) => {
     setDraft(next);
     // A new check can give another plan, and starting that needs a new idempotency key.
-    setKey(newKey());
+    setKey(newIdempotencyKey());
     start.reset();
     check.mutate(request(next), { onSuccess: setPlan, onError: () => setPlan(undefined) });
   };

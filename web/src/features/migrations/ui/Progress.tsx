@@ -1,6 +1,6 @@
 import { Button, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { operationQuery, OperationSteps } from '~/features/operations';
 import { duration } from '~/shared/lib/time';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -51,7 +51,7 @@ export function Progress({
                   <Button
                     size="compact-md"
                     loading={cutOver.isPending}
-                    onClick={() => cutOver.mutate(newKey())}
+                    onClick={() => cutOver.mutate(newIdempotencyKey())}
                   >
                     Cut over
                   </Button>

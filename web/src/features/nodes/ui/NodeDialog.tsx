@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Checkbox, Group, NativeSelect, Radio } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster, Node, Operation } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
@@ -154,7 +154,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const run = useNodeAct(act);
   useFreshPrices(error);
   useFreshPrices(run.error);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const target = node ?? cluster.name;
   const started = (operation: unknown) =>
     act.destroy ? setDestroying(operation as Operation) : onClose();

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Checkbox, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
@@ -46,7 +46,7 @@ export function ResyncDialog({
     resyncPlanQuery(project, cluster.name, nodes, rewind),
   );
   const act = useResync(project, cluster.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const blocked =
     nodes.length === 0
       ? `Choose at least one ${noun}.`

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Card, Group, Stack, Text } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Remedy } from '~/api/schema';
 import { plainText, quotedIn } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -31,7 +31,10 @@ export function Remedies({ project, cluster, remedies }: Props) {
   // The dialog keeps the remedy as it was shown, so that the server refuses a loss that has grown since.
   const [confirming, setConfirming] = useState<Remedy>();
   const run = (remedy: Remedy) =>
-    perform.mutate({ remedy, key: newKey() }, { onSuccess: () => setConfirming(undefined) });
+    perform.mutate(
+      { remedy, key: newIdempotencyKey() },
+      { onSuccess: () => setConfirming(undefined) },
+    );
   const ask = (remedy?: Remedy) => {
     perform.reset();
     setConfirming(remedy);

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { useNavigate } from '@tanstack/react-router';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { nameFault } from '../model';
@@ -17,7 +17,7 @@ export function NewProjectDialog({
 }) {
   const [name, setName] = useState('');
   const [tried, setTried] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const navigate = useNavigate();
   const act = useCreateProject();
   const fault = nameFault(name, taken);

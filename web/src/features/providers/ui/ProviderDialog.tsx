@@ -7,7 +7,7 @@ import {
   Textarea,
   TextInput,
 } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Provider } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -25,7 +25,7 @@ export function ProviderDialog({
   provider?: Provider;
   onClose: () => void;
 }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const [draft, setDraft] = useState({
     ...NO_CREDENTIALS,
     kind: existing?.kind ?? 'hetzner',

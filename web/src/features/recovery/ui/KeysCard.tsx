@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Button, Card, Group, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { nameWrong } from '~/shared/lib/name';
 import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -95,7 +95,7 @@ export function KeysCard({ project }: { project: string }) {
 /** Asks for the name of a new recovery key, and then shows that key once. `key` in the request is the idempotency key. */
 function AddDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [name, setName] = useState('');
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useAddKey(project);
   if (act.data) {
     return (
@@ -142,7 +142,7 @@ function AddDialog({ project, onClose }: { project: string; onClose: () => void 
 }
 
 function RotateDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useRotateKey(project);
   if (act.data) {
     return (

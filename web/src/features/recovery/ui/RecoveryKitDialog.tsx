@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { Button, Checkbox, Group } from '@mantine/core';
 import { IconDownload } from '@tabler/icons-react';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { RecoveryKit } from '~/api/schema';
 import { Advanced } from '~/shared/ui/Advanced';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -11,7 +11,7 @@ import { save } from './KeyShown';
 
 /** The one file that recovers everything: the key of Mainstay's own backups, and the logins of their storages. The API calls it the control-plane kit. */
 export function RecoveryKitDialog({ onClose }: { onClose: () => void }) {
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const [rotate, setRotate] = useState(false);
   const act = useExportControlPlaneKit();
   if (act.data) return <KitShown kit={act.data} onClose={onClose} />;

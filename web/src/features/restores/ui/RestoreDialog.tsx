@@ -2,7 +2,7 @@ import { useMemo, useState } from 'react';
 import { Button, Modal, Stack, Text } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup, Cluster, PointInTime } from '~/api/schema';
 import { backupsOfQuery, lacksBackup, restorable, useOlderBackups } from '~/features/backups';
@@ -150,7 +150,7 @@ function RestoreForm({
   const plan = useQuery(restorePlanQuery(project, settled));
   // Each plan gets its own idempotency key, so that sending the same plan twice starts one restore.
   const hash = plan.data?.hash;
-  const key = useMemo(() => (hash ? newKey() : ''), [hash]);
+  const key = useMemo(() => (hash ? newIdempotencyKey() : ''), [hash]);
   if (!hasRestorable) {
     return (
       <EmptyState

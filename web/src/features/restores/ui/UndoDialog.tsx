@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Restore } from '~/api/schema';
 import { serverNow } from '~/shared/lib/now';
@@ -24,7 +24,7 @@ export function UndoDialog({
 }) {
   const { data, error, isPending, refetch } = useQuery(undoPlanQuery(project, restore.id));
   const act = useUndo(project, restore);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const redo = restore.status === 'undone';
   const since = parse(restore.finished_at) ?? serverNow();
   const written = duration(Math.max(60, Math.floor((serverNow() - since) / 60_000) * 60));

@@ -11,7 +11,7 @@ import {
 } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Overlap, Schedule } from '~/api/schema';
 import {
@@ -100,7 +100,7 @@ function ScheduleForm({
 }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
   const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, browserZone, usual));
   const [tried, setTried] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const set = useSetSchedule(project, of);
   const change = (part: Partial<Draft>) => setDraft((before) => ({ ...before, ...part }));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));

@@ -1,10 +1,10 @@
 import { useState } from 'react';
 import { Box, Card, NumberInput, Radio, Stack } from '@mantine/core';
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, readBody } from '~/api/client';
 import type { Cluster, Operation, PoolMode, SetPooling } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
-import { began } from '~/features/operations';
+import { trackOperation } from '~/features/operations';
 import { useMay } from '~/shared/lib/role';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -40,13 +40,13 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
   const [draft, setDraft] = useState<{ mode?: Mode; size?: number | string }>({});
   const set = useMutation({
     mutationFn: (body: SetPooling) =>
-      ask(
+      readBody(
         api.PUT('/api/v1/clusters/{id}/pooling', {
           params: { path: { id: c.name }, query: { project } },
           body,
         }),
       ),
-    onSuccess: (operation) => began(client, project, operation as Operation),
+    onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
   if (!engine?.capabilities.includes('pooling')) return null;
   const saved = { mode: c.pooling?.mode ?? 'off', size: c.pooling?.size ?? DEFAULT_SIZE } as const;

@@ -1,7 +1,7 @@
 import type { Storage } from '~/api/schema';
 import { useState } from 'react';
 import { Stack, Text, TextInput, UnstyledButton } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import { Advanced } from '~/shared/ui/Advanced';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -25,7 +25,7 @@ export function AddStorageDialog({
   const [chosen, setChosen] = useState(providers[0]);
   const [draft, setDraft] = useState<Draft>({});
   const [tried, setTried] = useState(false);
-  const [key, setKey] = useState(newKey);
+  const [key, setKey] = useState(newIdempotencyKey);
   const add = useAddStorage(project);
   const wrong = tried ? providerFaults(chosen, draft) : {};
   const problem = isProblem(add.error) ? add.error : undefined;
@@ -38,7 +38,7 @@ export function AddStorageDialog({
     setDraft((before) => ({ ...before, [name]: value }));
     if (add.error) add.reset();
     // What is sent next is another order.
-    setKey(newKey());
+    setKey(newIdempotencyKey());
   };
   const choose = (provider: Provider) => {
     if (provider === chosen) return;

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Storage } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -21,7 +21,7 @@ export function RekeyDialog({
 }) {
   const { data, error, isPending, refetch } = useQuery(rekeyPlanQuery(project, storage.name));
   const act = useRekeyStorage(project, storage.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   return (
     <ConfirmDialog
       opened

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { Storage } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -20,7 +20,7 @@ export function RepairDialog({
 }) {
   const { data, error, isPending } = useQuery(repairPlanQuery(project, storage.name));
   const act = useRepairStorage(project, storage.name);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   return (
     <ConfirmDialog
       opened

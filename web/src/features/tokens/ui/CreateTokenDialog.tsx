@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { Select, TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import type { CopyLimits, Role } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -22,7 +22,7 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
   const [copies, setCopies] = useState<CopyLimits>({ cluster: '', script: '' });
   const [days, setDays] = useState<number | string>(90);
   const [tried, setTried] = useState(false);
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useCreateToken(project);
   const fault =
     name.trim() === '' ? 'Enter a name that shows what the token is used for.' : undefined;

@@ -1,6 +1,6 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { emptyForm, formFault, requestOf, type UserForm } from '../model';
 import { useCreateUser, type Place } from '../queries';
@@ -18,7 +18,7 @@ export function CreateUserDialog({
   const [form, setForm] = useState<UserForm>(
     scope.levels.consume ? { ...emptyForm, access: 'consume' } : emptyForm,
   );
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useCreateUser(project, cluster, key);
   if (act.data)
     return (

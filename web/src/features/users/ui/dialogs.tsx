@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { NativeSelect, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { newKey } from '~/api/client';
+import { newIdempotencyKey } from '~/api/client';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
@@ -39,7 +39,7 @@ export function ChangeDialog({
   const [overlap, setOverlap] = useState(0);
   const change = overlap > 0 ? { ...asked, overlap } : asked;
   const { data, error, isPending } = useQuery(changePlanQuery(project, cluster, change));
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useChange(project, cluster, change, key);
   const { verb, name } = change;
   const deletes = verb.startsWith('delete');
@@ -84,7 +84,7 @@ export function ChangeDialog({
 
 export function CreateDatabaseDialog({ project, cluster, onClose }: Props) {
   const [name, setName] = useState('');
-  const [key] = useState(newKey);
+  const [key] = useState(newIdempotencyKey);
   const act = useCreateDatabase(project, cluster, key);
   return (
     <ConfirmDialog

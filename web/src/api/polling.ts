@@ -1,7 +1,7 @@
 import { connection } from './connection';
 
 /** How often a list is asked for again: never while the stream says what changes. */
-export const pace =
+export const pollUnlessLive =
   (ms = 5000) =>
   () =>
     connection().link === 'live' ? (false as const) : ms;
