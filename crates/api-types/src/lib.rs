@@ -142,6 +142,31 @@ pub struct Plan {
     /// if it is unknown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub numbers: BTreeMap<String, Option<u64>>,
+    /// What the new cluster would get, with the defaults filled in. Only in the plan of
+    /// `POST /clusters`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_cluster: Option<PlannedCluster>,
+}
+
+/// The options that a new cluster would get.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PlannedCluster {
+    /// Version of the engine.
+    pub version: String,
+    /// Whether clients that do not use TLS are refused.
+    pub require_tls: bool,
+    /// Times of day at which backups run, such as `03:00`, in the schedule's time zone.
+    pub backup_times: Vec<String>,
+    /// Number of days for which each scheduled backup is kept. `null` if other rules decide.
+    pub backup_keep_days: Option<i64>,
+    /// Names of the storages for scheduled backups.
+    pub backup_storages: Vec<String>,
+    /// Number of days that point-in-time recovery covers. `null` if it is off.
+    pub pitr_keep_days: Option<i64>,
+    /// Maintenance window. `null` if the cluster gets none.
+    pub maintenance_window: Option<MaintenanceWindow>,
+    /// Engine parameters that Mainstay chooses for the size of the nodes, one sentence each.
+    pub recommended_settings: Vec<String>,
 }
 
 /// A step of an operation that would run.

@@ -161,10 +161,10 @@ pub struct SetSchedule {
 struct Days(BTreeSet<Weekday>);
 
 impl TryFrom<String> for Days {
-    type Error = mainstay_model::Error;
+    type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        timing::parse_days(&text).map(Days)
+        timing::parse_days(&text).map(Days).map_err(|_| "expected days such as mon or mon-fri")
     }
 }
 
@@ -179,10 +179,12 @@ fn read_days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<We
 struct Times(BTreeSet<TimeOfDay>);
 
 impl TryFrom<String> for Times {
-    type Error = mainstay_model::Error;
+    type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        timing::parse_times(&text).map(Times)
+        timing::parse_times(&text)
+            .map(Times)
+            .map_err(|_| "expected a time of day from 00:00 to 23:59, or hours such as 9-17")
     }
 }
 

@@ -237,6 +237,7 @@ pub fn dry_run_plan(kind: &str, summary: Vec<Message>, warnings: Vec<Message>) -
         warnings,
         warning_messages,
         numbers: BTreeMap::new(),
+        new_cluster: None,
     }
 }
 

@@ -106,6 +106,7 @@ impl Session {
                 steps: vec![],
                 warnings: vec!["the server has not checked this request, and may refuse it".into()],
                 numbers: Default::default(),
+                new_cluster: None,
                 summary_messages: vec![],
                 warning_messages: vec![],
             };

@@ -81,6 +81,7 @@ pub(crate) struct DryRunPlan<'a> {
     summary: Vec<Message>,
     warnings: Vec<Message>,
     numbers: BTreeMap<String, Option<u64>>,
+    new_cluster: Option<dto::PlannedCluster>,
 }
 
 impl<'a> DryRunPlan<'a> {
@@ -94,6 +95,7 @@ impl<'a> DryRunPlan<'a> {
             summary: vec![summary.into()],
             warnings: vec![],
             numbers: BTreeMap::new(),
+            new_cluster: None,
         }
     }
     /// Removes steps that have nothing to do.
@@ -120,6 +122,11 @@ impl<'a> DryRunPlan<'a> {
     pub(crate) fn number(mut self, name: &str, value: Option<u64>) -> Self {
         self.numbers.insert(name.into(), value);
         self
+    }
+
+    /// Adds the options of the cluster that the request creates.
+    pub(crate) fn creating(self, cluster: dto::PlannedCluster) -> Self {
+        DryRunPlan { new_cluster: Some(cluster), ..self }
     }
 
     /// The response to `?dry_run=true`.
@@ -150,9 +157,9 @@ impl<'a> DryRunPlan<'a> {
             point_of_no_return: step.point_of_no_return,
         };
         let steps = self.steps.iter().map(step).collect();
-        let DryRunPlan { kind, summary, warnings, numbers, .. } = self;
-        Ok(Json(dto::Plan { steps, numbers, ..views::dry_run_plan(kind, summary, warnings) })
-            .into_response())
+        let DryRunPlan { kind, summary, warnings, numbers, new_cluster, .. } = self;
+        let texts = views::dry_run_plan(kind, summary, warnings);
+        Ok(Json(dto::Plan { steps, numbers, new_cluster, ..texts }).into_response())
     }
 }
 

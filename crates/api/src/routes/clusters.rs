@@ -196,6 +196,7 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
     let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
     let requires_tls = protection::requires_tls(&shared.app, new.require_tls);
     let dry_run = backups
+        .describe()
         .into_iter()
         .chain(requires_tls.then(|| "clients must use TLS".into()))
         .fold(dry_run, DryRunPlan::also);
@@ -205,11 +206,27 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
     let sentence = |setting: mainstay_model::engine::RecommendedSetting| {
         format!("{}={}: {}", setting.name, setting.value, setting.reason)
     };
-    recommended
-        .into_iter()
-        .fold(dry_run, |dry_run, setting| dry_run.also(sentence(setting)))
-        .planned(shared)
-        .await
+    let recommended: Vec<String> = recommended.into_iter().map(sentence).collect();
+    let dry_run = recommended.iter().cloned().fold(dry_run, DryRunPlan::also);
+    let schedule = backups.schedule.schedule;
+    let cluster = dto::PlannedCluster {
+        version: plain_version(&planned.version).into(),
+        require_tls: requires_tls,
+        backup_times: schedule.timing.times().iter().map(ToString::to_string).collect(),
+        backup_keep_days: schedule.retention.days,
+        backup_storages: backups.schedule.storages,
+        pitr_keep_days: backups.pitr_keep_days,
+        maintenance_window: window.map(|setting| dto::MaintenanceWindow {
+            window: setting.window.to_string(),
+            time_zone: setting.window.begins.time_zone.clone(),
+            auto_upgrade: setting.auto_upgrade,
+            weekly_restart: setting.weekly_restart,
+            next_begins_at: None,
+            next_ends_at: None,
+        }),
+        recommended_settings: recommended,
+    };
+    dry_run.creating(cluster).planned(shared).await
 }
 
 pub(crate) async fn show(

@@ -38,6 +38,10 @@ async fn a_new_cluster_has_the_one_that_was_asked_for() {
     let said =
         "backed up every day at 04:30 (Asia/Tokyo); each backup is kept 2 days in storage local";
     assert_eq!(plan["summary"][1], said);
+    let expected = json!({ "backup_times": ["04:30"], "backup_keep_days": 2, "backup_storages": ["local"], "require_tls": false });
+    for (field, value) in expected.as_object().unwrap() {
+        assert_eq!(&plan["new_cluster"][field], value, "{field}");
+    }
     assert_eq!(s.problem("POST", "/clusters", wanted("nowhere")).await.2["field"], "storages");
     assert_eq!(s.problem("GET", "/clusters/shop", Value::Null).await.0, 404, "refused as a whole");
     assert_eq!(s.admin("POST", "/clusters", wanted("local")).await.0, 202);
@@ -193,6 +197,7 @@ async fn what_makes_no_sense_is_refused() {
             s.problem("POST", "/clusters/shop/schedules", body.clone()).await;
         assert!((400..500).contains(&status), "{body}: {problem}");
         assert!(problem["field"] == field, "{body}: {problem}");
+        assert_ne!(problem["detail"], "invalid value", "{body}");
     }
     assert_eq!(s.get("/clusters/shop/schedules").await, before);
 }

@@ -102,12 +102,12 @@ pub fn default_timing() -> Timing {
     }
 }
 
-/// Describes the schedule that a new cluster would get, for the summary of its creation.
-pub(crate) async fn describe_first_schedule(
+/// Returns the schedule that a new cluster would get. Nothing is saved.
+pub(crate) async fn plan_first_schedule(
     app: &App,
     cluster: &Cluster,
     request: SetSchedule,
-) -> Result<String> {
+) -> Result<ScheduleView> {
     // This transaction is never committed.
     let mut tx = app.store.begin_write().await?;
     let usual = cluster_storages::load_ids(&mut tx, cluster)
@@ -119,16 +119,7 @@ pub(crate) async fn describe_first_schedule(
     let (schedule, _) =
         apply_request(app, &mut tx, &cluster.project, cluster.into(), request).await?;
     drop(tx);
-    let ScheduleView { schedule, storages, .. } = view(app, schedule).await?;
-    let retention_text = schedule
-        .retention
-        .days
-        .map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
-    Ok(format!(
-        "backed up {}; {retention_text} in storage {}",
-        schedule.timing,
-        storages.join(" and ")
-    ))
+    view(app, schedule).await
 }
 
 /// Inserts the schedule of a new cluster, in the transaction that creates the cluster. It also

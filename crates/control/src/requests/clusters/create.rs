@@ -455,21 +455,41 @@ async fn initial_pitr_config(
     pitr::resolve_config(app, cluster, &wanted).await
 }
 
-/// Describes how the cluster would be backed up.
+/// How a new cluster would be backed up.
+pub struct PlannedBackups {
+    pub schedule: schedules::ScheduleView,
+    /// `None` without point-in-time recovery.
+    pub pitr_keep_days: Option<i64>,
+}
+
+impl PlannedBackups {
+    /// Returns the sentences for the summary of the creation.
+    pub fn describe(&self) -> Vec<String> {
+        let schedules::ScheduleView { schedule, storages, .. } = &self.schedule;
+        let retention = schedule
+            .retention
+            .days
+            .map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
+        let storages = storages.join(" and ");
+        let backups = format!("backed up {}; {retention} in storage {storages}", schedule.timing);
+        let pitr = self.pitr_keep_days.map(|days| {
+            format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {days} days")
+        });
+        std::iter::once(backups).chain(pitr).collect()
+    }
+}
+
 pub async fn plan_backups(
     app: &App,
     project: &Project,
     deployment: &Deployment,
     new: &NewCluster,
-) -> Result<Vec<String>> {
+) -> Result<PlannedBackups> {
     let mut cluster = clusters::new_cluster_record(app, project, deployment);
     cluster.setup.storages = choose_storages(app, project, new).await?;
-    let mut sentences =
-        vec![schedules::describe_first_schedule(app, &cluster, new.schedule.clone()).await?];
-    if let Some(PitrConfig { keep_days, .. }) = initial_pitr_config(app, &cluster, new).await? {
-        sentences.push(format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {keep_days} days"));
-    }
-    Ok(sentences)
+    let schedule = schedules::plan_first_schedule(app, &cluster, new.schedule.clone()).await?;
+    let pitr = initial_pitr_config(app, &cluster, new).await?;
+    Ok(PlannedBackups { schedule, pitr_keep_days: pitr.map(|config| config.keep_days) })
 }
 
 /// Returns the recommendations for the plan or the machine, for those settings of a new cluster

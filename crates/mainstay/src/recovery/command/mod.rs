@@ -236,6 +236,7 @@ async fn recover_control_plane(common: &Common, kit: Kit, backup: Option<&str>) 
             steps: vec![],
             warnings: rebuilt.warnings,
             numbers: Default::default(),
+            new_cluster: None,
             summary_messages: vec![],
             warning_messages: vec![],
         };
