@@ -24,6 +24,7 @@ const LIBRARY_DIR: &str =
 const LOADER: &str = if IS_ARM { "ld-linux-aarch64.so.1" } else { "ld-linux-x86-64.so.2" };
 /// Further folders with libraries, relative to [`LIBRARY_DIR`]. Debian's scripts would link to them.
 const OTHER_LIBRARY_DIRS: [&str; 3] = ["blas", "lapack", ".."];
+const ERLANG_ROOT: &str = "usr/lib/erlang";
 const PATCHELF: &str = "usr/bin/patchelf";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -37,6 +38,7 @@ enum ElfKind {
 /// use a library of the host. It blocks, so it must not be called from an async task.
 pub(crate) fn relocate(runtime: &dyn Runtime, staging: &Path, home: &Path) -> Result<()> {
     link_postgis_controls(staging)?;
+    set_erlang_root(staging, home)?;
     let libraries = staging.join(LIBRARY_DIR);
     let run_loader = |args: Vec<String>| run(runtime, &libraries.join(LOADER), args);
     let patchelf = |flags: &[&str], files: &[&PathBuf]| {
@@ -182,9 +184,54 @@ fn link_postgis_controls(staging: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Writes the build's Erlang root into the scripts `erl`. Debian's scripts ignore `ERL_ROOTDIR`, and
+/// would start the host's Erlang.
+fn set_erlang_root(staging: &Path, home: &Path) -> Result<()> {
+    let root = staging.join(ERLANG_ROOT);
+    let of_host = format!("ROOTDIR=/{ERLANG_ROOT}\n");
+    let quoted = text(&home.join(ERLANG_ROOT)).replace('\'', r"'\''");
+    let of_build = format!("ROOTDIR='{quoted}'\n");
+    // The folder of the runtime system has a copy of the script.
+    let folders = fs::read_dir(&root).into_iter().flatten().flatten().map(|entry| entry.path());
+    for script in folders.chain([root.clone()]).map(|folder| folder.join("bin/erl")) {
+        if !script.symlink_metadata().is_ok_and(|found| found.is_file()) {
+            continue;
+        }
+        let content = fs::read_to_string(&script).map_err(|e| io_error(&script, e))?;
+        // The two scripts may be hard links of one file.
+        if !content.contains(&of_host) && !content.contains(&of_build) {
+            let message = "its script erl does not name Erlang's directory in a known way";
+            return Err(Error::conflict(ErrorCode::BuildDoesNotRun, message));
+        }
+        fs::write(&script, content.replace(&of_host, &of_build))
+            .map_err(|e| io_error(&script, e))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn erlang_starts_from_the_build_whatever_its_path() {
+        let staging = tempfile::tempdir().unwrap();
+        let scripts = ["bin/erl", "erts-17.1/bin/erl"]
+            .map(|script| staging.path().join(ERLANG_ROOT).join(script));
+        for script in &scripts {
+            fs::create_dir_all(script.parent().unwrap()).unwrap();
+            fs::write(script, "ROOTDIR=/usr/lib/erlang\n").unwrap();
+        }
+        let home = Path::new("/Ann's $data");
+        set_erlang_root(staging.path(), home).unwrap();
+        for script in &scripts {
+            let content = fs::read_to_string(script).unwrap();
+            assert_eq!(content.trim_end(), r"ROOTDIR='/Ann'\''s $data/usr/lib/erlang'");
+        }
+        fs::write(&scripts[0], "ROOTDIR=/opt/erlang\n").unwrap();
+        let refused = set_erlang_root(staging.path(), home).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::BuildDoesNotRun);
+    }
 
     #[test]
     fn a_file_keeps_its_private_folders_and_loses_those_of_the_host() {

@@ -13,7 +13,8 @@ use mainstay_drivers::{
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, host_files, newest_first, os_user, package_roots, start_parameters, version_key,
+    arg, host_files, is_self_contained, newest_first, os_user, package_environment, package_roots,
+    start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
@@ -169,11 +170,14 @@ fn installations_in(root: &Path) -> Vec<InstalledEngine> {
             ("RABBITMQ_PLUGINS_DIR", arg(&home.join("plugins"))),
             ("PATH", format!("{}:/usr/bin:/bin", arg(bin_dir))),
         ];
-        let env = env.map(|(name, value)| (name.to_string(), value)).into();
+        let mut env = BTreeMap::from(env.map(|(name, value)| (name.to_string(), value)));
+        if is_self_contained(root) {
+            env.extend(package_environment(root));
+        }
         let user = os_user(NAME).or_else(|| os_user("nobody"));
         Some(InstalledEngine { version, bin_dir: bin_dir.clone(), user, env })
     };
-    // A package has a folder for each version, while a build has a single version.
+    // Debian's packages have a folder for each version, while conda-forge's have none.
     let packaged = host_files::read_dir(root.join("usr/lib/rabbitmq/lib"))
         .into_iter()
         .flatten()
