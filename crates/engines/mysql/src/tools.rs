@@ -1,5 +1,6 @@
 //! Finds and runs the command-line tools of MariaDB and MySQL on a node's host.
 
+use crate::mysql::discover::plugin_dir;
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -57,6 +58,8 @@ pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
         [("LC_ALL", "C"), ("TZ", "UTC"), ("PATH", path.as_str())]
             .map(|(k, v)| (k.to_string(), v.to_string())),
     );
+    // MySQL's tools would load the host's plugins, such as the one for `mysql_native_password`.
+    env.extend(plugin_dir(&base_dir(node)).map(|dir| ("LIBMYSQL_PLUGIN_DIR".into(), arg(&dir))));
     // A sandbox may not allow /tmp.
     env.extend(node.isolation.sandbox.as_ref().map(|_| ("TMPDIR".into(), arg(&node.paths.run))));
     env
