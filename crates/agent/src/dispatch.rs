@@ -160,6 +160,7 @@ table! {
     RemoveBuild => remove_build,
     SearchBuilds => search_builds,
     ResolveBuild => resolve_build,
+    ProbeBuild => probe_build,
     ResolveRecipes => resolve_recipes,
     StoreBundles => store_bundles,
     FetchBundle => fetch_bundle,

@@ -1,6 +1,6 @@
 //! Builds of engines that Mainstay installs.
 
-pub use mainstay_model::build::{EngineBuild, InstallOffer};
+pub use mainstay_model::build::{EngineBuild, InstallOffer, Vulnerability};
 use mainstay_model::open_enum::OpenEnum;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -48,6 +48,16 @@ pub struct BuildOnHosts {
     /// has another ID, and may have a later version.
     #[serde(default)]
     pub unresolved: bool,
+    /// Those of `advisories` that a client of any cluster can reach. A new cluster gets the build
+    /// only if `accept_vulnerabilities` names them all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vulnerabilities: Vec<Vulnerability>,
+    /// Among builds that are equally safe, the one with the highest priority is the default.
+    #[serde(default)]
+    pub priority: u32,
+    /// Why the build's source could not be used when it was tried in the last five minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
     /// Names of the hosts that have installed the build.
     pub hosts: Vec<String>,
     /// Names of the hosts that could not be asked.
@@ -75,6 +85,9 @@ impl BuildOnHosts {
             source,
             gets_fixes,
             unresolved,
+            vulnerabilities,
+            priority,
+            unavailable,
         } = build;
         BuildOnHosts {
             id,
@@ -92,6 +105,9 @@ impl BuildOnHosts {
             source,
             gets_fixes,
             unresolved,
+            vulnerabilities,
+            priority,
+            unavailable,
             hosts,
             unknown_hosts,
             stored_in: vec![],
@@ -115,6 +131,9 @@ impl BuildOnHosts {
             source,
             gets_fixes,
             unresolved,
+            vulnerabilities,
+            priority,
+            unavailable,
             ..
         } = self.clone();
         EngineBuild {
@@ -133,6 +152,9 @@ impl BuildOnHosts {
             source,
             gets_fixes,
             unresolved,
+            vulnerabilities,
+            priority,
+            unavailable,
         }
     }
 }

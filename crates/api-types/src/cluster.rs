@@ -282,6 +282,10 @@ pub struct CreateCluster {
     /// request fails and `install` of the error names the build.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub install: bool,
+    /// IDs of the known vulnerabilities that the cluster's build may have. Needed only if no fixed
+    /// build can be had; the refusal `known_vulnerabilities` lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept_vulnerabilities: Vec<String>,
     /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes; see
     /// `multi_primary_notes` of the engine). Default: `primary-replica` if `replicas` is greater
     /// than 0, otherwise `single`.

@@ -38,6 +38,10 @@ pub struct Problem {
     /// cannot install it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<crate::InstallOffer>,
+    /// Known holes of the only build that can be had. To get it, repeat the request with their IDs
+    /// in `accept_vulnerabilities`. Absent for other errors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vulnerabilities: Vec<crate::Vulnerability>,
     /// Next steps, if the request was refused because its cluster is not healthy. Otherwise absent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<crate::Remedy>,

@@ -123,6 +123,7 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
         operation: error.operation.clone(),
         choices: error.choices.iter().map(|c| plain(c)).collect(),
         install: error.install.as_deref().cloned(),
+        vulnerabilities: error.vulnerabilities.clone(),
         remedies,
     };
     let body = serde_json::to_vec(&problem).unwrap_or_default();

@@ -1,12 +1,14 @@
 //! Vulnerabilities and other serious faults of packages that were known when Mainstay was released.
 
 use crate::{apt::recipe::compare_deb_versions, releases::releases};
-use mainstay_model::build::{Build, compare_versions};
+use mainstay_model::build::{Build, Vulnerability, compare_versions};
 use serde::Deserialize;
 use std::{cmp::Ordering, collections::BTreeMap};
 
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Advisory {
+    /// The name by which a user accepts the fault.
+    id: String,
     /// A `*` stands for any text.
     package: String,
     /// Whether the versions are those of Debian, whose revisions have fixes of later releases.
@@ -18,6 +20,8 @@ pub(crate) struct Advisory {
     text: String,
     /// The name in SQL of the extension that has the fault.
     pub extension: Option<String>,
+    /// `false` if no client of the cluster can reach the fault.
+    by_clients: Option<bool>,
 }
 
 impl Advisory {
@@ -46,6 +50,13 @@ impl Advisory {
     }
 
     pub fn message(&self) -> String {
-        format!("{} (fixed in {})", self.text, self.fixed)
+        format!("{} ({}, fixed in {})", self.text, self.id, self.fixed)
+    }
+
+    /// Returns the hole that is open in every cluster of an affected build. A faulty extension is
+    /// closed by the cluster's configuration instead.
+    pub fn vulnerability(&self) -> Option<Vulnerability> {
+        let is_open = self.by_clients.unwrap_or(true) && self.extension.is_none();
+        is_open.then(|| Vulnerability { id: self.id.clone(), text: self.text.clone() })
     }
 }

@@ -2,13 +2,14 @@
 
 use crate::{
     advisories::Advisory,
-    apt::repositories::Repositories,
+    apt::{repositories::Repositories, resolver::Resolver},
     entry::{self, ARCH},
     mirror::Mirror,
+    probes::Probes,
     recipes::Recipes,
 };
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     build::{Build, EngineBuild, compare_versions, series},
 };
 
@@ -20,6 +21,7 @@ pub struct Catalogue {
     pub recipes: Recipes,
     pub repositories: Repositories,
     advisories: Vec<Advisory>,
+    probes: Probes,
 }
 
 impl Catalogue {
@@ -74,6 +76,36 @@ impl Catalogue {
         }
     }
 
+    /// Finds out what the repositories of an unresolved build offer now, unless that is known.
+    /// [`Catalogue::entry`] then has the true version and advisories, or the reason for a failure.
+    pub async fn probe(&self, build: &Build, resolver: &mut Resolver<'_>) -> Result<()> {
+        if !build.is_unresolved() || self.probes.get(&build.id).is_some() {
+            return Ok(());
+        }
+        match resolver.newest(build).await {
+            Ok(newest) => self.probes.insert(&build.id, Ok(newest)),
+            Err(e) if [ErrorCode::Cancelled, ErrorCode::NoSpace].contains(&e.code) => {
+                return Err(e);
+            }
+            Err(e) => {
+                self.probes.insert(&build.id, Err(e.message));
+                self.probe_failed_repositories(&build.arch, resolver).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the failure for the other recipes that begin with a failed repository, so that none
+    /// of them waits for it again.
+    async fn probe_failed_repositories(&self, arch: &str, resolver: &mut Resolver<'_>) {
+        for recipe in self.repositories.enabled_recipes() {
+            if resolver.failed_repositories().any(|name| *name == recipe.repositories[0]) {
+                let build = recipe.unresolved(arch);
+                self.probes.insert(&build.id, resolver.newest(&build).await.map_err(|e| e.message));
+            }
+        }
+    }
+
     /// Describes the build for users, with its advisories and its replacement among `known`.
     pub fn entry(
         &self,
@@ -92,12 +124,21 @@ impl Catalogue {
             }
             None => (build.apt.is_none() && !build.is_archive).then(|| "conda-forge".into()),
         };
-        let mut entry =
-            EngineBuild { replaced_by, source, ..build.to_engine_build(installed, download_bytes) };
-        let last_seen = estimate.map(|recipe| &recipe.last_seen);
-        for advisory in self.advisories.iter().filter(|advisory| advisory.applies(build, last_seen))
-        {
+        let probe = self.probes.get(&build.id).transpose();
+        let probed = probe.as_ref().ok().and_then(Option::as_ref);
+        let mut entry = EngineBuild {
+            version: probed.unwrap_or(build).version.clone(),
+            replaced_by,
+            source,
+            priority: recipe.map_or(0, |recipe| self.repositories.priority(recipe)),
+            unavailable: probe.as_ref().err().cloned(),
+            ..build.to_engine_build(installed, download_bytes)
+        };
+        let last_seen = estimate.filter(|_| probed.is_none()).map(|recipe| &recipe.last_seen);
+        let applies = |advisory: &&Advisory| advisory.applies(probed.unwrap_or(build), last_seen);
+        for advisory in self.advisories.iter().filter(applies) {
             entry.advisories.push(advisory.message());
+            entry.vulnerabilities.extend(advisory.vulnerability());
             if let Some(extension) = advisory.extension.clone() {
                 entry.extension_advisories.entry(extension).or_default().push(advisory.message());
             }

@@ -15,6 +15,7 @@ mod entry;
 mod installs;
 mod manifest;
 mod mirror;
+mod probes;
 mod recipes;
 mod releases;
 mod repodata;

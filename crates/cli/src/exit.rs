@@ -149,6 +149,10 @@ impl From<Error> for Failure {
             }
             _ => helpful_options(e.code.as_str()),
         };
+        if !e.vulnerabilities.is_empty() {
+            let ids = Vec::from_iter(e.vulnerabilities.iter().map(|hole| sanitize(&hole.id)));
+            message = format!("{message}: --accept-vulnerabilities {}", ids.join(","));
+        }
         if e.code == ErrorCode::SessionEnded {
             message = format!("{message} with `mainstay login`");
         } else if e.kind == ErrorKind::Unauthenticated {

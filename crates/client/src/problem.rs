@@ -23,6 +23,7 @@ fn parse_error(status: u16, body: &[u8]) -> Error {
             choices: problem.choices,
             actions: problem.actions,
             install: problem.install.map(Box::new),
+            vulnerabilities: problem.vulnerabilities,
             ..Error::new(
                 error_kind(status, &problem.code),
                 problem.code.as_str().into(),

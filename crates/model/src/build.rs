@@ -178,6 +178,25 @@ pub struct EngineBuild {
     /// has another ID, and may have a later version.
     #[serde(default)]
     pub unresolved: bool,
+    /// Those of `advisories` that a client of any cluster can reach. A new cluster gets the build
+    /// only if `accept_vulnerabilities` names them all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vulnerabilities: Vec<Vulnerability>,
+    /// Among builds that are equally safe, the one with the highest priority is the default.
+    #[serde(default)]
+    pub priority: u32,
+    /// Why the build's source could not be used when it was tried in the last five minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
+}
+
+/// A known hole in a build that a client of the cluster can reach.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct Vulnerability {
+    /// Name by which it is accepted, such as a CVE.
+    pub id: String,
+    /// What a client can do.
+    pub text: String,
 }
 
 impl EngineBuild {
@@ -351,13 +370,17 @@ impl VersionRequirement {
         let is_extension = |tag: &String| {
             extensions.iter().any(|name| *name == tag || name.strip_prefix("pg") == Some(tag))
         };
-        self.matches_version(version)
+        // The version of an unresolved build follows its repository, so its ID is enough.
+        let is_named = |build: &EngineBuild| {
+            build.unresolved && self.tags.contains(&build.id) && ids.contains(&build.id.as_str())
+        };
+        (self.matches_version(version) || builds.iter().any(is_named))
             && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
     }
 
-    /// The matching build with the newest version, then the fewest extensions. A build that gets
-    /// fixes comes first within its series, and without a required version among all. A tie goes
-    /// to an unresolved build, and then to the last one in `builds` that has no `replaced_by`.
+    /// The matching build that can be had and is safest. Among those, the priority decides if no
+    /// version is required, and otherwise the newest series. A tie goes to an unresolved build, and
+    /// then to the last one in `builds` that has no `replaced_by`.
     pub fn best_match<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
         let candidates =
             builds.iter().filter(|build| self.matches(&build.pinned_version(), builds));
@@ -365,10 +388,19 @@ impl VersionRequirement {
     }
 
     fn rank(&self, build: &EngineBuild) -> impl Ord + use<> {
+        let is_default = self.version.is_empty();
+        let safety = (
+            build.vulnerabilities.is_empty(),
+            is_default && build.gets_fixes,
+            build.extension_advisories.is_empty(),
+        );
         (
-            self.version.is_empty() && build.gets_fixes,
+            build.unavailable.is_none(),
+            safety,
+            is_default.then_some(build.priority),
             series(&build.version),
             build.gets_fixes,
+            build.priority,
             version_numbers(&build.version),
             Reverse(build.extensions.len()),
             build.unresolved,
@@ -563,6 +595,25 @@ mod tests {
         for (spec, id) in [("memo", 'a'), ("memo@18", 'd'), ("memo+maps", 'c')] {
             assert!(choose_build(spec, &builds).unwrap().id.starts_with(id), "{spec}");
         }
+    }
+
+    #[test]
+    fn the_first_source_that_is_available_and_fixed_is_the_default() {
+        let mut builds = builds();
+        let chosen = |spec, builds: &[EngineBuild]| choose_build(spec, builds).unwrap().id;
+        for (index, priority) in [(0, 3), (4, 2), (1, 1)] {
+            builds[index].gets_fixes = true;
+            builds[index].priority = priority;
+        }
+        assert!(chosen("memo", &builds).starts_with('a'));
+        builds[0].extension_advisories.insert("maps".into(), vec!["it leaks".into()]);
+        assert!(chosen("memo", &builds).starts_with('e'));
+        builds[4].unavailable = Some("its index expired".into());
+        assert!(chosen("memo", &builds).starts_with('b'));
+        builds[1].vulnerabilities.push(Vulnerability { id: "CVE-1".into(), text: "a hole".into() });
+        assert!(chosen("memo", &builds).starts_with('a'));
+        assert!(chosen("memo@18", &builds).starts_with('d'));
+        assert!(chosen("memo@18.4", &builds).starts_with('e'));
     }
 
     #[test]

@@ -2,7 +2,10 @@
 //!
 //! An [`ErrorKind`] is all that HTTP statuses and exit codes are derived from, each in one place.
 
-use crate::{Action, ErrorCode, Message, build::InstallOffer};
+use crate::{
+    Action, ErrorCode, Message,
+    build::{InstallOffer, Vulnerability},
+};
 use serde::{Deserialize, Serialize};
 
 /// The category of an error. The list is short on purpose: a new kind needs an HTTP status in `api`
@@ -96,6 +99,9 @@ pub struct Error {
     /// The builds to install, after which the same call may succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<Box<InstallOffer>>,
+    /// The holes that the same call must accept to succeed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vulnerabilities: Vec<Vulnerability>,
     /// What `message` advises.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<Action>,
@@ -133,6 +139,7 @@ impl Error {
             retry_after: None,
             choices: vec![],
             install: None,
+            vulnerabilities: vec![],
             actions,
         }
     }

@@ -15,31 +15,32 @@ import (
 )
 
 var clusterAttributes = inProject(attributes{
-	"name":               {types.StringType, required | immutable, "Name of the cluster."},
-	"engine":             {types.StringType, required | immutable | normalized | namesEngine, "Database engine, such as postgres."},
-	"version":            {types.StringType, defaulted, "Version to start with, such as 18. Upgrades do not change it."},
-	"install":            {types.BoolType, 0, "Whether to download the engine if no installed version matches."},
-	"locale":             {types.StringType, immutable, "Sort order of text, such as en-US."},
-	"multi_primary":      {types.BoolType, defaulted | immutable, "Whether all nodes accept writes."},
-	"shards":             {types.Int32Type, defaulted | immutable, "Number of shards."},
-	"plan":               {types.StringType, defaulted | normalized | ignoresCase, "Plan that sets the size of each node."},
-	"replicas":           {types.Int32Type, defaulted, "Number of nodes besides the first, in each shard."},
-	"settings":           {stringMap, normalized, "Engine parameters. Those that are not named are left alone."},
-	"allow_list":         {stringSet, defaulted | normalized, "Addresses and networks that can connect. Default: all. To open a cluster again, list 0.0.0.0/0 and ::/0."},
-	"require_tls":        {types.BoolType, defaulted, "Whether clients without TLS are refused. Default: true on a network address."},
-	"auto_failover":      {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
-	"protected":          {types.BoolType, defaulted, "Whether termination protection is on."},
-	"storages":           {stringSet, defaulted | normalized, "Names of the storages for backups and the WAL archive. Default: local and an off-site one."},
-	"pitr_days":          {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off. Default: 7, if the engine has it."},
-	"first_backup":       {types.BoolType, 0, "Whether the creation ends with a backup. Default: true."},
-	"pitr_storages":      {stringSet, defaulted | normalized, "Names of the storages for the WAL archive. Default: the cluster's storages."},
-	"maintenance_window": {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, or off. Default: sun 03:00-05:00, with patches."},
-	"time_zone":          {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
-	"auto_upgrade":       {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
-	"weekly_restart":     {types.BoolType, defaulted, "Whether the nodes restart in the window every week."},
-	"allow_data_loss":    {types.BoolType, 0, "Whether a resize, a removal of nodes or a destroy may lose rows or messages that only a running server has."},
-	"running_version":    {types.StringType, output, "Version that runs now."},
-	"read_only_url":      {types.StringType, output | sensitive, "Connection URL of the replicas."},
+	"name":                   {types.StringType, required | immutable, "Name of the cluster."},
+	"engine":                 {types.StringType, required | immutable | normalized | namesEngine, "Database engine, such as postgres."},
+	"version":                {types.StringType, defaulted, "Version to start with, such as 18. Upgrades do not change it."},
+	"install":                {types.BoolType, 0, "Whether to download the engine if no installed version matches."},
+	"locale":                 {types.StringType, immutable, "Sort order of text, such as en-US."},
+	"multi_primary":          {types.BoolType, defaulted | immutable, "Whether all nodes accept writes."},
+	"shards":                 {types.Int32Type, defaulted | immutable, "Number of shards."},
+	"plan":                   {types.StringType, defaulted | normalized | ignoresCase, "Plan that sets the size of each node."},
+	"replicas":               {types.Int32Type, defaulted, "Number of nodes besides the first, in each shard."},
+	"settings":               {stringMap, normalized, "Engine parameters. Those that are not named are left alone."},
+	"allow_list":             {stringSet, defaulted | normalized, "Addresses and networks that can connect. Default: all. To open a cluster again, list 0.0.0.0/0 and ::/0."},
+	"require_tls":            {types.BoolType, defaulted, "Whether clients without TLS are refused. Default: true on a network address."},
+	"auto_failover":          {types.BoolType, defaulted, "Whether a replica takes over if the primary fails."},
+	"protected":              {types.BoolType, defaulted, "Whether termination protection is on."},
+	"storages":               {stringSet, defaulted | normalized, "Names of the storages for backups and the WAL archive. Default: local and an off-site one."},
+	"pitr_days":              {types.Int64Type, defaulted, "Days of point-in-time recovery. 0 turns it off. Default: 7, if the engine has it."},
+	"first_backup":           {types.BoolType, 0, "Whether the creation ends with a backup. Default: true."},
+	"accept_vulnerabilities": {stringSet, 0, "IDs of the known vulnerabilities that the build may have, if no fixed one can be had."},
+	"pitr_storages":          {stringSet, defaulted | normalized, "Names of the storages for the WAL archive. Default: the cluster's storages."},
+	"maintenance_window":     {types.StringType, defaulted | normalized | ignoresCase, "Weekly window, or off. Default: sun 03:00-05:00, with patches."},
+	"time_zone":              {types.StringType, defaulted | normalized | ignoresCase, "Time zone of the maintenance window."},
+	"auto_upgrade":           {types.BoolType, defaulted, "Whether patch releases are applied in the window."},
+	"weekly_restart":         {types.BoolType, defaulted, "Whether the nodes restart in the window every week."},
+	"allow_data_loss":        {types.BoolType, 0, "Whether a resize, a removal of nodes or a destroy may lose rows or messages that only a running server has."},
+	"running_version":        {types.StringType, output, "Version that runs now."},
+	"read_only_url":          {types.StringType, output | sensitive, "Connection URL of the replicas."},
 }).withLogin()
 
 type cluster struct {
@@ -60,6 +61,7 @@ type cluster struct {
 	Protected      types.Bool   `tfsdk:"protected"`
 	Storages       types.Set    `tfsdk:"storages"`
 	FirstBackup    types.Bool   `tfsdk:"first_backup"`
+	Accepted       types.Set    `tfsdk:"accept_vulnerabilities"`
 	PITRDays       types.Int64  `tfsdk:"pitr_days"`
 	PITRStorages   types.Set    `tfsdk:"pitr_storages"`
 	Window         types.String `tfsdk:"maintenance_window"`
@@ -108,6 +110,7 @@ func (c *cluster) creation() api.CreateCluster {
 		FirstBackup:       toBool(c.FirstBackup),
 		MaintenanceWindow: new(c.windowChange(&cluster{})),
 	}
+	body.AcceptVulnerabilities = toStrings[string](c.Accepted)
 	if isSet(c.PITRDays) {
 		body.PointInTime = new(c.pitr())
 	}

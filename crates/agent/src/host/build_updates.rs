@@ -13,10 +13,12 @@ use mainstay_builds::{Channel, Resolver};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{
     Result,
-    build::{self, Build},
+    build::{self, Build, EngineBuild},
     build_search::BuildSearch,
 };
-use mainstay_rpc::verbs::{Done, ResolveBuild, ResolveRecipes, SearchBuilds, ShareBuilds};
+use mainstay_rpc::verbs::{
+    Done, ProbeBuild, ResolveBuild, ResolveRecipes, SearchBuilds, ShareBuilds,
+};
 use std::collections::BTreeMap;
 
 /// Serializes work with the channel, as each search stores a copy of the channel's index on the
@@ -36,6 +38,21 @@ impl Agent {
         let _lock = self.locks.acquire(CHANNEL_LOCK_KEY, &context.progress).await?;
         let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         channel.search(&builds, verb.checks_packages, (self.config.clock)()).await
+    }
+
+    pub(crate) async fn probe_build(
+        &self,
+        verb: ProbeBuild,
+        context: &CallContext,
+    ) -> Result<Vec<EngineBuild>> {
+        let build = self.find_build(&verb.id)?;
+        let _lock = self.locks.acquire(CHANNEL_LOCK_KEY, &context.progress).await?;
+        let catalogue = &self.config.catalogue;
+        let now = (self.config.clock)();
+        let mut resolver =
+            Resolver::new(&catalogue.repositories, &self.installs, &context.progress, now);
+        catalogue.probe(&build, &mut resolver).await?;
+        Ok(self.build_entries())
     }
 
     pub(crate) async fn resolve_recipes(

@@ -108,6 +108,7 @@ pub(crate) async fn create(
         engine,
         version,
         install: body.install,
+        accept_vulnerabilities: body.accept_vulnerabilities,
         mode: body.mode,
         replicas: body.replicas,
         shards: body.shards,

@@ -30,6 +30,7 @@ pub(crate) struct Repository {
     pub keys: Keyring,
     /// These keys count only for bundles.
     pub retired_keys: Keyring,
+    pub checks_expiry: bool,
     is_enabled: bool,
 }
 
@@ -55,6 +56,8 @@ struct Entry {
     #[serde(default)]
     enabled: bool,
     host_mirror: Option<String>,
+    /// As APT's option of this name. A snapshot of a repository needs `false`.
+    check_valid_until: Option<bool>,
     /// The address of a licence to which an administrator has to agree.
     license_terms: Option<String>,
     #[serde(default)]
@@ -78,9 +81,7 @@ impl Repositories {
         if only_mirrors {
             config.repositories.iter_mut().for_each(|fields| drop(fields.remove("enabled")));
         }
-        if let Some(file) = file {
-            config.apply(ConfigFile::read(file)?);
-        }
+        config.apply(file.map(ConfigFile::read).transpose()?.unwrap_or_default());
         let key_dir = file.and_then(Path::parent).unwrap_or(Path::new("/"));
         let mut repositories = vec![];
         for fields in config.repositories {
@@ -120,6 +121,11 @@ impl Repositories {
         let is_enabled = |name: &String| self.get(name).is_ok_and(|found| found.is_enabled);
         self.recipes.iter().filter(move |recipe| recipe.repositories.iter().all(is_enabled))
     }
+
+    /// The first recipe has the highest priority, and the last one has 1.
+    pub(crate) fn priority(&self, recipe: &Recipe) -> u32 {
+        self.recipes.iter().skip_while(|other| other.id != recipe.id).count() as u32
+    }
 }
 
 fn unknown_error(kind: &str, name: &str) -> Error {
@@ -151,8 +157,15 @@ impl ConfigFile {
     }
 
     /// Adds the entries of `changes`. A known repository keeps the fields that they do not name,
-    /// and a known recipe is replaced.
+    /// and a known recipe is replaced. Recipes of `changes` come first.
     fn apply(&mut self, changes: ConfigFile) {
+        // Whoever names a mirror of Debian may be unable, or not allowed, to reach anything else.
+        for known in &mut self.repositories {
+            let Some(name) = known.remove("off_if_changed") else { continue };
+            if changes.repositories.iter().any(|changed| changed.get("name") == Some(&name)) {
+                known.remove("enabled");
+            }
+        }
         for mut changed in changes.repositories {
             changed.entry("enabled").or_insert(true.into());
             if changed.contains_key("url") {
@@ -165,7 +178,7 @@ impl ConfigFile {
             }
         }
         self.recipes.retain(|known| changes.recipes.iter().all(|new| new.id != known.id));
-        self.recipes.extend(changes.recipes);
+        self.recipes.splice(0..0, changes.recipes);
     }
 }
 
@@ -208,6 +221,7 @@ impl Entry {
             suite: self.suite,
             component,
             host_mirror: self.host_mirror,
+            checks_expiry: self.check_valid_until.unwrap_or(true),
             is_enabled: self.enabled,
         })
     }

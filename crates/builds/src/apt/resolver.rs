@@ -21,9 +21,13 @@ use std::{
     fs::File,
     io::{Seek, SeekFrom},
     sync::Arc,
+    time::Duration,
 };
 
 const MAX_RELEASE_BYTES: usize = 16 << 20;
+/// The signed index has some 100 kB. A firewall that drops packets must not delay the next source
+/// for long.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Resolves builds. Each repository is read once, and nothing stays on the disk before
 /// [`Resolver::keep`].
@@ -70,6 +74,11 @@ impl<'a> Resolver<'a> {
         recipe.assemble(&build.arch, choose_packages(recipe, &lists)?, signed)
     }
 
+    /// Lists the names of the repositories that could not be read.
+    pub(crate) fn failed_repositories(&self) -> impl Iterator<Item = &String> {
+        self.loaded.iter().filter(|(_, index)| index.is_err()).map(|((name, _), _)| name)
+    }
+
     /// Saves the entry and the indexes of a build that [`Resolver::newest`] has returned. They prove
     /// later where its packages come from, when the repository has other indexes.
     pub fn keep(&self, build: &Build) -> Result<()> {
@@ -111,7 +120,10 @@ impl<'a> Resolver<'a> {
     ) -> Result<LoadedIndex> {
         let folder = format!("dists/{}", repository.suite);
         let path = format!("{folder}/InRelease");
-        let content = client.receive_small(&path, MAX_RELEASE_BYTES).await?;
+        let receiving = client.receive_small(&path, MAX_RELEASE_BYTES);
+        let timed_out = |_| Error::failed(ErrorCode::DownloadFailed, "it did not answer in 20 s");
+        let content =
+            tokio::time::timeout(RELEASE_TIMEOUT, receiving).await.map_err(timed_out)??;
         let release = Release::verify(&content, &repository.keys, repository, arch)?;
         self.require_current(repository, &release)?;
         let mut file = self.download_list(client, &folder, &release).await?;
@@ -131,7 +143,8 @@ impl<'a> Resolver<'a> {
     /// Refuses an index that could hide fixes: one that has expired, or is older than one that was
     /// seen before.
     fn require_current(&self, repository: &Repository, release: &Release) -> Result<()> {
-        if let Some(expiry) = release.valid_until.filter(|expiry| *expiry < self.now) {
+        let valid_until = release.valid_until.filter(|_| repository.checks_expiry);
+        if let Some(expiry) = valid_until.filter(|expiry| *expiry < self.now) {
             return Err(Error::integrity(format!(
                 "its index expired at {expiry}, so the mirror is out of date or this machine's clock is wrong"
             )));

@@ -46,7 +46,7 @@ impl Setup {
         }
         repository.add("memo", "1:8.1.1+dfsg-3", "libssl (>= 1), other", package("memo"));
         repository.publish();
-        let advisories = json!([{ "package": "me*", "is_deb": true, "from": "1:8", "fixed": "1:8.1.1+dfsg-3+deb13u1", "text": "a hole" }]);
+        let advisories = json!([{ "id": "CVE-1", "package": "me*", "is_deb": true, "from": "1:8", "fixed": "1:8.1.1+dfsg-3+deb13u1", "text": "a hole" }]);
         let no_recipes = json!({ "glibc": "2.34", "unused": [], "recipes": [] });
         let mut catalogue =
             Catalogue::new(&no_recipes.to_string(), &advisories.to_string(), None).unwrap();
@@ -118,6 +118,63 @@ async fn a_new_revision_replaces_the_build_and_ends_its_advisory() {
         held_back.newer_build().is_none() && held_back.describe().contains("older libssl 0.9-1"),
         "{held_back:?}"
     );
+}
+
+/// Returns the build that a new cluster gets at that time.
+async fn choose_at(setup: &Setup, now: Time) -> mainstay_model::build::EngineBuild {
+    let catalogue = &setup.catalogue;
+    let progress = Progress::default();
+    let mut resolver = Resolver::new(&catalogue.repositories, &setup.installs, &progress, now);
+    for build in &catalogue.builds {
+        catalogue.probe(build, &mut resolver).await.unwrap();
+    }
+    let entries = catalogue.builds.iter().map(|build| catalogue.entry(build, &[], false, 0));
+    mainstay_model::build::choose_build("memo", &Vec::from_iter(entries)).unwrap()
+}
+
+#[tokio::test]
+async fn a_fixed_source_is_chosen_while_it_is_reachable_and_current() {
+    const TEN_DAYS_MICROS: i64 = 10 * 86_400 * 1_000_000;
+    let later = Time::from_micros(jiff::Timestamp::now().as_microsecond() + TEN_DAYS_MICROS);
+    for (time, fault, checks_expiry, expected) in [
+        (now(), Fault::None, true, "8.1.2"),
+        (now(), Fault::Status(404), true, "8.1.1"),
+        (later, Fault::None, true, "8.1.1"),
+        (later, Fault::None, false, "8.1.2"),
+    ] {
+        let mut setup = Setup::new();
+        let mut rolling = SignedRepository::start();
+        for (name, version) in [("patchelf", "1"), ("libc-bin", "1"), ("memo", "1:8.1.2-1")] {
+            rolling.add(name, version, "", package(name));
+        }
+        rolling.publish();
+        rolling.mirror.set(fault);
+        let entry = |repository: &SignedRepository, name: &str, checks_expiry: bool| {
+            let file = repository.config(&[name], &json!([]));
+            let config: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+            let mut entry = config["repositories"][0].clone();
+            entry["keys"] = json!([file.with_file_name("key.asc")]);
+            entry["check_valid_until"] = json!(checks_expiry);
+            entry
+        };
+        let mut second = recipes()[0].clone();
+        second["id"] = json!("rolling-memo");
+        second["repositories"] = json!(["rolling"]);
+        let config = json!({
+            "repositories": [entry(&setup.repository, "test", false), entry(&rolling, "rolling", checks_expiry)],
+            "recipes": [recipes()[0], second],
+        });
+        let file = setup.dir.path().join("two.json");
+        fs::write(&file, config.to_string()).unwrap();
+        setup.catalogue.builds.clear();
+        let repositories = Repositories::load(NO_REPOSITORIES, &[], Some(&file), false).unwrap();
+        setup.catalogue.set_repositories(repositories);
+        setup.catalogue.builds.retain(|build| build.arch == ARCH);
+
+        let chosen = choose_at(&setup, time).await;
+        assert_eq!(chosen.version, expected);
+        assert_eq!(chosen.vulnerabilities.len(), usize::from(expected == "8.1.1"));
+    }
 }
 
 #[tokio::test]

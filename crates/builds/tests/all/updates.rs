@@ -21,7 +21,7 @@ fn channel(listed: &[u8], served: &[u8]) -> (Mirror, Catalogue) {
     let recipe = json!({ "name": "tool", "title": "Tool", "specs": ["tool=1"], "check": ["usr/bin/tool"], "extensions": [] });
     let recipes = json!({ "glibc": "2.34", "unused": [], "recipes": [recipe] }).to_string();
     let advisories =
-        json!([{ "package": "tool", "from": "1.0", "fixed": "1.1", "text": "it leaks" }])
+        json!([{ "id": "CVE-1", "package": "tool", "from": "1.0", "fixed": "1.1", "text": "it leaks" }])
             .to_string();
     let mut catalogue =
         Catalogue::new(&recipes, &advisories, Some(mirror.url.parse().unwrap())).unwrap();
@@ -55,7 +55,7 @@ async fn a_found_build_replaces_the_old_one_and_is_resolved_for_a_backup() {
     let [old_entry, new_entry] = [0, 1].map(|at| catalogue.entry(&known[at], &known, false, 0));
     assert_eq!(
         (old_entry.replaced_by.as_ref(), old_entry.advisories),
-        (Some(&new.id), vec!["it leaks (fixed in 1.1)".to_string()])
+        (Some(&new.id), vec!["it leaks (CVE-1, fixed in 1.1)".to_string()])
     );
     assert_eq!((new_entry.replaced_by, new_entry.advisories.len()), (None, 0));
 

@@ -373,6 +373,9 @@ pub struct Create {
     /// Do not end the creation with a backup
     #[arg(long)]
     pub no_first_backup: bool,
+    /// Accept these known vulnerabilities if no fixed build can be had; --yes does not
+    #[arg(long, value_name = "IDS")]
+    pub accept_vulnerabilities: Vec<String>,
 }
 
 #[derive(Debug, Args)]

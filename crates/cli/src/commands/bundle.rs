@@ -1,7 +1,7 @@
 //! `mainstay engine bundle` and `engine install --into`, which download in this process and need no
 //! server.
 
-use super::builds::engine_specs;
+use super::builds::{engine_specs, warn_of_vulnerabilities};
 use crate::{
     args::{
         Common,
@@ -45,7 +45,7 @@ pub fn unpack<'a>(
 
 async fn download_to_file(common: &Common, args: Bundle) -> Outcome {
     let catalogue = load_catalogue(&args.source)?;
-    let builds = choose_builds(&catalogue, &args.engines, &args.with, &args.arch)?;
+    let builds = choose_builds(&catalogue, &args.engines, &args.with, &args.arch).await?;
     let file = std::path::absolute(&args.file).map_err(Error::from)?;
     if file.is_dir() {
         return Err(Failure::usage(format!(
@@ -79,7 +79,7 @@ async fn download_to_file(common: &Common, args: Bundle) -> Outcome {
 
 async fn download_to_dir(common: &Common, args: &Install, dir: &Path) -> Outcome {
     let catalogue = load_catalogue(&BuildSourceArgs::from_environment().map_err(Failure::usage)?)?;
-    let mut builds = choose_builds(&catalogue, &args.engines, &args.with, ARCH)?;
+    let mut builds = choose_builds(&catalogue, &args.engines, &args.with, ARCH).await?;
     let dir = std::path::absolute(dir).map_err(Error::from)?;
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };
     if dir.symlink_metadata().is_ok()
@@ -142,29 +142,34 @@ fn to_engine_build(catalogue: &Catalogue, build: &Build) -> EngineBuild {
     catalogue.entry(build, &[], false, build.files.iter().map(|file| file.size).sum())
 }
 
-/// Returns the catalogue's best build for each engine on the command line, for this processor.
-fn choose_builds(
+/// Returns the catalogue's best build for each engine on the command line, for this processor. A
+/// source that is unreachable, out of date or not fixed is passed over.
+async fn choose_builds(
     catalogue: &Catalogue,
     engines: &[Vec<String>],
     with: &ExtensionArgs,
     arch: &str,
 ) -> Outcome<Vec<Build>> {
-    let known: Vec<EngineBuild> = catalogue
-        .builds
-        .iter()
-        .filter(|build| build.arch == arch)
-        .map(|build| to_engine_build(catalogue, build))
-        .collect();
-    let chosen = engine_specs(engines, with, &known)
-        .iter()
-        .map(|spec| build::choose_build(spec, &known))
-        .collect::<Result<Vec<_>, _>>()?;
-    Ok(catalogue
-        .builds
-        .iter()
-        .filter(|build| chosen.iter().any(|chosen| chosen.id == build.id))
-        .cloned()
-        .collect())
+    let builds = || catalogue.builds.iter().filter(|build| build.arch == arch);
+    let known = || Vec::from_iter(builds().map(|build| to_engine_build(catalogue, build)));
+    let scratch = tempfile::tempdir().map_err(Error::from)?;
+    let installs = Installs::open(scratch.path().into());
+    let progress = Progress::default();
+    let mut resolver = Resolver::new(&catalogue.repositories, &installs, &progress, now());
+    let mut chosen = vec![];
+    for spec in engine_specs(engines, with, &known()) {
+        let mut probed = vec![];
+        let mut best = build::choose_build(&spec, &known())?.id;
+        while let Some(build) = builds().find(|build| build.id == best && !probed.contains(&best)) {
+            catalogue.probe(build, &mut resolver).await?;
+            probed.push(best);
+            best = build::choose_build(&spec, &known())?.id;
+        }
+        chosen.push(best);
+    }
+    let entries = known();
+    warn_of_vulnerabilities(entries.iter().filter(|build| chosen.contains(&build.id)));
+    Ok(builds().filter(|build| chosen.contains(&build.id)).cloned().collect())
 }
 
 /// Resolves the builds, and downloads them into a directory beside `target`, which is deleted when

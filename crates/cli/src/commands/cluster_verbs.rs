@@ -190,6 +190,7 @@ async fn create(session: &Session, mut args: Create) -> Outcome {
         engine: args.engine,
         version: args.with.version(args.version),
         install: false,
+        accept_vulnerabilities: input::split_lists(&args.accept_vulnerabilities),
         mode: args.mode.as_deref().and_then(ClusterMode::parse),
         replicas: args.replicas,
         shards: args.shards,

@@ -62,6 +62,7 @@ pub fn find(
     let nearest = better.clone().filter(can_upgrade).min_by_key(|build| {
         (
             remain(build),
+            build.unavailable.is_some(),
             !build.gets_fixes,
             series(&build.version),
             build.extensions.len(),

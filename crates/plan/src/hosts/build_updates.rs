@@ -36,7 +36,8 @@ fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuil
 
 /// Returns the IDs of the builds for which updates are searched: of each build that is installed or
 /// in use, its newest known successor, or the build itself. `spec` limits the search to the builds
-/// that match it; if none of those is used, all of them are searched.
+/// that match it; if none of those is used, all of them are searched, but of the unresolved
+/// ones only the best.
 pub fn ids_to_search(
     builds: &[EngineBuild],
     in_use: &[&str],
@@ -44,8 +45,10 @@ pub fn ids_to_search(
 ) -> Result<Vec<String>> {
     let matching = match spec {
         Some(spec) => {
-            // `choose_build` is called only for its error, if no build fits the spec.
-            build::choose_build(spec, builds).map(|_| build::matching_builds(spec, builds))?
+            let best = build::choose_build(spec, builds)?;
+            let mut matching = build::matching_builds(spec, builds);
+            matching.retain(|build| !build.unresolved || build.id == best.id);
+            matching
         }
         None => builds.to_vec(),
     };

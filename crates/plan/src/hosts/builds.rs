@@ -6,6 +6,7 @@
 
 use mainstay_drivers::upgrade::minor_series;
 use mainstay_model::{
+    Error, ErrorCode, Result,
     build::{
         EngineBuild, VersionRequirement, build_ids, compare_versions, is_pinned, plain_version,
     },
@@ -28,10 +29,95 @@ impl VersionChoice {
     }
 }
 
-/// Chooses the version for a new cluster. An installed version comes first, to avoid a download.
+/// Chooses the version for a new cluster. An installed version comes first, to avoid a download,
+/// unless it has vulnerabilities and a fixed build can be had.
 pub fn for_new(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionChoice> {
+    let is_fixed = |version: &str| vulnerable_build(engine, version).is_none();
+    let mut installed =
+        engine.versions.iter().filter(|version| wanted.matches(version, &engine.builds));
+    if let Some(version) = installed.find(|version| is_fixed(version)) {
+        return Some(VersionChoice::Installed(version.clone()));
+    }
+    let is_better = |choice: &VersionChoice| match choice {
+        VersionChoice::Missing(build) => {
+            build.vulnerabilities.is_empty() && build.unavailable.is_none()
+        }
+        VersionChoice::Installed(_) => false,
+    };
+    missing(engine, wanted).filter(is_better).or_else(|| installed_or_missing(engine, wanted))
+}
+
+fn installed_or_missing(
+    engine: &EngineEntry,
+    wanted: &VersionRequirement,
+) -> Option<VersionChoice> {
     let installed = engine.versions.iter().find(|version| wanted.matches(version, &engine.builds));
     installed.cloned().map(VersionChoice::Installed).or_else(|| missing(engine, wanted))
+}
+
+fn own_build<'a>(engine: &'a EngineEntry, version: &str) -> Option<&'a EngineBuild> {
+    engine.builds.iter().find(|build| build_ids(version).contains(&build.id.as_str()))
+}
+
+fn vulnerable_build<'a>(engine: &'a EngineEntry, version: &str) -> Option<&'a EngineBuild> {
+    own_build(engine, version).filter(|build| !build.vulnerabilities.is_empty())
+}
+
+/// Says why the sources of these builds could not be used, once for each reason.
+fn unavailable_reasons<'a>(builds: impl Iterator<Item = &'a EngineBuild>) -> Vec<&'a str> {
+    let mut reasons: Vec<&str> = builds.filter_map(|build| build.unavailable.as_deref()).collect();
+    reasons.sort_unstable();
+    reasons.dedup();
+    reasons
+}
+
+/// Refuses a new cluster of `version` unless `accepted` names every vulnerability of its build.
+pub fn require_accepted(engine: &EngineEntry, version: &str, accepted: &[String]) -> Result<()> {
+    let Some(build) = vulnerable_build(engine, version) else { return Ok(()) };
+    let is_accepted = |id: &str| accepted.iter().any(|name| name.trim().eq_ignore_ascii_case(id));
+    if build.vulnerabilities.iter().all(|hole| is_accepted(&hole.id)) {
+        return Ok(());
+    }
+    let holes = build.vulnerabilities.iter().map(|hole| format!("{} ({})", hole.text, hole.id));
+    let fixed = || engine.builds.iter().filter(|other| other.vulnerabilities.is_empty());
+    let available = fixed().filter(|other| other.unavailable.is_none());
+    let reasons = unavailable_reasons(fixed());
+    let way_out = match available.max_by_key(|other| other.priority) {
+        Some(other) => format!("Choose {} {}, which has none", other.title, other.version),
+        None if reasons.is_empty() => "No fixed build is known".into(),
+        None => format!("No fixed build can be had now: {}", reasons.join("; ")),
+    };
+    let message = format!(
+        "{} has known vulnerabilities that a client can reach: {}. {way_out}. To use this build anyway, accept the vulnerabilities by their IDs",
+        build.label(),
+        Vec::from_iter(holes).join("; ")
+    );
+    Err(Error {
+        field: Some("accept_vulnerabilities".into()),
+        vulnerabilities: build.vulnerabilities.clone(),
+        ..Error::conflict(ErrorCode::KnownVulnerabilities, message)
+    })
+}
+
+/// Fails if a cluster with known faults stays on `current` only because the source of a better
+/// build could not be used. Such a cluster is not up to date.
+pub fn require_no_missed_fix(
+    engine: &EngineEntry,
+    current: &str,
+    requested: Option<&str>,
+) -> Result<()> {
+    let Some(own) = own_build(engine, current) else { return Ok(()) };
+    let wanted = VersionRequirement::parse(requested.unwrap_or(major(current)));
+    let better = engine.builds.iter().filter(|build| {
+        build.advisories.len() < own.advisories.len() && wanted.matches_version(&build.version)
+    });
+    let reasons = unavailable_reasons(better);
+    if reasons.is_empty() || requested.is_none() && own.vulnerabilities.is_empty() {
+        return Ok(());
+    }
+    let message = format!("no fixed build of this version can be had now: {}", reasons.join("; "));
+    Err(Error::conflict(ErrorCode::DownloadFailed, message)
+        .with_hint("try again later, or name a mirror with --engine-repositories"))
 }
 
 fn missing(engine: &EngineEntry, wanted: &VersionRequirement) -> Option<VersionChoice> {
@@ -64,8 +150,9 @@ pub fn for_data(
     let with_extensions =
         VersionRequirement { tags: extensions(engine, made_by), ..wanted.clone() };
     let is_installed = |choice: &VersionChoice| matches!(choice, VersionChoice::Installed(_));
-    let others =
-        [for_new(engine, &with_extensions), for_new(engine, &wanted)].into_iter().flatten();
+    let others = [&with_extensions, &wanted]
+        .into_iter()
+        .filter_map(|wanted| installed_or_missing(engine, wanted));
     same_builds
         .cloned()
         .map(VersionChoice::Installed)
@@ -84,9 +171,11 @@ pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Ve
 
 /// Chooses the pinned version to which a cluster with the version `current` is upgraded. It has the
 /// cluster's extensions, and the same major version unless `requested` names a version. Returns
-/// `current` if the cluster is up to date, and `None` if no build matches.
+/// `current` if the cluster is up to date, and `None` if no build matches. A cluster leaves a source
+/// that gets fixes only for a version that `requested` names, or because of a vulnerability.
 pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>) -> Option<String> {
     let mut wanted = VersionRequirement::parse(requested.unwrap_or_default());
+    let adds_extensions = !wanted.tags.is_empty();
     wanted.tags.extend(extensions(engine, current));
     let names_version = !wanted.version.is_empty();
     if !names_version {
@@ -110,7 +199,14 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, requested: Option<&str>)
         .max_by_key(shared_build_count)
         .map(|v| v.to_string());
     // The newest installed version wins, unless no version was named and a build is still newer.
-    match (installed, wanted.best_match(&engine.builds)) {
+    let kept_source = own_build(engine, current)
+        .filter(|own| own.gets_fixes && own.vulnerabilities.is_empty())
+        .filter(|_| !names_version || adds_extensions)
+        .map(|own| &own.source);
+    let mut same_source = engine.builds.clone();
+    same_source.retain(|build| Some(&build.source) == kept_source);
+    let best = wanted.best_match(&same_source).or_else(|| wanted.best_match(&engine.builds));
+    match (installed, best) {
         (Some(installed), Some(best))
             if !names_version && compare_versions(&best.version, &installed).is_gt() =>
         {
@@ -203,6 +299,64 @@ mod tests {
                 "{wanted} with {installed:?}"
             );
         }
+    }
+
+    /// The builds of 18.4 have a hole, and those of 18.6 are of another source.
+    fn with_hole(installed: &[&str], is_available: bool) -> EngineEntry {
+        let mut engine = engine(installed);
+        engine.builds.remove(0);
+        for build in &mut engine.builds {
+            build.gets_fixes = true;
+            build.source = Some(build.version.clone());
+            if build.version == "18.4" {
+                build.advisories.push("a hole".into());
+                build.vulnerabilities.push(mainstay_model::build::Vulnerability {
+                    id: "CVE-1".into(),
+                    text: "a hole".into(),
+                });
+            } else if !is_available {
+                build.unavailable = Some("its index expired".into());
+            }
+        }
+        engine
+    }
+
+    #[test]
+    fn a_vulnerable_build_is_the_last_choice_and_needs_consent() {
+        for (installed, is_available, chosen) in [
+            (&["18.4b"][..], true, "get 18.6d"),
+            (&["18.4b", "15.18"], true, "15.18"),
+            (&["18.4b"], false, "18.4b"),
+            (&[], false, "get 18.4b"),
+        ] {
+            let engine = with_hole(installed, is_available);
+            assert_eq!(short(for_new(&engine, &VersionRequirement::default())), chosen);
+        }
+        let engine = with_hole(&["18.4b"], false);
+        for accepted in [vec![], vec!["CVE-2".to_string()]] {
+            let refusal = require_accepted(&engine, &full("18.4b"), &accepted).unwrap_err();
+            assert_eq!(refusal.vulnerabilities[0].id, "CVE-1");
+            assert!(refusal.message.contains("its index expired"), "{refusal}");
+        }
+        require_accepted(&engine, &full("18.4b"), &[" cve-1".into()]).unwrap();
+        require_accepted(&engine, &full("18.6d"), &[]).unwrap();
+        // A restore must not wait for a download or for consent.
+        assert_eq!(short(for_data(&with_hole(&["18.4b"], true), "18.2", false)), "18.4b");
+    }
+
+    #[test]
+    fn an_upgrade_leaves_its_source_only_for_a_reason() {
+        let current = full("18.4b");
+        let mut engine = with_hole(&["18.4b"], true);
+        assert_eq!(for_upgrade(&engine, &current, None), Some(full("18.6d")));
+        engine.builds.iter_mut().for_each(|build| build.vulnerabilities.clear());
+        for (typed, chosen) in [(None, "18.4b"), (Some("18+maps"), "18.4c"), (Some("18"), "18.6d")]
+        {
+            assert_eq!(for_upgrade(&engine, &current, typed), Some(full(chosen)), "{typed:?}");
+        }
+        let engine = with_hole(&["18.4b"], false);
+        assert_eq!(for_upgrade(&engine, &current, None), Some(current.clone()));
+        assert!(require_no_missed_fix(&engine, &current, None).is_err());
     }
 
     #[test]

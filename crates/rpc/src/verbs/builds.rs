@@ -37,6 +37,9 @@ verbs! {
     /// Chooses the packages of each unresolved build among `ids`, and returns one build for each ID.
     /// Only for the first (control-plane) host.
     ResolveRecipes { ids: Vec<String> } -> Vec<Build>;
+    /// Asks the repositories of an unresolved build what they offer now, and returns the list of
+    /// builds with that knowledge. Only for the first (control-plane) host.
+    ProbeBuild { id: String } -> Vec<EngineBuild>;
     /// Makes sure that the repository has a bundle of each of the builds `in_use`, and deletes the
     /// bundles of builds that are not among them or `needed`. Only for the first (control-plane) host.
     StoreBundles { repository: RepositoryRef, in_use: Vec<String>, needed: Vec<String> } -> StoredBundles;

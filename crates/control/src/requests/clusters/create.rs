@@ -44,6 +44,8 @@ pub struct NewCluster {
     pub version: Option<String>,
     /// Whether a build is installed, if no installed version matches.
     pub install: bool,
+    /// The IDs of the known holes that the build may have.
+    pub accept_vulnerabilities: Vec<String>,
     pub mode: Option<ClusterMode>,
     pub replicas: Option<u32>,
     pub shards: Option<u32>,
@@ -206,6 +208,11 @@ pub async fn plan_create(
         None => (None, place_on_hosts(app, project, &mut deployment, new, &settings).await?),
     };
     warnings.extend(rental.iter().flat_map(|rental| rental.warnings.clone()));
+    plan::hosts::builds::require_accepted(
+        &entry,
+        &deployment.version,
+        &new.accept_vulnerabilities,
+    )?;
     warnings.extend(install_warning(app, new, mode, download).await?);
     let is_chosen = |build: &&EngineBuild| build.pinned_version() == deployment.version;
     let installed = entry.builds.iter().filter(|build| build.installed).find(is_chosen);

@@ -137,7 +137,11 @@ async fn plan_target(
         }
     }
     let entry = engines::get(app, &cluster.engine).await?;
-    let chosen = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, requested);
+    let choose = |entry: &mainstay_model::engine::EngineEntry| {
+        crate::plan::hosts::builds::for_upgrade(entry, &cluster.version, requested)
+    };
+    let entry = engines::settle(app, entry, choose).await?;
+    let chosen = choose(&entry);
     // The newest patch of the cluster's build is preferred: it also has newer libraries, and newer
     // builds that the engine needs, such as Java.
     let matches_request = |patch: &String| match requested {
@@ -163,6 +167,9 @@ async fn plan_target(
             },
         );
     };
+    if version == cluster.version {
+        crate::plan::hosts::builds::require_no_missed_fix(&entry, &version, requested)?;
+    }
     if compare_versions(&version, &cluster.version).is_lt() {
         return Err(downgrade_error(plain_version(&version), cluster));
     }

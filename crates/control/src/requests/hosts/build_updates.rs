@@ -16,7 +16,10 @@ use mainstay_rpc::verbs::SearchBuilds;
 /// The IDs of the builds to start from. `engine` is a name with an optional version; without it,
 /// all engines are meant.
 pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
-    let known = builds::list_known(app).await?;
+    let known = match engine {
+        Some(spec) => builds::settle_spec(app, spec).await?,
+        None => builds::list_known(app).await?,
+    };
     let clusters = app.live_clusters().await?;
     let in_use: Vec<&str> =
         clusters.iter().flat_map(|cluster| build::build_ids(&cluster.version)).collect();

@@ -122,7 +122,6 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
             "name an engine to install; `mainstay engine list --available` shows the builds",
         ));
     }
-    let known = builds::list_known(app).await?;
     let mut install = Install { builds: vec![], hosts: vec![] };
     for name in host_names {
         let host = requests::hosts::resolve(app, name).await?;
@@ -136,6 +135,7 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
         );
     }
     for spec in specs {
+        let known = builds::settle_spec(app, spec).await?;
         let chosen = choose(app, spec, &known).await?;
         // Add the builds that the chosen one needs on any of the hosts, preferring installed ones.
         // The hosts are asked only about a build that needs no download.

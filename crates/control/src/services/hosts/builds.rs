@@ -10,7 +10,7 @@ use mainstay_model::{
     build::{self, EngineBuild, InstallOffer},
     cluster::Cluster,
 };
-use mainstay_rpc::verbs::ListBuilds;
+use mainstay_rpc::verbs::{ListBuilds, ProbeBuild};
 use mainstay_store as store;
 
 /// How many backups [`describe_dependents`] lists at most.
@@ -19,6 +19,31 @@ const MAX_BACKUPS_NAMED: i64 = 100;
 /// Returns the builds that the first host knows.
 pub async fn list_known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.call(&ListBuilds {}).await
+}
+
+/// Returns `builds` as they are once the choice among them is certain. Whenever `choose` gives the
+/// ID of an unresolved build, its source is tried, and the choice is made again.
+pub(crate) async fn settle(
+    app: &App,
+    mut builds: Vec<EngineBuild>,
+    choose: impl Fn(&[EngineBuild]) -> Option<String>,
+) -> Result<Vec<EngineBuild>> {
+    let mut probed = vec![];
+    while let Some(id) = choose(&builds).filter(|id| !probed.contains(id)) {
+        if !builds.iter().any(|build| build.id == id && build.unresolved) {
+            break;
+        }
+        builds = app.agent.call(&ProbeBuild { id: id.clone() }).await?;
+        app.known_builds.lock().clone_from(&builds);
+        probed.push(id);
+    }
+    Ok(builds)
+}
+
+/// Returns the known builds, of which the best one for `spec` is certain.
+pub(crate) async fn settle_spec(app: &App, spec: &str) -> Result<Vec<EngineBuild>> {
+    let choose = |builds: &[EngineBuild]| Some(build::choose_build(spec, builds).ok()?.id);
+    settle(app, list_known(app).await?, choose).await
 }
 
 /// The pinned version that the cluster gets by a patch, if a newer build is known.

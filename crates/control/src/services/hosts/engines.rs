@@ -9,7 +9,7 @@ use mainstay_drivers::{engine::ClientRouting, upgrade::compare_versions};
 use mainstay_model::{
     ActionKind, Error, ErrorCode, Message, Result,
     backup::Backup,
-    build::{self, OTHER_VERSIONS_HINT, VersionRequirement},
+    build::{self, EngineBuild, OTHER_VERSIONS_HINT, VersionRequirement},
     cluster::{Cluster, ClusterMode},
     engine::{EngineEntry, Parameter, ParameterCatalogue},
     error::sanitize,
@@ -41,8 +41,39 @@ pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
     all.iter().find(is_named).cloned().ok_or(missing)
 }
 
-/// Returns the engine, and its latest installed version that matches the request. With `install`,
-/// it may also choose a build that the nodes have yet to install.
+/// Returns the engine after the sources of its builds were tried, as far as they decide the version
+/// that `choose` gives.
+pub(crate) async fn settle(
+    app: &App,
+    entry: EngineEntry,
+    choose: impl Fn(&EngineEntry) -> Option<String>,
+) -> Result<EngineEntry> {
+    let with_builds = |builds: &[EngineBuild]| EngineEntry {
+        builds: builds.iter().filter(|build| build.name == entry.name).cloned().collect(),
+        ..entry.clone()
+    };
+    let chosen_id = |builds: &[EngineBuild]| {
+        let version = choose(&with_builds(builds))?;
+        build::build_ids(&version).first().map(|id| id.to_string())
+    };
+    let settled = builds::settle(app, entry.builds.clone(), chosen_id).await?;
+    Ok(with_builds(&settled))
+}
+
+/// Returns the engine and the version that a new cluster gets, if there is one.
+async fn settle_for_new(
+    app: &App,
+    entry: EngineEntry,
+    wanted: &VersionRequirement,
+) -> Result<(EngineEntry, Option<VersionChoice>)> {
+    let choose = |entry: &EngineEntry| plan::hosts::builds::for_new(entry, wanted);
+    let entry = settle(app, entry, |entry| Some(choose(entry)?.version())).await?;
+    let choice = choose(&entry);
+    Ok((entry, choice))
+}
+
+/// Returns the engine, and the version that a new cluster gets for the request. Only with `install`
+/// may that be a build that the nodes have yet to install.
 pub async fn choose(
     app: &App,
     name: &str,
@@ -52,7 +83,7 @@ pub async fn choose(
 ) -> Result<(EngineEntry, String)> {
     let entry = get_supporting_mode(app, name, mode).await?;
     let wanted = VersionRequirement::parse(version.unwrap_or_default());
-    let choice = plan::hosts::builds::for_new(&entry, &wanted);
+    let (entry, choice) = settle_for_new(app, entry, &wanted).await?;
     if choice.is_none()
         && let Some(oldest) =
             properties(app, &entry.name).await?.and_then(|properties| properties.oldest_version)
@@ -101,11 +132,11 @@ pub async fn choose_for_data(
     } else {
         data_version.split('.').next()
     };
-    let version = require_installed_version(
-        &entry,
-        required_version,
-        plan::hosts::builds::for_data(&entry, data_version, needs_exact_version),
-    )?;
+    let choose = |entry: &EngineEntry| {
+        plan::hosts::builds::for_data(entry, data_version, needs_exact_version)
+    };
+    let entry = settle(app, entry, |entry| Some(choose(entry)?.version())).await?;
+    let version = require_installed_version(&entry, required_version, choose(&entry))?;
     if let lost @ [_, ..] =
         plan::hosts::builds::lost_extensions(&entry, data_version, &version).as_slice()
     {
@@ -305,10 +336,8 @@ pub(crate) async fn choose_build(
         "new machines need a build of {} that Mainstay installs, and it {available_builds}",
         entry.title
     );
-    let choice = plan::hosts::builds::for_new(
-        &entry,
-        &VersionRequirement::parse(version.unwrap_or_default()),
-    );
+    let wanted = VersionRequirement::parse(version.unwrap_or_default());
+    let (_, choice) = settle_for_new(app, entry, &wanted).await?;
     choice
         .map(|choice| choice.version())
         .ok_or_else(|| Error::invalid("version", why).with_hint(packages_hint()))
