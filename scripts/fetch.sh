@@ -14,10 +14,11 @@ fetch() {
   postgresql18) build postgres@18 ;;
   mariadb) build mariadb@11.8 ;;
   mariadb10) build mariadb@10.11 ;;
-  mysql) build mysql@9 ;;
+  mysql) build mysql@9.7 ;;
   mysql84) build mysql@8.4 ;;
   etcd) build etcd@3.5 ;;
-  rabbitmq) build rabbitmq@4 ;;
+  rabbitmq) build rabbitmq@4.3 ;;
+  rabbitmq42) build rabbitmq@4.2 ;;
   rabbitmq41) rabbitmq 4.1.3 ;;
   opensearch) opensearch 2.19.1 ;;
   opensearch-client) opensearch_client ;;

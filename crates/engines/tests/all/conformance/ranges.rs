@@ -171,7 +171,7 @@ fn is_stub(engine: &str, installed: &InstalledEngine) -> bool {
 /// scripts fetched.
 fn extra_dirs(name: &str) -> Vec<PathBuf> {
     /// Only tests of upgrades from these versions use them.
-    const EARLIER: [&str; 4] = ["kafka43", "rabbitmq41", "mariadb10", "mysql84"];
+    const EARLIER: [&str; 5] = ["kafka43", "rabbitmq41", "rabbitmq42", "mariadb10", "mysql84"];
     let named = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
     let named =
         std::env::split_paths(&named).filter(|p| p.is_dir()).filter_map(|p| p.canonicalize().ok());

@@ -3,6 +3,7 @@
 pub mod channel;
 mod debian;
 mod maintenance;
+mod rolling;
 mod updates;
 
 use crate::{

@@ -150,7 +150,7 @@ fn kafka_goes_from_4_3_to_4_4() {
 
 #[test]
 fn rabbitmq_goes_from_4_1_to_4_2() {
-    let Some(m) = with_both(["rabbitmq41", "rabbitmq"]) else { return };
+    let Some(m) = with_both(["rabbitmq41", "rabbitmq42"]) else { return };
     let client = create(&m, 3, &RABBITMQ);
     m.cli(&["backup", "create", "shop"]);
     upgrade_and_finalize(&m, &client, "4.2", RABBITMQ_LEVELS);
@@ -177,7 +177,7 @@ fn kafka_returns_to_4_3_after_a_restore() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn rabbitmq_keeps_its_flags_disabled_in_a_restore() {
-    let Some(m) = with_both(["rabbitmq41", "rabbitmq"]) else { return };
+    let Some(m) = with_both(["rabbitmq41", "rabbitmq42"]) else { return };
     let client = create(&m, 3, &RABBITMQ);
     m.cli(&["backup", "create", "shop"]);
     run_when_unlocked(&m, &["cluster", "upgrade", "shop", "--to", "4.2", "--yes"]);
