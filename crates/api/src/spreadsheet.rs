@@ -1,5 +1,8 @@
 //! Makes a stream of CSV safe to open in a spreadsheet, which runs cells that start like a formula.
 //! An apostrophe makes such a cell text. Numbers stay numbers.
+//!
+//! In many countries a spreadsheet splits at semicolons. It then misses the quotes, and begins a
+//! cell after each semicolon and line break in the text, so a formula there is escaped too.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -7,6 +10,7 @@ use mainstay_rpc::ChunkStream;
 
 /// How much of a cell is held back to judge it, as a cell can be as large as a file.
 const HEAD_BYTES: usize = 256;
+const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
 
 /// Every line of `csv` has to end with a line feed, including the last one.
 pub(crate) fn escape_formulas(csv: ChunkStream) -> ChunkStream {
@@ -20,6 +24,8 @@ struct Escaper {
     /// The beginning of the current cell, until it is judged.
     head: Vec<u8>,
     is_judged: bool,
+    /// Whether only spaces and quotes have followed a semicolon or a line break in this cell.
+    is_after_separator: bool,
 }
 
 impl Escaper {
@@ -28,21 +34,34 @@ impl Escaper {
         for &byte in chunk {
             self.is_in_quotes ^= byte == b'"';
             let ends_cell = !self.is_in_quotes && matches!(byte, b',' | b'\n');
-            if !self.is_judged && !ends_cell && self.head.len() < HEAD_BYTES {
-                self.head.push(byte);
-                continue;
+            if self.is_after_separator && FORMULA_STARTS.contains(&char::from(byte)) {
+                self.push(b'\'', false, &mut output);
             }
-            if !self.is_judged {
-                if is_formula(&self.head, ends_cell) {
-                    let after_quote = usize::from(self.head.starts_with(b"\""));
-                    self.head.insert(after_quote, b'\'');
-                }
-                output.append(&mut self.head);
-            }
-            output.push(byte);
-            self.is_judged = !ends_cell;
+            self.is_after_separator = match byte {
+                b';' | b'\r' | b'\n' => !ends_cell,
+                b' ' | b'\t' | b'"' => self.is_after_separator,
+                _ => false,
+            };
+            self.push(byte, ends_cell, &mut output);
         }
         output
+    }
+
+    /// Writes one byte, or holds it back until the beginning of its cell is judged.
+    fn push(&mut self, byte: u8, ends_cell: bool, output: &mut Vec<u8>) {
+        if !self.is_judged && !ends_cell && self.head.len() < HEAD_BYTES {
+            self.head.push(byte);
+            return;
+        }
+        if !self.is_judged {
+            if is_formula(&self.head, ends_cell) {
+                let after_quote = usize::from(self.head.starts_with(b"\""));
+                self.head.insert(after_quote, b'\'');
+            }
+            output.append(&mut self.head);
+        }
+        output.push(byte);
+        self.is_judged = !ends_cell;
     }
 }
 
@@ -51,7 +70,7 @@ fn is_formula(head: &[u8], is_whole: bool) -> bool {
     let text = String::from_utf8_lossy(head);
     let is_number = is_whole && text.parse::<f64>().is_ok();
     match text.strip_prefix('"').unwrap_or(&text).trim_start().chars().next() {
-        Some(first) => matches!(first, '=' | '+' | '-' | '@') && !is_number,
+        Some(first) => FORMULA_STARTS.contains(&first) && !is_number,
         None => !is_whole,
     }
 }
@@ -69,7 +88,11 @@ mod tests {
             ("-1+A1".into(), "'-1+A1".into()),
             ("\t@SUM(A1)".into(), "'\t@SUM(A1)".into()),
             (r#""=A(""b"",1)""#.into(), r#""'=A(""b"",1)""#.into()),
-            ("\"a,=1\n=2\"".into(), "\"a,=1\n=2\"".into()),
+            ("\"a,=1\n=2\"".into(), "\"a,=1\n'=2\"".into()),
+            ("a;=1+1;b; c;".into(), "a;'=1+1;b; c;".into()),
+            ("=1; @A1".into(), "'=1; '@A1".into()),
+            (r#""a;""+1""#.into(), r#""a;""'+1""#.into()),
+            (format!("{long};-A1"), format!("{long};'-A1")),
             ("-12.5".into(), "-12.5".into()),
             (String::new(), String::new()),
             ("\"\"".into(), "\"\"".into()),
