@@ -75,8 +75,8 @@ async fn a_warning_and_a_finding_carry_their_actions() {
 
     let report = s.get("/doctor").await;
     let mut findings = report["findings"].as_array().unwrap().iter();
-    let finding = findings.find(|finding| finding["code"] == "no_host_failover").unwrap();
-    action(&finding["objects"][0], "command", "add_host");
+    let finding = findings.find(|finding| finding["code"] == "no_schedule").unwrap();
+    action(&finding["objects"][0], "command", "resume_schedule");
 }
 
 #[tokio::test]

@@ -38,17 +38,17 @@ async fn members_see_their_projects_and_administrators_everything() {
     s.does("POST", "/clusters?project=lab", json!({ "name": "trial", "engine": "memo" })).await;
 
     let all = report(&s, &s.admin, "").await;
-    assert_eq!(names(&all, "no_host_failover", "open"), ["shop", "trial"]);
+    assert_eq!(names(&all, "restore_not_tested", "open"), ["shop", "trial"]);
     assert!(all["ready"] == false, "{all}");
     assert!(all["includes_installation"] == true, "{all}");
     assert_eq!(
-        names(&report(&s, &s.admin, "?project=lab").await, "no_host_failover", "open"),
+        names(&report(&s, &s.admin, "?project=lab").await, "restore_not_tested", "open"),
         ["trial"]
     );
 
     let viewer = s.token("viewer", Role::Viewer, &s.project).await;
     let own = report(&s, &viewer, "").await;
-    assert_eq!(names(&own, "no_host_failover", "open"), ["shop"]);
+    assert_eq!(names(&own, "restore_not_tested", "open"), ["shop"]);
     assert_eq!(names(&own, "no_notification_channel", "open"), ["default"]);
     assert_eq!(own["includes_installation"], false);
     for finding in own["findings"].as_array().unwrap() {
@@ -61,6 +61,16 @@ async fn members_see_their_projects_and_administrators_everything() {
             "{finding}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_machine_needs_no_host_failover_and_scripts_may_still_accept_it() {
+    let s = serve_world().await;
+    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
+    let all = report(&s, &s.admin, "").await;
+    assert!(find(&all, "no_host_failover", "open").is_none(), "{all}");
+    let body = json!({ "code": "no_host_failover", "name": "shop" });
+    assert_eq!(post(&s, &s.admin, "/doctor/accept", body).await, 204);
 }
 
 #[tokio::test]
@@ -88,38 +98,39 @@ async fn a_finding_is_accepted_on_purpose_and_reopened() {
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
     let admin = s.token("deputy", Role::Admin, &s.project).await;
     for (body, status) in [
-        (json!({ "code": "no_host_failovr", "name": "shop" }), 422),
-        (json!({ "code": "no_host_failover" }), 422),
+        (json!({ "code": "restore_not_testd", "name": "shop" }), 422),
+        (json!({ "code": "restore_not_tested" }), 422),
         (json!({ "code": "tls_not_required", "name": "shop" }), 422),
-        (json!({ "code": "no_host_failover", "name": "nobody" }), 404),
-        (json!({ "code": "no_host_failover", "name": "shop", "reason": "a\nb" }), 422),
+        (json!({ "code": "restore_not_tested", "name": "nobody" }), 404),
+        (json!({ "code": "restore_not_tested", "name": "shop", "reason": "a\nb" }), 422),
         (json!({ "code": "no_offsite_storage", "name": "shop" }), 422),
         (json!({ "code": "no_second_factor" }), 403),
         (json!({ "code": "not_a_service", "name": "nobody" }), 403),
     ] {
         assert_eq!(post(&s, &admin, "/doctor/accept", body.clone()).await, status, "{body}");
     }
-    let body = json!({ "code": "no_host_failover", "name": "shop", "reason": "staging" });
+    let body = json!({ "code": "restore_not_tested", "name": "shop", "reason": "staging" });
     assert_eq!(post(&s, &admin, "/doctor/accept?dry_run=true", body.clone()).await, 200);
-    assert_eq!(names(&report(&s, &admin, "").await, "no_host_failover", "open"), ["shop"]);
+    assert_eq!(names(&report(&s, &admin, "").await, "restore_not_tested", "open"), ["shop"]);
 
     assert_eq!(post(&s, &admin, "/doctor/accept", body).await, 204);
     let after = report(&s, &admin, "").await;
-    let accepted = &find(&after, "no_host_failover", "accepted").unwrap()["objects"][0]["accepted"];
+    let accepted =
+        &find(&after, "restore_not_tested", "accepted").unwrap()["objects"][0]["accepted"];
     assert!(accepted["by"] == "token:deputy", "{after}");
     assert!(accepted["reason"] == "staging", "{after}");
-    assert!(find(&after, "no_host_failover", "open").is_none(), "{after}");
+    assert!(find(&after, "restore_not_tested", "open").is_none(), "{after}");
     let audit = s.audit("action=acceptFinding&result=done").await;
     assert!(audit.len() == 1, "{audit:?}");
     assert!(audit[0][3] == "shop", "{audit:?}");
     assert!(audit[0][4].contains("staging"), "{audit:?}");
 
     assert_eq!(
-        post(&s, &admin, "/doctor/reopen", json!({ "code": "no_host_failover", "name": "shop" }))
+        post(&s, &admin, "/doctor/reopen", json!({ "code": "restore_not_tested", "name": "shop" }))
             .await,
         204
     );
-    assert_eq!(names(&report(&s, &admin, "").await, "no_host_failover", "open"), ["shop"]);
+    assert_eq!(names(&report(&s, &admin, "").await, "restore_not_tested", "open"), ["shop"]);
 }
 
 #[tokio::test]

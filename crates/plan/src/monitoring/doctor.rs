@@ -91,9 +91,12 @@ pub fn examine(facts: &DoctorFacts, accepted: &HashSet<String>) -> Vec<DoctorFin
     findings
 }
 
-/// Whether the object with this ID has the finding, in any state.
-pub fn applies(check: &Check, facts: &DoctorFacts, id: &str) -> bool {
-    failing_objects(check, facts).iter().any(|object| object.id == id)
+/// Whether the finding can be accepted for the object with this ID, which needs to have it.
+/// `no_host_failover` can always be accepted: up to version 0.4.0 it was also reported on one
+/// machine and for copies, and scripts accept it there.
+pub fn is_acceptable(check: &Check, facts: &DoctorFacts, id: &str) -> bool {
+    check.code == "no_host_failover"
+        || failing_objects(check, facts).iter().any(|object| object.id == id)
 }
 
 fn failing_objects(check: &Check, facts: &DoctorFacts) -> Vec<Object> {

@@ -177,7 +177,8 @@ pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>
             format!("the reason must be one line of at most {MAX_REASON_CHARS} characters"),
         ));
     }
-    if !with_facts(app, by, None, |facts| planner::applies(target.check, facts, &target.id)).await?
+    if !with_facts(app, by, None, |facts| planner::is_acceptable(target.check, facts, &target.id))
+        .await?
     {
         let why = format!(
             "{} does not have the finding {}, so there is nothing to accept",

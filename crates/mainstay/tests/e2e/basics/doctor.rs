@@ -81,8 +81,8 @@ fn the_printed_remedies_end_their_findings() {
         m.cli(&accept);
     }
     assert_eq!(m.cli(&["doctor"])["ready"], true);
-    m.cli(&["doctor", "reopen", "no_host_failover", "cache"]);
-    assert!(open_finding(&m, "no_host_failover").is_some());
+    m.cli(&["doctor", "reopen", "no_offsite_storage"]);
+    assert!(open_finding(&m, "no_offsite_storage").is_some());
     assert!(
         decode_output(m.command(&["status"]).output().unwrap()).out.contains("mainstay doctor")
     );

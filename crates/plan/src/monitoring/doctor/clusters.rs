@@ -169,15 +169,15 @@ pub fn no_allow_list(facts: &ClusterFacts) -> Option<Gap> {
     ))
 }
 
+/// A staging copy can be made again, and an installation on one machine has no host to fail over
+/// to. Its off-site restore points are checked instead.
 pub fn no_host_failover(facts: &ClusterFacts) -> Option<Gap> {
-    if !is_running(facts) || is_temporary(facts) {
+    if !is_running(facts) || facts.cluster.setup.copy.is_some() {
         return None;
     }
     let name = &facts.cluster.name;
     Some(match &facts.host_loss {
-        HostLoss::Survives => return None,
-        HostLoss::OnlyHost => Gap::new("Mainstay has only one host")
-            .advise(ActionKind::AddHost.action().with_args("NAME --ssh USER@ADDRESS")),
+        HostLoss::Survives | HostLoss::OnlyHost => return None,
         HostLoss::NodesOnOneHost => Gap::new("all nodes are on one host")
             .advise_in(facts.project, ActionKind::AddNode.on(name)),
         HostLoss::NotReady(why) if facts.cluster.auto_failover => {

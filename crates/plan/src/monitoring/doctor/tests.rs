@@ -342,18 +342,18 @@ fn availability_and_updates() {
     let new_window = "no_maintenance_window: cluster maintenance shop --window 'sun 03:00-05:00' --auto-upgrade on";
     let turn_on = "no_maintenance_window: cluster maintenance shop --auto-upgrade on";
     check_clusters(&[
-        (
-            |_| {},
-            |f| f.host_loss = HostLoss::OnlyHost,
-            "no_host_failover: host add NAME --ssh USER@ADDRESS",
-        ),
+        (|_| {}, |f| f.host_loss = HostLoss::OnlyHost, ""),
         (|_| {}, |f| f.host_loss = HostLoss::NodesOnOneHost, "no_host_failover: node add shop"),
         (
             |c| c.auto_failover = false,
             |f| f.host_loss = HostLoss::NotReady("off".into()),
             "no_host_failover: cluster failover shop on",
         ),
-        (|c| c.desired_state = DesiredState::Stopped, |f| f.host_loss = HostLoss::OnlyHost, ""),
+        (
+            |c| c.desired_state = DesiredState::Stopped,
+            |f| f.host_loss = HostLoss::NodesOnOneHost,
+            "",
+        ),
         (|_| {}, |f| f.limit_problem = Some("no cgroup v2".into()), "limits_not_enforced"),
         (|_| {}, |f| f.has_unchecked_limits = true, "limits_not_enforced?"),
         (|c| c.desired_state = DesiredState::Stopped, |f| f.has_unchecked_limits = true, ""),
@@ -383,7 +383,7 @@ fn a_copy_that_expires_is_checked_only_for_security() {
         cluster.setup.maintenance_window = None;
     }
     check_clusters(&[
-        (make_copy, |f| f.host_loss = HostLoss::NodesOnOneHost, "no_host_failover: node add shop"),
+        (make_copy, |f| f.host_loss = HostLoss::NodesOnOneHost, ""),
         (expiring, |f| f.host_loss = HostLoss::NodesOnOneHost, ""),
         (expiring, |f| f.has_unchecked_limits = true, ""),
         (
@@ -639,7 +639,7 @@ fn many_clusters_are_one_finding_and_accepted_ones_another() {
         (0..10_000).rev().map(|n| cluster(&format!("db-{n:04}"))).collect();
     let facts = clusters
         .iter()
-        .map(|cluster| ClusterFacts { host_loss: HostLoss::OnlyHost, ..ready(cluster) })
+        .map(|cluster| ClusterFacts { host_loss: HostLoss::NodesOnOneHost, ..ready(cluster) })
         .collect();
     let first = clusters[9_999].id.as_str();
     let accepted = HashSet::from([
