@@ -101,6 +101,9 @@ pub struct Cluster {
     pub protected: bool,
     /// Whether a replica becomes the primary automatically if the primary fails.
     pub auto_failover: bool,
+    /// What happens if the primary fails now.
+    #[serde(default)]
+    pub failover: PrimaryFailover,
     /// What happens if the host of the primary is lost. Left out if Mainstay has only one host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_failover: Option<crate::HostFailover>,
@@ -111,6 +114,10 @@ pub struct Cluster {
     pub endpoints: Endpoints,
     /// IP addresses and networks that can connect. Empty if every address can connect.
     pub allow_list: Vec<AllowEntry>,
+    /// Who can connect: `allow_list` (only the listed addresses), `local` (only programs on the
+    /// same machine) or `open` (any IP address).
+    #[serde(default)]
+    pub access: String,
     /// Whether the cluster is set to refuse clients without TLS. `GET /clusters/{id}/tls` says
     /// whether every host does.
     #[serde(default)]
@@ -169,6 +176,16 @@ pub struct Cluster {
     /// healthy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<crate::Remedy>,
+}
+
+/// What happens to a cluster if its primary fails now.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct PrimaryFailover {
+    /// Whether `auto_failover` has an effect. It has none without a replica, or if the engine fails
+    /// over by itself.
+    pub configurable: bool,
+    /// What would happen, or why no replica would take over.
+    pub sentence: String,
 }
 
 /// An upgrade to another minor version that has not reached all nodes, or is not finalized.
@@ -231,6 +248,9 @@ pub struct Endpoint {
     pub host: String,
     /// TCP port.
     pub port: u16,
+    /// Whether only programs on the same machine can reach this address.
+    #[serde(default)]
+    pub local: bool,
     /// Connection URL without user and password. It asks for TLS if the cluster requires that.
     pub url: String,
 }
@@ -238,6 +258,11 @@ pub struct Endpoint {
 /// How far back and how reliably a cluster can be restored.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Recoverability {
+    /// How far the restore point can be relied on. `good` means that all copies are verified, new
+    /// backups succeed, and a restore test has passed in the last 8 days. Any other value names the
+    /// most serious reservation.
+    #[serde(default)]
+    pub state: String,
     /// Latest point in time that the cluster can be restored to. `null` if there is no good backup.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub to: Option<Time>,
@@ -509,6 +534,15 @@ pub struct Settings {
     /// The texts of `warnings` in the same order, each with its actions and times.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warning_messages: Vec<Message>,
+}
+
+/// The names with which clients connect to a cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ClusterLogin {
+    /// Database user.
+    pub user: String,
+    /// Name of the database. `null` if the engine has no named databases.
+    pub database: Option<String>,
 }
 
 /// Credentials and address for connecting to a cluster.

@@ -5,6 +5,7 @@ pub mod candidate;
 pub mod failover;
 pub mod leader;
 pub mod multi_primary;
+pub mod primary_failure;
 pub mod safe_to_destroy;
 pub mod shards;
 pub mod single_copy;

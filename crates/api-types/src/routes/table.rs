@@ -67,6 +67,9 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     "plans" in plans {
         list_plans() -> list<SizePlan>: Get "/plans", "List plans for new clusters", VIEWER => list;
     }
+    "defaults" in defaults {
+        show_defaults() -> reply<Defaults>: Get "/defaults", "Show default values", KNOWN => show;
+    }
     "clusters" in clusters {
         list_clusters() -> list<Cluster>: Get "/clusters", "List clusters", VIEWER query(WITH_DELETED) for_copies => list;
         create_cluster() with CreateCluster -> operation(ClusterOutput): Post "/clusters", "Create a cluster", ADMIN dry => create;
@@ -140,6 +143,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
             "Delete a replication slot", ADMIN checked => delete_slot;
     }
     "database users" in db_users {
+        show_login(id) -> reply<ClusterLogin>: Get "/clusters/{id}/login",
+            "Show the user and the database of a cluster, without the password", VIEWER => show_login;
         list_db_users(id) -> list<DbUser>: Get "/clusters/{id}/users", "List database users", VIEWER => list;
         create_db_user(id) with CreateDbUser -> operation(DbUserSet): Post "/clusters/{id}/users",
             "Create a database user", ADMIN dry guarded => create;

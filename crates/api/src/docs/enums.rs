@@ -2,7 +2,9 @@
 //! enforces them, so the literal lists must be kept in step with the code that reads or writes each
 //! field.
 
-use mainstay_control::plan::monitoring::doctor::checks::CHECKS;
+use mainstay_control::plan::{
+    backups::recoverability::RecoveryState, monitoring::doctor::checks::CHECKS,
+};
 use mainstay_model::{
     audit::AuditResult, error::ErrorKind, notification::NotificationKind, threshold,
 };
@@ -74,6 +76,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("Alert", "state", words(["open", "cleared"])),
         ("AuditEntry", "result", words(AuditResult::ALL)),
         ("Change", "action", words(["put", "remove"])),
+        ("Cluster", "access", words(["allow_list", "local", "open"])),
         ("ClusterEvent", "noun", words(["operation", "alert", "node"])),
         (
             "ConsoleEnded",
@@ -103,6 +106,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("OperationError", "kind", words(ErrorKind::ALL)),
         ("PatchNotifier", "events", events()),
         ("Provider", "kind", words(PROVIDERS)),
+        ("Recoverability", "state", words(RecoveryState::ALL.map(RecoveryState::code))),
         ("RestorePlan", "action", words(["new_cluster", "in_place", "other_cluster"])),
         (
             "Step",

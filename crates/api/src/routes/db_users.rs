@@ -91,6 +91,16 @@ fn view(user: DbUser, last_login: LastDbLogin) -> dto::DbUser {
     }
 }
 
+pub(crate) async fn show_login(
+    State(shared): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
+    let cluster = find(&shared, &caller, &id).await?;
+    let (user, database) = clusters::login::login_names(&shared.app, &cluster).await?;
+    Ok(Json(dto::ClusterLogin { user, database }).into_response())
+}
+
 pub(crate) async fn show_credentials(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,

@@ -17,6 +17,7 @@ pub mod coordination;
 pub mod copies;
 mod databases;
 mod db_users;
+mod defaults;
 pub mod disks;
 mod doctor;
 pub mod engines;

@@ -85,6 +85,21 @@ pub(super) async fn plan(
     Ok(Json(views::dry_run_plan("immediate", summary, warnings)).into_response())
 }
 
+/// Returns the words that follow "the user will".
+fn describe_change(change: &UserChange) -> String {
+    let status =
+        change.disabled.map(|disabled| if disabled { "be disabled" } else { "be enabled" });
+    let rights = change.administrator.map(|administrator| {
+        if administrator {
+            "be an administrator, with all rights in all projects"
+        } else {
+            "no longer be an administrator"
+        }
+    });
+    let parts: Vec<&str> = status.into_iter().chain(rights).collect();
+    if parts.is_empty() { "not be changed".into() } else { parts.join(" and ") }
+}
+
 pub(crate) async fn patch(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -95,7 +110,7 @@ pub(crate) async fn patch(
     let user = found(&shared, &caller, &id).await?;
     let change = UserChange { administrator: body.administrator, disabled: body.disabled };
     if query.is_true("dry_run") {
-        let summary = format!("user {} will be changed", user.name);
+        let summary = format!("user {} will {}", user.name, describe_change(&change));
         return plan(&shared, summary, &user, change.loss(&user)).await;
     }
     let user = people::change_user(&shared.app, &user.id, change).await?;

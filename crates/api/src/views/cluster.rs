@@ -7,10 +7,11 @@ use mainstay_control::{
         backups::{
             offsite::{self, Offsite},
             pitr::Span,
+            recoverability::{Recoverability, RecoveryState},
         },
         clusters::version_notes,
         hosts::placement::shared_host_warning,
-        nodes::shards,
+        nodes::{primary_failure, shards},
     },
     requests::{
         backups::pitr,
@@ -18,9 +19,9 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    ActionKind, Message, NodeId,
+    ActionKind, Message, NodeId, allow_list,
     build::{plain_version, split_version},
-    cluster::{CopyConfig, PreviousVersion, SocketAddress},
+    cluster::{Cluster, CopyConfig, PreviousVersion, SocketAddress},
     cluster_copy::VerificationState,
     fleet::Host,
     node::{NodeRole, NodeStatus},
@@ -39,10 +40,13 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let endpoint = |a: &SocketAddress| dto::Endpoint {
         host: a.host.clone(),
         port: a.port,
+        local: a.is_local(),
         url: view.url_form.with(a),
     };
     let pooling = pooling(&view, endpoint);
     let extra = extra_endpoint(&view);
+    let failover = primary_failover(&view);
+    let access = access(&view.cluster);
     let shards = view
         .cluster
         .setup
@@ -95,6 +99,7 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
         status_alert_kinds: view.status_alert_kinds.into_iter().map(OpenEnum::Known).collect(),
         protected: view.cluster.protected,
         auto_failover: view.cluster.auto_failover,
+        failover,
         host_failover: view.host_failover.map(host_failover),
         pooling,
         endpoints: dto::Endpoints {
@@ -121,12 +126,13 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
             .map(|n| node(n, hosts))
             .collect(),
         allow_list: view.cluster.allow_list,
+        access: access.into(),
         require_tls: view.cluster.setup.require_tls,
         created_at: view.cluster.created_at,
         deleted_at: view.cluster.deleted_at,
         in_recycle_bin: view.cluster.bin.is_some(),
         deleted_until: view.cluster.bin.and_then(|b| b.until),
-        recoverability: recoverability(view.recoverability),
+        recoverability: recoverability(view.recoverability, view.recovery_state),
         offsite: offsite_restore_point(&view.offsite),
         storages: view.storages,
         point_in_time,
@@ -138,6 +144,28 @@ pub fn cluster(view: ClusterView, hosts: &[Host]) -> dto::Cluster {
         note_messages,
         alerts: view.alerts.into_iter().map(alert).collect(),
         remedies: vec![],
+    }
+}
+
+fn primary_failover(view: &ClusterView) -> dto::PrimaryFailover {
+    let replicas: Vec<_> = view
+        .nodes
+        .iter()
+        .filter(|node| node.role == NodeRole::Replica)
+        .map(|node| primary_failure::Replica { shard: node.shard, status: node.status })
+        .collect();
+    let forecast = primary_failure::forecast(&view.cluster, &replicas);
+    dto::PrimaryFailover { configurable: forecast.is_configurable, sentence: forecast.sentence }
+}
+
+/// Returns who can connect to the cluster.
+fn access(cluster: &Cluster) -> &'static str {
+    if !allow_list::is_open_at(&cluster.allow_list, &cluster.read_write.host) {
+        "allow_list"
+    } else if cluster.read_write.is_local() {
+        "local"
+    } else {
+        "open"
     }
 }
 
@@ -180,7 +208,12 @@ fn extra_endpoint(view: &ClusterView) -> Option<dto::ExtraEndpoint> {
         view.extra_endpoint.as_ref().filter(|_| view.cluster.deleted_at.is_none())?;
     let endpoint = view.cluster.extra_endpoint().map(|address| {
         let address = view.shared_address.apply_to(&address);
-        dto::Endpoint { url: form.with(&address), host: address.host, port: address.port }
+        dto::Endpoint {
+            url: form.with(&address),
+            local: address.is_local(),
+            host: address.host,
+            port: address.port,
+        }
     });
     Some(dto::ExtraEndpoint { title: title.clone(), endpoint })
 }
@@ -220,10 +253,9 @@ fn offsite_restore_point(offsite: &Offsite) -> dto::OffsiteRestorePoint {
     }
 }
 
-fn recoverability(
-    summary: mainstay_control::plan::backups::recoverability::Recoverability,
-) -> dto::Recoverability {
+fn recoverability(summary: Recoverability, state: RecoveryState) -> dto::Recoverability {
     dto::Recoverability {
+        state: state.code().into(),
         to: summary.to,
         backup: summary.backup.map(|id| id.to_string()),
         copies_verified: summary.copies_verified,

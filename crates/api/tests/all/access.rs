@@ -154,7 +154,7 @@ fn the_table_says_what_was_agreed() {
         (RouteAccess::Role(Role::Viewer), "listClusterObjects"),
         (RouteAccess::Role(Role::Viewer), "showQueryTrend showIndexAdvice"),
         (RouteAccess::Role(Role::Operator), "explainQuery"),
-        (RouteAccess::Role(Role::Viewer), "showTls showConnectionLog"),
+        (RouteAccess::Role(Role::Viewer), "showTls showConnectionLog showLogin"),
         (RouteAccess::Role(Role::Admin), "setTls"),
         (
             RouteAccess::Role(Role::Operator),
@@ -166,7 +166,7 @@ fn the_table_says_what_was_agreed() {
              deleteSlot freeDiskSpace browseData browseRows resizeCluster setMaintenanceWindow setShards",
         ),
         (RouteAccess::Open, "showSsoOffer startSsoSignIn signInWithSso finishSsoTest"),
-        (RouteAccess::Known, "showSsoLink startSsoLink"),
+        (RouteAccess::Known, "showSsoLink startSsoLink showDefaults"),
         (
             RouteAccess::Administrator,
             "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts startSsoTest showSsoTest",

@@ -13,6 +13,7 @@ mod events;
 mod idempotency;
 mod isolation;
 mod journey;
+mod judgements;
 mod latest_backup;
 mod limits;
 mod maintenance_window;

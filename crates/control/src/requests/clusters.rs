@@ -42,7 +42,9 @@ use crate::{
         backups::{
             histories::precedes_restore,
             offsite::Offsite,
-            recoverability::{self, CopyLocation, LatestRestoreTests, RECENT_DAYS, Recoverability},
+            recoverability::{
+                self, CopyLocation, LatestRestoreTests, RECENT_DAYS, Recoverability, RecoveryState,
+            },
         },
         clusters::{
             status, updates,
@@ -103,6 +105,7 @@ pub struct ClusterView {
     pub shared_address: mainstay_model::fleet::SharedAddress,
     /// How well it could be restored, judged by its backups and restore tests.
     pub recoverability: Recoverability,
+    pub recovery_state: RecoveryState,
     /// The names of the storages that its backups and its WAL archive use by default.
     pub storages: Vec<String>,
     /// What could be restored from off-site storages alone.
@@ -308,6 +311,9 @@ async fn view_with(
         &context.copy_locations,
         restorable_until,
     );
+    let alert_kinds: Vec<AlertKind> =
+        overview.alerts.iter().map(|alert| alert.condition.kind).collect();
+    let recovery_state = recoverability.state(&cluster, status, &alert_kinds, app.now());
     let mut notes = owner_notes(app, &cluster, &nodes, context, overview.has_enabled_schedule);
     if let Ok(Some(lost)) = clusters::lost_endpoint::find(app, &cluster, &context.project).await {
         notes.insert(0, lost.warning().into());
@@ -356,6 +362,7 @@ async fn view_with(
         nodes,
         votes: properties.is_some_and(|properties| properties.needs_quorum),
         recoverability,
+        recovery_state,
         log,
         retention_warnings,
         alerts: overview.alerts,

@@ -3,7 +3,9 @@
 use mainstay_drivers::storage::REFLINK_KIND;
 use mainstay_model::{
     BackupId, StorageId, Time,
+    alert::AlertKind,
     backup::Backup,
+    cluster::{Cluster, ClusterStatus},
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
 };
 use std::collections::BTreeSet;
@@ -28,6 +30,96 @@ pub struct Recoverability {
     /// What is missing for the 3-2-1 rule: three copies, on two kinds of storage, one on another
     /// host.
     pub three_two_one: String,
+}
+
+/// How far a cluster's restore point can be relied on. Only `Good` has no reservation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecoveryState {
+    /// There is no good backup, although there should be one.
+    NoGoodBackup,
+    /// A staging copy has no backup, and needs none.
+    NotNeeded,
+    /// The cluster waits for its first backup.
+    NoBackupYet,
+    Unreachable,
+    BackupsFailing,
+    Unverified,
+    /// Mainstay cannot test the restore of an attached cluster.
+    Untestable,
+    TestFailed,
+    Untested,
+    TestOutdated,
+    Good,
+}
+
+impl RecoveryState {
+    pub const ALL: [RecoveryState; 11] = [
+        RecoveryState::NoGoodBackup,
+        RecoveryState::NotNeeded,
+        RecoveryState::NoBackupYet,
+        RecoveryState::Unreachable,
+        RecoveryState::BackupsFailing,
+        RecoveryState::Unverified,
+        RecoveryState::Untestable,
+        RecoveryState::TestFailed,
+        RecoveryState::Untested,
+        RecoveryState::TestOutdated,
+        RecoveryState::Good,
+    ];
+
+    /// The value in the API.
+    pub fn code(self) -> &'static str {
+        match self {
+            RecoveryState::NoGoodBackup => "no_good_backup",
+            RecoveryState::NotNeeded => "not_needed",
+            RecoveryState::NoBackupYet => "no_backup_yet",
+            RecoveryState::Unreachable => "unreachable",
+            RecoveryState::BackupsFailing => "backups_failing",
+            RecoveryState::Unverified => "unverified",
+            RecoveryState::Untestable => "untestable",
+            RecoveryState::TestFailed => "test_failed",
+            RecoveryState::Untested => "untested",
+            RecoveryState::TestOutdated => "test_outdated",
+            RecoveryState::Good => "good",
+        }
+    }
+}
+
+/// A restore test is outdated after a week and one more day.
+const RESTORE_TEST_VALID_DAYS: i64 = 8;
+
+impl Recoverability {
+    /// Returns the first state that applies. `alerts` are the kinds of the cluster's active alerts.
+    pub fn state(
+        &self,
+        cluster: &Cluster,
+        status: ClusterStatus,
+        alerts: &[AlertKind],
+        now: Time,
+    ) -> RecoveryState {
+        let are_backups_failing =
+            alerts.contains(&AlertKind::BackupOverdue) || alerts.contains(&AlertKind::BackupFailed);
+        if self.to.is_none() {
+            let is_lost = cluster.deleted_at.is_some()
+                || are_backups_failing
+                || alerts.contains(&AlertKind::CopyUnreadable);
+            return match cluster.setup.copy {
+                _ if is_lost => RecoveryState::NoGoodBackup,
+                Some(_) => RecoveryState::NotNeeded,
+                None => RecoveryState::NoBackupYet,
+            };
+        }
+        match self.last_drill_at {
+            _ if status == ClusterStatus::Unreachable => RecoveryState::Unreachable,
+            _ if are_backups_failing => RecoveryState::BackupsFailing,
+            _ if self.copies_verified < self.copies => RecoveryState::Unverified,
+            _ if cluster.setup.attached => RecoveryState::Untestable,
+            _ if alerts.contains(&AlertKind::DrillFailed) => RecoveryState::TestFailed,
+            None => RecoveryState::Untested,
+            Some(at) if at.plus_days(RESTORE_TEST_VALID_DAYS) < now => RecoveryState::TestOutdated,
+            Some(_) => RecoveryState::Good,
+        }
+    }
 }
 
 /// A storage with a copy.
@@ -184,6 +276,38 @@ mod tests {
         let r = recoverability(None, &[], &LatestRestoreTests::default(), &[], None);
         assert_eq!((r.to, r.copies), (None, 0));
         assert!(r.sentence.ends_with("cannot be restored."));
+    }
+
+    #[test]
+    fn only_a_verified_and_recently_tested_backup_is_good() {
+        let now = Time(0).plus_days(30);
+        let cluster = serde_json::json!({
+            "id": ClusterId::new(), "project": ProjectId::new(), "name": "shop", "engine": "ledger",
+            "version": "1", "mode": "single", "wanted": "running", "protected": false,
+            "auto_failover": true, "settings": {}, "allow_list": [], "next_node": 2,
+            "read_write": { "host": "127.64.0.2", "port": 7000 }, "generation": 1, "created_at": now,
+        });
+        let cluster: Cluster = serde_json::from_value(cluster).unwrap();
+        let state = |summary: &Recoverability, alerts: &[AlertKind]| {
+            summary.state(&cluster, ClusterStatus::Running, alerts, now).code()
+        };
+        let empty = recoverability(None, &[], &LatestRestoreTests::default(), &[], None);
+        assert_eq!(state(&empty, &[]), "no_backup_yet");
+        assert_eq!(state(&empty, &[AlertKind::CopyUnreadable]), "no_good_backup");
+
+        let untested = Recoverability { to: Some(now), copies: 2, copies_verified: 2, ..empty };
+        let tested = |days_ago: i64| Recoverability {
+            last_drill_at: Some(now.plus_days(-days_ago)),
+            ..untested.clone()
+        };
+        assert_eq!(state(&untested, &[]), "untested");
+        assert_eq!(state(&tested(9), &[]), "test_outdated");
+        assert_eq!(state(&tested(7), &[]), "good");
+        assert_eq!(state(&tested(7), &[AlertKind::DrillFailed]), "test_failed");
+        assert_eq!(state(&tested(7), &[AlertKind::BackupOverdue]), "backups_failing");
+        assert_eq!(state(&Recoverability { copies_verified: 1, ..tested(7) }, &[]), "unverified");
+        let unreachable = tested(7).state(&cluster, ClusterStatus::Unreachable, &[], now);
+        assert_eq!(unreachable, RecoveryState::Unreachable);
     }
 
     #[test]

@@ -28,8 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The default name, also that of a new cluster's schedule.
 pub const DEFAULT_NAME: &str = "default";
 /// The default time and retention of backups.
-const DEFAULT_HOUR: u8 = 3;
-const DEFAULT_DAYS_KEPT: i64 = 7;
+pub const DEFAULT_HOUR: u8 = 3;
+pub const DEFAULT_DAYS_KEPT: i64 = 7;
 /// The most schedules of a cluster.
 const MAX_SCHEDULES: usize = 20;
 /// How many upcoming and past runs are shown.

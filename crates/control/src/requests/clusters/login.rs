@@ -47,6 +47,14 @@ pub struct ExtraLogin {
     pub tls_url: Option<String>,
 }
 
+/// Returns the names of the cluster's own user and of its database, which are not secret.
+pub async fn login_names(app: &App, cluster: &Cluster) -> Result<(String, Option<String>)> {
+    crate::services::clusters::require_managed(cluster)?;
+    let mut conn = app.store.read().await?;
+    let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
+    Ok((accounts.user.user, accounts.user.database))
+}
+
 /// Returns user, password and endpoint. The caller must record the access in the audit log.
 pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
     credentials_of(app, cluster, None).await

@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 use mainstay_store as store;
 
-pub(crate) const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
+pub const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
 const SHORTEST_MINUTES: i64 = 30;
 
 /// A field that is `None` stays as it is.
