@@ -88,6 +88,8 @@ def environment(tier: str, seed: int, cache: str) -> dict[str, str]:
     return {
         "PATH": os.pathsep.join([*(str(client.parent) for client in clients[-1:]), os.environ["PATH"]]),
         "MAINSTAY_ENGINE_DIRS": os.environ.get("MAINSTAY_ENGINE_DIRS", str(ROOT / ".deps" / "valkey")),
+        # What the other repositories offer depends on the day and the network. Tests that need them name repositories.json.
+        "MAINSTAY_ENGINE_REPOSITORIES": str(ROOT / "tests" / "debian-13-only.json"),
         "MAINSTAY_TEST_CACHE": cache,
         "MAINSTAY_SEED": str(seed),
         "PROPTEST_RNG_SEED": str(seed),

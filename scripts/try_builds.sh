@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tries engines as a new user would: in a new installation, it creates a cluster of each, backs it up and restores it.
-# It needs no root and no database package. MAINSTAY_ENGINE_REPOSITORIES turns on the makers' repositories.
+# It needs no root and no database package. MAINSTAY_ENGINE_REPOSITORIES chooses the repositories.
 #
 # Usage: scripts/try_builds.sh ENGINE[@VERSION]...     MAINSTAY_BIN names the program [default: target/debug/mainstay]
 set -euo pipefail

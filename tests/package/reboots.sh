@@ -126,7 +126,8 @@ test_reboots() {
   for _ in $(seq 60); do [ "$(on db1 mainstay host list | grep -c ready)" = 3 ] && break; sleep 1; done
   for name in shop:postgres cache:valkey; do
     cluster=${name%:*} engine=${name#*:}
-    says "$cluster is spread" db3 on db1 mainstay cluster create "$cluster" --engine "$engine" --replicas 2 --host db2,db3,db1
+    says "$cluster is spread" db3 on db1 mainstay cluster create "$cluster" --engine "$engine" --replicas 2 --host db2,db3,db1 \
+      --accept-vulnerabilities "$(grep -oP '"id": "\K[^"]+' crates/engines/advisories.json | paste -sd,)"
     urls[$engine]=$(on db1 mainstay cluster credentials "$cluster" --output json | sed -n 's/^ *"url": "\(.*\)",\{0,1\}$/\1/p')
   done
   for name in db1 db2 db3; do

@@ -95,6 +95,15 @@ impl Catalogue {
         Ok(())
     }
 
+    /// Remembers that a build of a repository does not run on this host, so that the next request
+    /// takes another source.
+    pub fn record_failure(&self, build: &Build, error: &Error) {
+        let Ok(recipe) = self.repositories.recipe_of(build) else { return };
+        for id in [&build.id, &recipe.unresolved(&build.arch).id] {
+            self.probes.insert(id, Err(error.message.clone()));
+        }
+    }
+
     /// Records the failure for the other recipes that begin with a failed repository, so that none
     /// of them waits for it again.
     async fn probe_failed_repositories(&self, arch: &str, resolver: &mut Resolver<'_>) {

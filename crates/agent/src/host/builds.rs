@@ -229,6 +229,9 @@ impl Agent {
         if let Err(e) = &installed
             && !self.installs.is_installed(&build)
         {
+            if e.code == ErrorCode::BuildDoesNotRun {
+                self.config.catalogue.record_failure(&build, e);
+            }
             let is_unusable = build.is_archive
                 && (e.kind == ErrorKind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
             let installs = self.installs.clone();

@@ -174,6 +174,9 @@ async fn a_fixed_source_is_chosen_while_it_is_reachable_and_current() {
         let chosen = choose_at(&setup, time).await;
         assert_eq!(chosen.version, expected);
         assert_eq!(chosen.vulnerabilities.len(), usize::from(expected == "8.1.1"));
+        let does_not_run = mainstay_model::Error::conflict(ErrorCode::BuildDoesNotRun, "it fails");
+        setup.catalogue.record_failure(&setup.catalogue.builds[1], &does_not_run);
+        assert_eq!(choose_at(&setup, time).await.version, "8.1.1");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Patches in a maintenance window, from a channel that gains releases.
 
 use super::{
+    accepting,
     channel::{Channel, Release},
     words,
 };
@@ -53,8 +54,8 @@ fn a_window_takes_back_a_broken_build_and_applies_the_next() {
     let mut channel = Channel::start();
     let first = channel.version.clone();
     let m = Mainstay::start_with(&["--engine-mirror", channel.url()]);
-    m.cli(&words("cluster create pair --engine valkey --version 9 --replicas 1 --yes"));
-    m.cli(&words("cluster create solo --engine valkey --version 9"));
+    m.cli(&accepting("cluster create pair --engine valkey --version 9 --replicas 1 --yes"));
+    m.cli(&accepting("cluster create solo --engine valkey --version 9"));
     let loads = CLUSTERS.map(|(name, _)| (name, redis_load(m.credentials(name))));
 
     let broken = channel.publish(Release::Broken);

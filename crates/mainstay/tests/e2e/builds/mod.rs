@@ -4,6 +4,7 @@ pub mod channel;
 mod debian;
 mod maintenance;
 mod rolling;
+mod sources;
 mod updates;
 
 use crate::{
@@ -28,10 +29,23 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::LazyLock,
 };
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
+}
+
+/// The option that accepts every vulnerability that Mainstay knows.
+static ACCEPT_ALL: LazyLock<String> = LazyLock::new(|| {
+    let advisories: Vec<Value> = serde_json::from_str(mainstay_engines::ADVISORIES).unwrap();
+    let ids = Vec::from_iter(advisories.iter().map(|advisory| advisory["id"].as_str().unwrap()));
+    format!("--accept-vulnerabilities={}", ids.join(","))
+});
+
+/// The words of a `cluster create` that may get a vulnerable build.
+fn accepting(line: &str) -> Vec<&str> {
+    [words(line), vec![ACCEPT_ALL.as_str()]].concat()
 }
 
 #[track_caller]
@@ -86,7 +100,8 @@ fn mirror() -> Mirror {
 fn a_missing_engine_is_offered_pinned_and_recovered() {
     let mut m = Mainstay::start();
     let kept = RecoveryStorage::create(&m);
-    let create = "cluster create cache --engine valkey --version 9 --replicas 1";
+    let create =
+        &format!("cluster create cache --engine valkey --version 9 --replicas 1 {}", *ACCEPT_ALL);
     assert_refused(m.try_cli(&words(create)), 2, "repeat this command with --yes");
     assert_refused(
         m.try_cli(&words(&format!("{create} --yes --no-install"))),
@@ -128,7 +143,7 @@ fn the_recovery_of_a_machine_installs_the_build() {
         m.dir.join("cloud").display()
     )));
     m.cli(&["backup", "control-plane", "--save-kit", kit.to_str().unwrap()]);
-    m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));
+    m.cli(&accepting("cluster create cache --engine valkey --version 9 --yes"));
     m.redis("cache", &["set", "a", "kept"]);
     m.cli(&words("backup create cache"));
     m.cli(&words("backup control-plane --now"));
@@ -152,7 +167,7 @@ fn the_recovery_of_a_machine_installs_the_build() {
 #[test]
 fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
     let mut m = Mainstay::start();
-    m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));
+    m.cli(&accepting("cluster create cache --engine valkey --version 9 --yes"));
     m.redis("cache", &["set", "a", "kept"]);
     let home = m.data().join("engines").join(directories(&m.data()).remove(0));
     fs::remove_file(home.join("usr/bin/valkey-server")).unwrap();
@@ -199,7 +214,7 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     assert_eq!((&package["build"], directories(&m.data()).len()), (&Value::Null, 0));
     let version =
         m.cli(&words("engine install postgres@17.10"))[0]["version"].as_str().unwrap().to_string();
-    let shop = m.cli(&words(&format!(
+    let shop = m.cli(&accepting(&format!(
         "cluster create shop --engine postgres --version {version} --replicas 1"
     )));
     m.psql("shop", "create extension vector; drop extension vector");
@@ -236,7 +251,7 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     );
     let backup = m.cli(&words("backup create shop"));
     assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
-    m.cli(&words("cluster create plain --engine postgres --version 18.6+f801a7a6da25"));
+    m.cli(&accepting("cluster create plain --engine postgres --version 18.6+f801a7a6da25"));
     assert_refused(
         m.try_cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "plain", "--yes"]),
         2,
@@ -260,7 +275,8 @@ fn postgres_16_works_without_icu() {
     let m = Mainstay::start();
     let version =
         m.cli(&words("engine install postgres@16"))[0]["version"].as_str().unwrap().to_string();
-    let create = format!("cluster create --engine postgres --version {version}+pgvector");
+    let create =
+        format!("cluster create --engine postgres --version {version}+pgvector {}", *ACCEPT_ALL);
     let shop = m.cli(&words(&format!("{create} shop --replicas 1")));
     assert!(shop["build"].is_string(), "{shop}");
     m.psql("shop", "create extension vector; create table v as select '[1,2]'::vector as v");
@@ -313,7 +329,7 @@ fn with_space() -> tempfile::TempDir {
 
 fn is_restored(parent: &Path, create: &str) -> Mainstay {
     let m = Mainstay::start_in(parent);
-    assert!(m.cli(&words(&format!("cluster create one --yes {create}")))["build"].is_string());
+    assert!(m.cli(&accepting(&format!("cluster create one --yes {create}")))["build"].is_string());
     survives_restore(&m, "one");
     m
 }
@@ -360,7 +376,7 @@ fn a_failed_download_installs_nothing() {
     let proxy = format!("http_proxy={}", mirror.url);
     let offline = Mainstay::start_with(&["--engine-mirror", &closed]);
     assert_refused(
-        offline.try_cli(&words("cluster create cache --engine valkey --version 9 --yes")),
+        offline.try_cli(&accepting("cluster create cache --engine valkey --version 9 --yes")),
         1,
         "engine bundle",
     );
@@ -470,7 +486,7 @@ fn hosts_without_internet_get_the_build_from_the_first() {
     let Some(fleet) = Fleet::start(&[]) else { return };
     let m = &fleet.m;
     m.cli(&["engine", "install", "--from", file.to_str().unwrap()]);
-    m.cli(&words("cluster create shop --engine postgres --version 18 --replicas 1 --host a,b"));
+    m.cli(&accepting("cluster create shop --engine postgres --version 18 --replicas 1 --host a,b"));
     m.psql("shop", "create table t as select generate_series(1, 100) i");
     assert_eq!(
         (directories(&fleet.b.data), directories(&fleet.c.data)),

@@ -1,7 +1,7 @@
 //! Builds that no catalogue has.
 
 use super::{
-    assert_refused,
+    accepting, assert_refused,
     channel::{Channel, Release},
     words,
 };
@@ -17,7 +17,7 @@ fn a_new_release_is_found_installed_and_recovered() {
     let mut channel = Channel::start();
     let mut m = Mainstay::start_with(&["--engine-mirror", channel.url()]);
     let kept = RecoveryStorage::create(&m);
-    let first = m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));
+    let first = m.cli(&accepting("cluster create cache --engine valkey --version 9 --yes"));
     m.redis("cache", &["set", "a", "kept"]);
     let known = || m.cli(&words("engine list --available")).as_array().unwrap().len();
     let listed = known();
