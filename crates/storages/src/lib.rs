@@ -14,6 +14,7 @@
 
 mod backends;
 mod borg;
+mod cancellation;
 mod claim_files;
 pub mod claim_guard;
 mod memory;

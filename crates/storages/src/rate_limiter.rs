@@ -6,7 +6,7 @@
 //! up to half of the rate: at a low rate, each would otherwise wait for a piece of every large
 //! transfer.
 
-use crate::meter::Meter;
+use crate::{cancellation, meter::Meter};
 use mainstay_drivers::{storage::StorageSpec, traffic::MeterReading};
 use mainstay_model::StorageId;
 use parking_lot::Mutex;
@@ -143,10 +143,10 @@ impl RateLimiter {
     }
 
     /// Blocks until `bytes` may be transferred. They are split into pieces, so any number is
-    /// allowed.
+    /// allowed. The wait ends early if the thread's job is cancelled.
     pub fn acquire_blocking(&self, bytes: usize) {
         let mut remaining = bytes;
-        while remaining > 0 {
+        while remaining > 0 && !cancellation::is_cancelled() {
             let piece = remaining.min(PIECE_BYTES);
             let mut reservation = None;
             loop {

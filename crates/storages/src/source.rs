@@ -78,6 +78,10 @@ impl JobTracker {
         self.has_failed.load(Ordering::Acquire)
     }
 
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
     /// Returns the job's first error if it has stopped.
     pub fn require_running(&self) -> Result<()> {
         match self.is_stopped() {

@@ -6,7 +6,10 @@
 use super::{
     LOCKS_DIR, MIN_FREE_FOR_RESERVE, Object, Objects, RESERVE_NAME, SideFiles, reserve_content,
 };
-use crate::rate_limiter::{PIECE_BYTES, RateLimiter};
+use crate::{
+    cancellation,
+    rate_limiter::{PIECE_BYTES, RateLimiter},
+};
 use bytes::Bytes;
 use mainstay_drivers::storage::{RepositoryId, parse_directory};
 use mainstay_model::{Error, ErrorCode, ErrorKind, ProjectId, Result};
@@ -72,6 +75,7 @@ impl LocalObjects {
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
             for piece in content.iter().flat_map(|c| c.chunks(PIECE_BYTES)) {
                 self.limiter.acquire_blocking(piece.len());
+                cancellation::require_not_cancelled().map_err(io::Error::other)?;
                 file.write_all(piece)?;
                 self.limiter.meter.count_sent(piece.len());
             }
@@ -211,6 +215,7 @@ impl Objects for LocalObjects {
         let file = File::open(&path).map_err(|e| io_error("reading", &path, e))?;
         let mut buffer = vec![0; length];
         self.limiter.acquire_blocking(length);
+        cancellation::require_not_cancelled()?;
         self.limiter.meter.count_received(length);
         file.read_exact_at(&mut buffer, offset).map_err(|e| match e.kind() {
             io::ErrorKind::UnexpectedEof => Error::integrity(format!(

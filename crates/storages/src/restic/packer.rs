@@ -9,7 +9,7 @@ use super::{
     repo::{PACK_BYTES, Repo},
     table::{IndexBlob, Table},
 };
-use crate::{source::JobTracker, workers::Workers};
+use crate::{cancellation, source::JobTracker, workers::Workers};
 use bytes::Bytes;
 use mainstay_model::Result;
 use parking_lot::{Mutex, MutexGuard};
@@ -87,11 +87,13 @@ impl Uploader {
         self.track_upload(|| {
             self.repo.state.uploads.begin(id);
             self.written().packs.push((id, size));
-            objects
-                .write(FileType::Pack, &id, std::slice::from_ref(bytes))
-                .map_err(|e| e.context("writing to the repository"))?;
-            self.tracker.require_running()?;
-            check_object(objects, FileType::Pack, &id, size).map(|()| id)
+            cancellation::interruptible(self.tracker.progress(), || {
+                objects
+                    .write(FileType::Pack, &id, std::slice::from_ref(bytes))
+                    .map_err(|e| e.context("writing to the repository"))?;
+                self.tracker.require_running()?;
+                check_object(objects, FileType::Pack, &id, size).map(|()| id)
+            })
         })
     }
 

@@ -2,8 +2,8 @@
 //! bytes that the limiter counted, so a slow machine cannot fail them.
 
 use crate::common::{borg, moto::Moto, sftp::SftpServer, *};
-use mainstay_drivers::{engine::Chunking, storage::*};
-use mainstay_model::storage_limits::StorageLimits;
+use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
+use mainstay_model::{ErrorCode, storage_limits::StorageLimits};
 use mainstay_storages::OpenStorages;
 use std::{sync::Arc, time::Instant};
 
@@ -84,6 +84,46 @@ async fn assert_rate_is_limited(storages: &OpenStorages, reference: RepositoryRe
     let again =
         storages.open(&RepositoryRef { storage: unlimited, ..reference }, false).await.unwrap();
     assert!(again.transferred_bytes() > shared);
+}
+
+/// Cancels a backup after `cancel_at` bytes of its only pack's upload and read-back, and checks
+/// that the rest of that transfer is left out.
+async fn assert_cancellation_interrupts(reference: RepositoryRef, cancel_at: u64) {
+    const PACK: u64 = 8_000_000;
+    let storage = OpenStorages::new().open(&with_rate_limit(reference), true).await.unwrap();
+    let before = storage.transferred_bytes();
+    let transferred = || storage.transferred_bytes() - before;
+    let progress = Progress::default();
+    let cancel = async {
+        while transferred() < cancel_at {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        progress.cancel();
+        transferred()
+    };
+    let label = label();
+    let source = source_from([file("a", noise(cancel_at, PACK as usize))]);
+    let (stored, at_cancellation) = tokio::join!(storage.put(&label, source, &progress), cancel);
+    assert_eq!(stored.err().map(|e| e.code), Some(ErrorCode::Cancelled));
+    let afterwards = transferred() - at_cancellation;
+    assert!(afterwards < PACK / 2, "{afterwards} bytes were transferred after the cancellation");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancellation_interrupts_the_transfer_of_a_pack() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(s3) = Moto::start() else { return };
+    let Some(sftp) = SftpServer::start() else { return };
+    s3.bucket("slow", false);
+    let in_storage = async |reference: RepositoryRef| {
+        assert_cancellation_interrupts(reference.clone(), 500_000).await;
+        assert_cancellation_interrupts(reference, 8_500_000).await;
+    };
+    tokio::join!(
+        in_storage(reference(&dir.path().join("place"), PAGES)),
+        in_storage(s3.reference("slow")),
+        in_storage(sftp.reference(PAGES)),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

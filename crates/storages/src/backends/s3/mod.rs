@@ -35,6 +35,7 @@ pub use prefix::S3;
 pub use undelete::UndeleteOutcome;
 
 use super::{ManualAccess, Object, Objects, PutOutcome};
+use crate::cancellation::unless_cancelled;
 use bytes::Bytes;
 use jiff::Timestamp;
 use listing::to_object;
@@ -126,7 +127,7 @@ impl Objects for S3 {
     }
 
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.block_on(self.read_range(&self.key(kind, id), offset, length))
+        self.client.block_on(unless_cancelled(self.read_range(&self.key(kind, id), offset, length)))
     }
 
     fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {

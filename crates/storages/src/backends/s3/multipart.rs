@@ -7,7 +7,7 @@ use super::{
     request::{BucketRequest, CONFLICT_CODE, Reply},
     xml,
 };
-use crate::backends::PutOutcome;
+use crate::{backends::PutOutcome, cancellation::unless_cancelled};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
@@ -75,7 +75,7 @@ impl S3 {
                 format!("storage {} started an upload without an id", self.client.name),
             ));
         }
-        let outcome = self.upload_and_complete(key, &upload_id, content).await;
+        let outcome = unless_cancelled(self.upload_and_complete(key, &upload_id, content)).await;
         let mut is_cleaned_up =
             matches!(outcome, Ok(PutOutcome::Written)) || self.abort_upload(key, &upload_id).await;
         if created.attempts > 1 {

@@ -6,7 +6,10 @@ use super::{
     request::{BucketRequest, Reply, http_date},
     xml,
 };
-use crate::backends::{PutOutcome, object_path};
+use crate::{
+    backends::{PutOutcome, object_path},
+    cancellation::unless_cancelled,
+};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -95,7 +98,7 @@ impl S3 {
         let unconditional =
             BucketRequest { hash, ..BucketRequest::new(Method::PUT, key).body(content) };
         let request = self.with_if_none_match(unconditional.clone());
-        let reply = self.client.send(&request).await?;
+        let reply = unless_cancelled(self.client.send(&request)).await?;
         match reply.status {
             412 => Ok(PutOutcome::AlreadyExists),
             _ if self.detect_unsupported_condition(&request, &reply) => {

@@ -4,7 +4,10 @@ use super::{
     client::{Session, SftpClient, SftpResult, SftpStatus, status_of},
     requests::{CONCURRENCY, list_entries, make_dir, make_dirs, read, write_and_sync},
 };
-use crate::backends::{LOCKS_DIR, Object, PutOutcome, check::usable_blocks, object_path};
+use crate::{
+    backends::{LOCKS_DIR, Object, PutOutcome, check::usable_blocks, object_path},
+    cancellation,
+};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
@@ -156,7 +159,8 @@ impl Sftp {
             .client
             .with_session(async |session| write_and_sync(session, &staged, content).await)
             .await;
-        let outcome = match written {
+        // After a cancellation, the staged file may be incomplete.
+        let outcome = match cancellation::require_not_cancelled().and(written) {
             Ok(Ok(())) => self.publish(&staged, path).await,
             Ok(Err(error)) => Err(self.write_error(&staged, &error).await),
             Err(e) => Err(e),

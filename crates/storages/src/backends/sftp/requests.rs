@@ -2,6 +2,7 @@
 //! caller as an `SftpResult`.
 
 use super::client::{Session, SftpResult, SftpStatus, status_of};
+use crate::cancellation;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use russh_sftp::{
@@ -101,7 +102,8 @@ pub async fn write_and_sync(session: &Session, path: &str, content: &[Bytes]) ->
     closed.map(drop)
 }
 
-/// Writes `content` to an open file in rate-limited packets, many of them at once.
+/// Writes `content` to an open file in rate-limited packets, many of them at once. It stops early
+/// if the thread's job is cancelled, so the caller must check that before it uses the file.
 async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> SftpResult<()> {
     let mut packets = Vec::new();
     let mut offset = 0u64;
@@ -117,6 +119,7 @@ async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> Sf
     };
     let packets = stream::iter(packets).map(|(offset, packet)| (offset, packet.to_vec()));
     packets
+        .take_while(|_| std::future::ready(!cancellation::is_cancelled()))
         .then(|packet| throttled(session, packet.1.len(), packet))
         .map(send)
         .buffered(CONCURRENCY)
@@ -147,6 +150,7 @@ pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> 
         let from = index * PACKET_BYTES;
         (offset + from as u64, PACKET_BYTES.min(length - from))
     });
+    let pieces = pieces.take_while(|_| !cancellation::is_cancelled());
     let pieces = stream::iter(pieces).then(|(start, size)| throttled(session, size, (start, size)));
     let results: SftpResult<Vec<Bytes>> = pieces
         .map(|(start, size)| read_packet(session, &handle, start, size))
