@@ -201,6 +201,10 @@ pub struct ControlPlaneBackups {
     #[serde(default)]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub key_saved_at: Option<Time>,
+    /// Names of the storages that were added, or whose address or login changed, after the recovery
+    /// kit was saved. The kit is out of date unless this is empty.
+    #[serde(default)]
+    pub kit_missing_storages: Vec<String>,
 }
 
 /// Confirmation that the recovery kit is saved.
@@ -242,6 +246,14 @@ pub struct RecoveryKeys {
     pub in_place: bool,
     /// Last test of the recovery keys on the latest backup. `null` if they were not tested.
     pub check: Option<RecoveryCheck>,
+    /// When a project kit with the current key was last exported. `null` if none is recorded.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub kit_saved_at: Option<Time>,
+    /// Names of the storages that were added, or whose address or login changed, after the project
+    /// kit was exported. The kit is out of date unless this is empty.
+    #[serde(default)]
+    pub kit_missing_storages: Vec<String>,
 }
 
 /// A recovery key, without its value.

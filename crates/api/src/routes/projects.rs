@@ -118,7 +118,10 @@ pub(crate) async fn keys(
 ) -> Answer {
     let project = seen(&shared, &caller, &id).await?;
     let view = requests::restores::recovery_keys::view(&shared.app, &project.id).await?;
+    let kit = requests::monitoring::doctor::project_kit_facts(&shared.app, &project.id).await?;
     let response = dto::RecoveryKeys {
+        kit_saved_at: kit.saved_at,
+        kit_missing_storages: kit.missing_storages(),
         items: view
             .names
             .into_iter()

@@ -17,6 +17,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::restores::recover_cluster::RecoverCluster,
     requests::{
+        monitoring::doctor,
         restores::{
             control_plane_kit,
             recovery::{self, RecoverySource, Request},
@@ -183,8 +184,13 @@ async fn plan_recovery(shared: &ApiState, request: Request) -> Answer {
 /// Lists the state of Mainstay's own backups in each storage.
 pub(crate) async fn copies(State(shared): State<ApiState>) -> Answer {
     let items = self_backup::list(&shared.app).await?.into_iter().map(backup_view).collect();
-    let key_saved_at = services::backups::control_plane_key::saved_at(&shared.app).await?;
-    Ok(Json(dto::ControlPlaneBackups { items, key_saved_at }).into_response())
+    let kit = doctor::control_plane_kit_facts(&shared.app).await?;
+    let response = dto::ControlPlaneBackups {
+        items,
+        key_saved_at: kit.saved_at,
+        kit_missing_storages: kit.missing_storages(),
+    };
+    Ok(Json(response).into_response())
 }
 
 /// Deletes Mainstay's own backups from before the recovery kit.

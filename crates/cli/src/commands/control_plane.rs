@@ -28,12 +28,20 @@ pub(crate) async fn run(session: &Session, now: bool) -> Outcome {
     } else {
         Some(session.get(routes::list_control_plane_backups()).await?)
     };
-    let Some(ControlPlaneBackups { items, key_saved_at }) = backups else { return Ok(Exit::Done) };
+    let Some(ControlPlaneBackups { items, key_saved_at, kit_missing_storages }) = backups else {
+        return Ok(Exit::Done);
+    };
     session.show(&items)?;
     if key_saved_at.is_none() {
         note(
             "warning: nobody has saved the recovery kit, which opens these backups; to save it: mainstay backup control-plane --save-kit FILE",
         );
+    }
+    if !kit_missing_storages.is_empty() {
+        let storages = kit_missing_storages.join(", ");
+        note(format!(
+            "warning: the recovery kit is out of date, as it lacks the storage {storages}; to save it again: mainstay backup control-plane --save-kit FILE"
+        ));
     }
     match items.iter().find_map(|backup| Some((backup, backup.error.as_ref()?))) {
         None => Ok(Exit::Done),

@@ -9,6 +9,9 @@ mod installation;
 mod projects;
 mod upgrade;
 
+pub use installation::control_plane_kit_facts;
+pub use projects::project_kit_facts;
+
 use crate::{
     Actor, App,
     plan::monitoring::doctor::{

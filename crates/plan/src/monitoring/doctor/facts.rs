@@ -129,6 +129,15 @@ pub struct KitFacts {
     pub storages: Vec<(String, Time)>,
 }
 
+impl KitFacts {
+    /// Returns the storages that were added or changed after the kit was saved.
+    pub fn missing_storages(&self) -> Vec<String> {
+        let Some(saved_at) = self.saved_at else { return vec![] };
+        let missing = self.storages.iter().filter(|(_, changed_at)| *changed_at > saved_at);
+        missing.map(|(name, _)| name.clone()).collect()
+    }
+}
+
 /// The facts about a host. A field is `None` if it could not be checked.
 #[derive(Debug, Clone, Default)]
 pub struct HostFacts {

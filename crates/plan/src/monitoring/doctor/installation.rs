@@ -20,12 +20,8 @@ fn kit_gap(kit: &KitFacts) -> Option<Gap> {
     let Some(saved_at) = kit.saved_at else {
         return Some(Gap::new("no kit with the current key is recorded as saved"));
     };
-    let missing: Vec<&str> = kit
-        .storages
-        .iter()
-        .filter(|(_, added_at)| *added_at > saved_at)
-        .map(|(name, _)| name.as_str())
-        .collect();
+    let missing = kit.missing_storages();
+    let missing: Vec<&str> = missing.iter().map(String::as_str).collect();
     if missing.is_empty() {
         return None;
     }

@@ -92,7 +92,8 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let reports = rehearsals::list(app).await?.items;
     let rehearsals_passed = reports.iter().map(|report| report.passed).collect();
     Ok(InstallationFacts {
-        kit: control_plane_kit_facts(app).await?,
+        // Without backups of itself, Mainstay needs no kit.
+        kit: app.options.self_backup_dir.is_some().then_some(control_plane_kit_facts(app).await?),
         has_heartbeat: !heartbeats.is_empty(),
         rehearsals_passed,
         is_on_network: is_on_network(app),
@@ -119,14 +120,11 @@ async fn storage_without_newer_backup(app: &App) -> Result<Option<String>> {
     Ok(None)
 }
 
-/// Returns the facts of the recovery kit, or `None` if Mainstay makes no backups of itself.
-async fn control_plane_kit_facts(app: &App) -> Result<Option<KitFacts>> {
-    if app.options.self_backup_dir.is_none() {
-        return Ok(None);
-    }
+/// Returns the facts of the recovery kit.
+pub async fn control_plane_kit_facts(app: &App) -> Result<KitFacts> {
     let saved_at = control_plane_key::saved_at(app).await?;
     let storages = self_backup::all_storages(app).await?;
-    projects::kit_facts(&mut *app.store.read().await?, saved_at, &storages).await.map(Some)
+    projects::kit_facts(&mut *app.store.read().await?, saved_at, &storages).await
 }
 
 /// Whether other machines can reach Mainstay. A public URL counts too: behind a proxy, Mainstay

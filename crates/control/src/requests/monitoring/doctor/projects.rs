@@ -86,6 +86,14 @@ pub(super) async fn gather(
     Ok(all)
 }
 
+/// Returns the facts of a project's kit.
+pub async fn project_kit_facts(app: &App, project: &ProjectId) -> Result<KitFacts> {
+    let mut conn = app.store.read().await?;
+    let storages = store::storages::list(&mut conn, project).await?;
+    let saved_at = recovery_keys::kit_exported_at(&mut conn, project).await?;
+    kit_facts(&mut conn, saved_at, &storages).await
+}
+
 /// Returns when a kit was saved, and when each storage that takes backups last changed in a way
 /// that a kit must know.
 pub(super) async fn kit_facts(
