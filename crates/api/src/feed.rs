@@ -7,6 +7,11 @@
 //!
 //! A client that is too slow, or that reconnects too late, gets `reset` and must reload all
 //! objects.
+//!
+//! Events and responses have a version, so that a client can order them. A response gets its
+//! version before its handler reads anything, and an event after its object was read. So a response
+//! is at least as new as each event with a lower version, and if it is newer than an event with a
+//! higher version, another event follows.
 
 pub mod follow;
 pub mod objects;
@@ -17,10 +22,12 @@ use serde_json::Value;
 use std::{
     collections::{HashMap, VecDeque},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 use tokio::sync::{Notify, broadcast, watch};
 
+/// The header with the version of a response.
+pub const VERSION_HEADER: &str = "x-mainstay-state-version";
 /// Number of events kept per project for clients that reconnect.
 const MAX_HISTORY: usize = 2_000;
 /// Number of events that a client may be behind.
@@ -41,13 +48,20 @@ pub struct FeedEvent {
 struct Channel {
     /// The sequence number of the next event.
     next: u64,
+    /// The version of the last event.
+    version: u64,
     history: VecDeque<FeedEvent>,
     live: broadcast::Sender<FeedEvent>,
 }
 
 impl Default for Channel {
     fn default() -> Self {
-        Channel { next: 1, history: VecDeque::new(), live: broadcast::channel(MAX_BACKLOG).0 }
+        Channel {
+            next: 1,
+            version: 0,
+            history: VecDeque::new(),
+            live: broadcast::channel(MAX_BACKLOG).0,
+        }
     }
 }
 
@@ -62,6 +76,35 @@ struct State {
     channels: HashMap<ProjectId, Channel>,
     /// The key is the object's type and ID.
     last_sent: HashMap<(String, String), SentObject>,
+    last_version: u64,
+    /// Changes before this version may have had no event.
+    following_since: u64,
+}
+
+impl State {
+    /// Returns a version that is higher than all earlier ones. It is derived from the clock, so that
+    /// it also grows across a restart.
+    fn next_version(&mut self) -> u64 {
+        let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        self.last_version = micros.max(self.last_version + 1);
+        self.last_version
+    }
+
+    /// Numbers an event, keeps it for clients that reconnect, and sends it to the connected ones.
+    fn publish(&mut self, project: ProjectId, noun: &str, id: &str, action: &str, object: &Value) {
+        let version = self.next_version();
+        let channel = self.channels.entry(project).or_default();
+        let seq = channel.next;
+        channel.next += 1;
+        channel.version = version;
+        let data = serde_json::json!({ "seq": seq, "version": version, "noun": noun, "id": id, "action": action, "object": object });
+        let event = FeedEvent { seq: Some(seq), data: data.to_string().into() };
+        if channel.history.len() == MAX_HISTORY {
+            channel.history.pop_front();
+        }
+        channel.history.push_back(event.clone());
+        let _ = channel.live.send(event);
+    }
 }
 
 /// Collects events and distributes them to clients.
@@ -134,6 +177,34 @@ impl EventFeed {
         format!("{}-{seq}", self.run)
     }
 
+    /// Returns the version for a response whose handler is about to start.
+    pub fn next_version(&self) -> u64 {
+        self.state.lock().next_version()
+    }
+
+    /// Returns the version up to which a client that has just subscribed may have missed changes.
+    pub fn missed_until(&self, project: &ProjectId) -> u64 {
+        let state = self.state.lock();
+        let last_event = state.channels.get(project).map_or(0, |channel| channel.version);
+        last_event.max(state.following_since)
+    }
+
+    /// Records that each change from now on gets an event.
+    fn start_following(&self) {
+        let mut state = self.state.lock();
+        state.following_since = state.next_version();
+        self.following.send_replace(true);
+    }
+
+    /// Ends all streams after the task has lost changes. Their clients reconnect, and get `reset`.
+    fn reset_clients(&self) {
+        self.forget();
+        self.start_following();
+        for channel in self.state.lock().channels.values_mut() {
+            channel.live = broadcast::channel(MAX_BACKLOG).0;
+        }
+    }
+
     /// Waits for the task to follow changes, for a limited time.
     pub async fn followed(&self) {
         let mut following = self.following.subscribe();
@@ -165,29 +236,14 @@ impl EventFeed {
             return;
         }
         state.last_sent.insert(key, SentObject { project: project.clone(), hash });
-        state.channels.entry(project.clone()).or_default().publish(noun, id, "put", object);
+        state.publish(project.clone(), noun, id, "put", object);
     }
 
     fn remove(&self, noun: &str, id: &str, project: &ProjectId) {
         let mut state = self.state.lock();
         let last_sent = state.last_sent.remove(&(noun.to_string(), id.to_string()));
         let project = last_sent.map_or_else(|| project.clone(), |s| s.project);
-        state.channels.entry(project).or_default().publish(noun, id, "remove", &Value::Null);
-    }
-}
-
-impl Channel {
-    /// Numbers an event, keeps it for clients that reconnect, and sends it to the connected ones.
-    fn publish(&mut self, noun: &str, id: &str, action: &str, object: &Value) {
-        let seq = self.next;
-        self.next += 1;
-        let data = serde_json::json!({ "seq": seq, "noun": noun, "id": id, "action": action, "object": object }).to_string();
-        let event = FeedEvent { seq: Some(seq), data: data.into() };
-        if self.history.len() == MAX_HISTORY {
-            self.history.pop_front();
-        }
-        self.history.push_back(event.clone());
-        let _ = self.live.send(event);
+        state.publish(project, noun, id, "remove", &Value::Null);
     }
 }
 
@@ -245,6 +301,25 @@ mod tests {
             feed.subscribe(&project, Some(&feed.id(MAX_HISTORY as u64 + 4))).is_reset,
             "no client was connected in between"
         );
+    }
+
+    #[test]
+    fn versions_order_events_and_responses() {
+        let feed = EventFeed::default();
+        let project = ProjectId::new();
+        let mut live = feed.subscribe(&project, None).live;
+        let before = feed.next_version();
+        feed.put("backup", "bk_1", &project, &json!({}));
+        let after = feed.next_version();
+        let event: Value = serde_json::from_str(&live.try_recv().unwrap().data).unwrap();
+        let version = event["version"].as_u64().unwrap();
+        assert!(before < version && version < after);
+        assert_eq!(feed.missed_until(&project), version);
+
+        feed.reset_clients();
+        assert_eq!(live.try_recv().err(), Some(broadcast::error::TryRecvError::Closed));
+        assert!(feed.missed_until(&project) > after);
+        assert!(feed.subscribe(&project, Some(&feed.id(1))).is_reset);
     }
 
     #[test]

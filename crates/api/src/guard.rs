@@ -9,7 +9,7 @@ use crate::{
     audit::{self, AuditOutcome, AuditedRequest},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, dry_run, endpoint, exposition, idempotency, limits, problem,
+    dashboard, docs, dry_run, endpoint, exposition, feed, idempotency, limits, problem,
     rate::counted,
     redaction::{self, Disclosure},
     revocation, routes,
@@ -274,10 +274,11 @@ async fn admit(
         disks::make_room_for_request(&shared.app).await;
     }
     let request = Request::from_parts(parts, Body::from(bytes));
-    let Some(key) = key else { return Ok(run(next, request).await) };
+    let Some(key) = key else { return Ok(run_with_version(shared, next, request).await) };
     match key.begin(&shared.app).await? {
+        // A repeated response is old, so it gets no version.
         Some(answer) => Ok(answer),
-        None => key.finish(&shared.app, run(next, request).await).await,
+        None => key.finish(&shared.app, run_with_version(shared, next, request).await).await,
     }
 }
 
@@ -327,6 +328,14 @@ async fn project_of_operation(
     let id = OperationId::parse(&audited.named()?)?;
     let project = shared.app.runner.get(&id).await.ok()?.project?;
     auth::seen(&shared.app, actor, &project).await.ok().map(|p| p.id.to_string())
+}
+
+/// Runs the handler, and adds the version by which a client orders responses and events.
+async fn run_with_version(shared: &ApiState, next: Next, request: Request) -> Response {
+    let version = shared.feed.next_version();
+    let mut response = run(next, request).await;
+    response.headers_mut().insert(feed::VERSION_HEADER, HeaderValue::from(version));
+    response
 }
 
 /// Runs the handler. A panic in a handler is an internal error.

@@ -236,7 +236,7 @@ const ROWS: &[(&str, &str)] = &[
     (
         "followChanges",
         "Sends server-sent events: `message` with a changed object, `reset` if the client must reload all objects, `hello` at the start \
-         and `heartbeat` every 15 seconds. Send the ID of the last event as `Last-Event-ID` to continue after an interruption.",
+         and `heartbeat` every 5 seconds. Send the ID of the last event as `Last-Event-ID` to continue after an interruption.",
     ),
     ("pinGroupBackup", "Retention policies do not delete any part of a pinned group backup."),
     ("restoreGroup", "Restores all members together."),

@@ -11,7 +11,10 @@ use mainstay_model::{OperationId, ProjectId, Result};
 use mainstay_store::changes;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::{
-    sync::broadcast::error::{RecvError, TryRecvError},
+    sync::broadcast::{
+        Receiver,
+        error::{RecvError, TryRecvError},
+    },
     time::Instant,
 };
 
@@ -46,39 +49,54 @@ async fn listen(shared: &ApiState) {
     let mut observed = shared.app.probe_changes.subscribe();
     let mut idle_since = None;
     let mut changed_operations: BTreeSet<OperationId> = BTreeSet::new();
-    shared.feed.following.send_replace(true);
+    // The objects that could not be read stay in here for the next round.
+    let mut dirty = Dirty::new();
+    shared.feed.start_following();
     while !is_idle_too_long(&shared.feed, &mut idle_since) {
-        let mut dirty = Dirty::new();
         if let Err(e) = read_changes(shared, &mut seq, &mut dirty).await {
             tracing::debug!("what changed could not be read: {e}");
         }
-        loop {
-            match operations.try_recv() {
-                Ok(id) => drop(changed_operations.insert(id)),
-                Err(TryRecvError::Lagged(_)) => {}
-                Err(_) => break,
-            }
-        }
+        changed_operations.extend(drain(&mut operations, &shared.feed));
         // The progress of an active operation can change without a notification, so all are sent.
         if let Ok(running) = shared.app.runner.list(objects::active(), None, 500).await {
             changed_operations.extend(running.items.into_iter().map(|v| v.id));
         }
         // A probe or an alert has changed these clusters.
-        while let Ok((cluster, project)) = observed.try_recv() {
+        for (cluster, project) in drain(&mut observed, &shared.feed) {
             dirty.insert(("cluster".into(), cluster.to_string(), project.to_string()));
         }
-        for id in std::mem::take(&mut changed_operations) {
-            objects::operation(shared, &id).await;
-        }
-        for (noun, id, project) in dirty {
-            if let Some(project) = ProjectId::parse(&project) {
-                objects::tell(shared, &noun, &id, &project).await;
+        let mut unread_operations = BTreeSet::new();
+        for id in changed_operations {
+            if objects::send_operation(shared, &id).await.is_err_and(|e| e.is_transient()) {
+                unread_operations.insert(id);
             }
         }
-        wait(&mut operations, &mut changed_operations).await;
+        changed_operations = unread_operations;
+        for (noun, id, project) in std::mem::take(&mut dirty) {
+            let Some(project_id) = ProjectId::parse(&project) else { continue };
+            if let Err(e) = objects::send(shared, &noun, &id, &project_id).await {
+                tracing::debug!("{noun} {id} could not be shown: {e}");
+                if e.is_transient() {
+                    dirty.insert((noun, id, project));
+                }
+            }
+        }
+        wait(&mut operations, &mut changed_operations, &shared.feed).await;
     }
     shared.feed.following.send_replace(false);
     shared.feed.forget();
+}
+
+/// Returns the waiting notifications. If some were lost, the clients must reload all objects.
+fn drain<T: Clone>(notifications: &mut Receiver<T>, feed: &EventFeed) -> Vec<T> {
+    let mut all = vec![];
+    loop {
+        match notifications.try_recv() {
+            Ok(notification) => all.push(notification),
+            Err(TryRecvError::Lagged(_)) => feed.reset_clients(),
+            Err(_) => return all,
+        }
+    }
 }
 
 async fn latest_seq(shared: &ApiState) -> Result<i64> {
@@ -88,8 +106,9 @@ async fn latest_seq(shared: &ApiState) -> Result<i64> {
 /// Waits for the next round. A changed operation ends the wait early, and is added to
 /// `changed_operations`.
 async fn wait(
-    operations: &mut tokio::sync::broadcast::Receiver<OperationId>,
+    operations: &mut Receiver<OperationId>,
     changed_operations: &mut BTreeSet<OperationId>,
+    feed: &EventFeed,
 ) {
     match tokio::time::timeout(POLL_INTERVAL, operations.recv()).await {
         Ok(Ok(id)) => {
@@ -98,7 +117,8 @@ async fn wait(
             tokio::time::sleep(POLL_INTERVAL / 4).await;
         }
         Ok(Err(RecvError::Closed)) => tokio::time::sleep(POLL_INTERVAL).await,
-        Ok(Err(RecvError::Lagged(_))) | Err(_) => {}
+        Ok(Err(RecvError::Lagged(_))) => feed.reset_clients(),
+        Err(_) => {}
     }
 }
 

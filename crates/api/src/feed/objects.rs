@@ -21,24 +21,29 @@ pub fn active() -> OperationFilter {
     OperationFilter { active_only: true, ..OperationFilter::default() }
 }
 
-/// Sends the current state of an operation. One that cannot be read or has no project is skipped.
-pub(crate) async fn operation(shared: &ApiState, id: &OperationId) {
-    let Ok(view) = shared.app.runner.get(id).await else { return };
-    let Some(project) = view.project.as_deref().and_then(ProjectId::parse) else { return };
-    if let Ok(object) = to_json(views::operation(view)) {
-        shared.feed.put("operation", id.as_str(), &project, &object);
+/// Sends the current state of an operation, if it has a project.
+pub(crate) async fn send_operation(shared: &ApiState, id: &OperationId) -> Result<()> {
+    let view = shared.app.runner.get(id).await?;
+    if let Some(project) = view.project.as_deref().and_then(ProjectId::parse) {
+        shared.feed.put("operation", id.as_str(), &project, &to_json(views::operation(view))?);
     }
+    Ok(())
 }
 
-/// Sends the current state of an object, or its removal if it no longer exists. If it cannot be
-/// read, the next change tries again.
-pub(crate) async fn tell(shared: &ApiState, noun: &str, id: &str, project: &ProjectId) {
+/// Sends the current state of an object, or its removal if it no longer exists.
+pub(crate) async fn send(
+    shared: &ApiState,
+    noun: &str,
+    id: &str,
+    project: &ProjectId,
+) -> Result<()> {
     match object(shared, noun, id, project).await {
         Ok(Some(object)) => shared.feed.put(noun, id, project, &object),
         Ok(None) => {}
         Err(e) if e.kind == ErrorKind::NotFound => shared.feed.remove(noun, id, project),
-        Err(e) => tracing::debug!("{noun} {id} could not be shown: {e}"),
+        Err(e) => return Err(e),
     }
+    Ok(())
 }
 
 fn to_json(view: impl Serialize) -> Result<Value> {

@@ -19,7 +19,7 @@ use tokio::{
     time::{Interval, interval},
 };
 
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Maximum number of clients. A browser needs one, however many tabs are open.
 const MAX_LISTENERS: usize = 1_000;
 
@@ -50,9 +50,13 @@ pub(crate) async fn follow(
     // Wait for the task first: objects that the client reads after the response must not change
     // unnoticed.
     shared.feed.followed().await;
-    let hello = json!({ "seq": subscription.at, "server_time": shared.app.now() });
+    let version = shared.feed.missed_until(&caller.project.id);
+    let hello =
+        json!({ "seq": subscription.at, "version": version, "server_time": shared.app.now() });
+    // If the connection breaks after `hello`, the client must get the missed events again.
+    let last_received = subscription.at - subscription.missed.len() as u64;
     let mut ready = VecDeque::from([Event::default()
-        .id(shared.feed.id(subscription.at))
+        .id(shared.feed.id(last_received))
         .event("hello")
         .data(hello.to_string())]);
     if subscription.is_reset {

@@ -185,8 +185,12 @@ async fn whoever_comes_back_hears_what_was_missed_and_strangers_nothing() {
     ear.hears("storage", is("put")).await;
 
     let mut back = Ear::open(&s, &s.admin, Some(&last)).await;
-    assert_eq!(back.next().await.unwrap().event, "hello");
+    let hello = back.next().await.unwrap();
+    assert_eq!((hello.event.as_str(), hello.id), ("hello", Some(last)));
     let missed = back.next().await.unwrap();
+    let later = s.send("GET", "/storages", Some(&s.admin), None, &[]).await;
+    let later: u64 = later.headers()["x-mainstay-state-version"].to_str().unwrap().parse().unwrap();
+    assert!(missed.data["version"].as_u64().unwrap() < later);
     assert_eq!(
         (missed.data["seq"].as_u64(), missed.data["object"]["name"].as_str()),
         (Some(seq + 1), Some("two"))
