@@ -20,6 +20,11 @@ use std::time::Duration;
 /// An auth revision that is never reached. A token is valid only while no account has changed after
 /// the auth revision in its claims.
 const FUTURE_AUTH_REVISION: u64 = 1 << 52;
+/// The gRPC status code for a request that the user may not make.
+const PERMISSION_DENIED: u64 = 7;
+/// No user can have this name, as it has a space.
+const UNKNOWN_USER: &str = "no user";
+pub(super) const ROOT: &str = "root";
 pub(super) const NO_MAJORITY: &str = "it is not connected to a majority of the nodes";
 
 /// Returns a client for the node that is logged in as `root`.
@@ -28,7 +33,7 @@ pub(super) fn root_api(node: &Node) -> Api {
         Exposure::Served => HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
         Exposure::Isolated => HttpTarget::Socket(node.paths.sockets.join(CLIENT_SOCKET)),
     };
-    Api::new(&node.plan.name, target, root_token(node, FUTURE_AUTH_REVISION))
+    Api::new(&node.plan.name, target, token(node, ROOT, FUTURE_AUTH_REVISION))
 }
 
 /// Returns a client for another node of the cluster that is logged in as `root`.
@@ -36,15 +41,12 @@ pub(super) fn peer_root_api(node: &Node, peer: &ClusterPeer) -> Api {
     Api::new(
         &peer.name,
         HttpTarget::Tcp((peer.address, peer.port).into()),
-        root_token(node, FUTURE_AUTH_REVISION),
+        token(node, ROOT, FUTURE_AUTH_REVISION),
     )
 }
 
-fn root_token(node: &Node, revision: u64) -> String {
-    crate::derived_credentials::sign_token(
-        node,
-        json!({ "username": "root", "revision": revision }),
-    )
+fn token(node: &Node, user: &str, revision: u64) -> String {
+    crate::derived_credentials::sign_token(node, json!({ "username": user, "revision": revision }))
 }
 
 /// Posts a request to the v3 API, and returns the body of a successful response.
@@ -78,18 +80,34 @@ pub(super) fn prefix_range(prefix: &str) -> [String; 2] {
     [encode_key(first), encode_key(end)]
 }
 
-/// Reads a range of keys. This call needs a token with exactly the current auth revision.
-pub(super) async fn read_range(node: &Node, request: Value, timeout: Duration) -> Result<Value> {
+/// Returns a client that is logged in as `user`. Reads need a token with exactly the current auth
+/// revision.
+async fn reader_api(node: &Node, user: &str, timeout: Duration) -> Result<Api> {
     let api = root_api(node).with_timeout(timeout);
-    let revision =
-        parse_number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
-    call(
-        &Api { authorization: root_token(node, revision), ..api },
-        "reading keys",
-        "kv/range",
-        request,
-    )
-    .await
+    let status = call(&api, "reading keys", "auth/status", json!({})).await?;
+    let authorization = token(node, user, parse_number(&status["authRevision"]));
+    Ok(Api { authorization, ..api })
+}
+
+/// Reads a range of keys.
+pub(super) async fn read_range(node: &Node, request: Value, timeout: Duration) -> Result<Value> {
+    call(&reader_api(node, ROOT, timeout).await?, "reading keys", "kv/range", request).await
+}
+
+/// Whether the server checks permissions in nested transactions. The version does not tell, as
+/// distributions backport the fix. So a user without any permission tries to count a key.
+pub(super) async fn checks_nested_transactions(node: &Node) -> Result<bool> {
+    let api = reader_api(node, UNKNOWN_USER, Duration::from_secs(10)).await?;
+    let count = json!({ "request_range": { "key": encode_key([0]), "count_only": true } });
+    let nested = json!({ "success": [{ "request_txn": { "success": [count] } }] });
+    let response = api.fetch(Method::POST, "/v3/kv/txn", Some(&nested)).await?;
+    if response.status.is_success() {
+        Ok(false)
+    } else if response.body["code"] == PERMISSION_DENIED {
+        Ok(true)
+    } else {
+        Err(api.refusal_error("checking that it enforces the limits of users", &response))
+    }
 }
 
 /// A member's response to a status request. Its `position.bytes` is the revision, and `bytes` is

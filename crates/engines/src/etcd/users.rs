@@ -3,16 +3,16 @@
 
 use super::{
     Etcd,
-    api::{call, log_in, prefix_range, root_api},
+    api::{ROOT, call, checks_nested_transactions, log_in, prefix_range, root_api},
 };
 use crate::{
     http::{Api, elements, text},
     login_rules::{Login, enabled_logins, second_login_name, validate_name_and_limits},
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, users::UserManager};
+use mainstay_drivers::{Result, engine::Node, upgrade::minor_series, users::UserManager};
 use mainstay_model::{
-    ActionKind, Error,
+    Action, ActionKind, Error, ErrorCode,
     db_user::{DbAccess, DbUser},
     error::sanitize,
 };
@@ -25,7 +25,6 @@ pub(super) const REFUSED: bool = false;
 
 /// The cluster's own user, and the name of its role.
 pub(super) const USER: &str = "app";
-const ROOT: &str = "root";
 const RESERVED_NAMES: [&str; 2] = [ROOT, USER];
 const MAX_PREFIX_BYTES: usize = 255;
 
@@ -37,8 +36,9 @@ impl UserManager for Etcd {
         false
     }
 
-    async fn check_new(&self, _node: &Node, user: &DbUser) -> Result<()> {
-        validate_user(user)
+    async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
+        validate_user(user)?;
+        require_limits_enforced(node, user).await
     }
 
     async fn check_change(
@@ -48,6 +48,9 @@ impl UserManager for Etcd {
         after: &DbUser,
     ) -> Result<Vec<String>> {
         validate_user(after)?;
+        if planned_permissions(before) != planned_permissions(after) {
+            require_limits_enforced(node, after).await?;
+        }
         Ok(if before.has_same_rights(after) { vec![] } else { rights_change_warnings(node) })
     }
 
@@ -81,6 +84,33 @@ fn rights_change_warnings(node: &Node) -> Vec<String> {
         "all clients of the cluster have to log in again".into(),
         format!("the user's open watches continue until {restart}"),
     ]
+}
+
+/// Refuses a read-only user, or one with prefixes, if the server would not keep it to its limits.
+async fn require_limits_enforced(node: &Node, user: &DbUser) -> Result<()> {
+    let is_limited = has_prefixes(user) || !may_write(user);
+    if !is_limited || checks_nested_transactions(node).await? {
+        return Ok(());
+    }
+    let version = &node.installed.version;
+    let (major, minor) = minor_series(version);
+    let to = format!("{major}.{minor}");
+    let upgrade = ActionKind::UpgradeCluster.on(&node.plan.cluster_name);
+    let upgrade = Action { target: Some(to.clone()), ..upgrade.with_args(format!("--to {to}")) };
+    let message = format!(
+        "etcd {version} cannot limit a user to prefixes or to reading, because a nested \
+         transaction reads and writes all keys (CVE-2026-33343); run {upgrade} first"
+    );
+    Err(Error::conflict(ErrorCode::WrongVersion, message).with_action(upgrade))
+}
+
+/// Whether the user is limited to some of the keys.
+pub(super) fn has_prefixes(user: &DbUser) -> bool {
+    !user.keys.is_empty() && user.keys.iter().all(|key| !key_prefix(key).is_empty())
+}
+
+fn may_write(user: &DbUser) -> bool {
+    matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner)
 }
 
 fn validate_user(user: &DbUser) -> Result<()> {
@@ -119,7 +149,7 @@ struct Permission {
 }
 
 fn planned_permissions(user: &DbUser) -> BTreeSet<Permission> {
-    let writes = matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner);
+    let writes = may_write(user);
     let all_keys = user.keys.is_empty().then_some("");
     let prefixes = user.keys.iter().map(|key| key_prefix(key)).chain(all_keys);
     prefixes
