@@ -20,8 +20,9 @@ pub trait HealthChecks: Send + Sync {
         Ok(vec![])
     }
 
-    /// Lists the extensions that any database of the server has, by their names in SQL.
-    async fn created_extensions(&self, _node: &Node) -> Result<Vec<String>> {
+    /// Lists the extensions of all databases of the server. An engine without extensions lists the
+    /// features in use that advisories depend on, without a database and a version.
+    async fn created_extensions(&self, _node: &Node) -> Result<Vec<CreatedExtension>> {
         Ok(vec![])
     }
 

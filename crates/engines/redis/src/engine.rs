@@ -28,6 +28,9 @@ use std::{collections::BTreeMap, path::PathBuf};
 const VALKEY_END_OF_LIFE: &[(&str, &str)] =
     &[("7.2", "2029-04-16"), ("8.0", "2027-09-15"), ("8.1", "2030-03-31"), ("9.0", "2028-10-21")];
 
+/// The `extension` of the advisories that apply only to sharded clusters.
+const SHARDS: &str = "shards";
+
 #[async_trait]
 impl Engine for RedisFamily {
     fn info(&self) -> EngineInfo {
@@ -71,7 +74,10 @@ impl Engine for RedisFamily {
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
-        probe::probe(node, now).await
+        let mut observation = probe::probe(node, now).await;
+        let shards = node.plan.shard.iter().map(|_| SHARDS.to_string());
+        observation.health.extensions = Some(shards.collect());
+        observation
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {

@@ -4,15 +4,20 @@
 use super::{
     Etcd,
     api::{log_in, root_api},
-    users::USER,
+    users::{USER, has_prefixes},
 };
-use crate::login_rules::login_refused_warning;
+use crate::login_rules::{enabled_logins, login_refused_warning};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
-use mainstay_model::{Time, health::HealthReport};
+use mainstay_model::{
+    Time,
+    health::{CreatedExtension, HealthReport},
+};
 
 /// The gRPC status code for a wrong user name or password.
 const INVALID_ARGUMENT: u64 = 3;
+/// The `extension` of the advisories that apply only if a user is limited to prefixes.
+const PREFIX_USERS: &str = "prefix-users";
 
 #[async_trait]
 impl HealthChecks for Etcd {
@@ -27,5 +32,15 @@ impl HealthChecks for Etcd {
             return Err(api.refusal_error("trying a login", &response));
         };
         Ok(HealthReport { warnings, ..HealthReport::default() })
+    }
+
+    async fn created_extensions(&self, node: &Node) -> Result<Vec<CreatedExtension>> {
+        let is_in_use = enabled_logins(node).iter().any(|login| has_prefixes(login.user));
+        let feature = CreatedExtension {
+            database: String::new(),
+            name: PREFIX_USERS.into(),
+            version: String::new(),
+        };
+        Ok(Vec::from_iter(is_in_use.then_some(feature)))
     }
 }

@@ -95,7 +95,7 @@ fn rabbitmq_is_restored_with_its_messages() {
 #[test]
 fn rabbitmq_leaves_conda_forge() {
     let (_parent, m) = start();
-    create(&m, 3, "--engine rabbitmq --version 4.2.5 --accept-vulnerabilities rabbitmq-4.2.9");
+    create(&m, 3, "--engine rabbitmq --version 4.2.5 --accept-vulnerabilities rabbitmq-2026");
     let written = follow_advice(&m, "4.3", 3);
     assert_runs_on(&m, "Debian testing", "/beam.smp", 3);
     run_when_unlocked(&m, &words("cluster upgrade shop --finalize --yes"));
