@@ -8,9 +8,10 @@ set -euo pipefail
 download() { curl --fail --silent --show-error --location --retry 3 --max-time 900 --output "$1" "$2"; }
 
 clickhouse() {
-  local name=clickhouse-common-static-25.8.24.21
-  local sum=a687eff77c58afbe56b7112d9130ee429d0a39a308c2494ff99ef9f8dd4e573b601f6f96be4a32cffb745b6ff9262c653e575b3ca8df5bde12a6238efbe538bd
-  download server.tgz "https://packages.clickhouse.com/tgz/lts/$name-amd64.tgz"
+  local version=26.8.34.13
+  local name=clickhouse-common-static-$version
+  local sum=e5c753b258679daa882747aaec10b351a85bcad1412af7957d4a4616dcf5b45663da219bd37fe0697fde2ae76dbed2ba5b414ce9a5c8044c6d1fa0142e03e4cc
+  download server.tgz "https://github.com/ClickHouse/ClickHouse/releases/download/v$version-lts/$name-amd64.tgz"
   sha512sum --check <<<"$sum  server.tgz"
   tar -xzf server.tgz
   install -m755 "$name/usr/bin/clickhouse" /usr/local/bin/clickhouse

@@ -103,7 +103,7 @@ jobs:
             key: https://packagecloud.io/timescale/timescaledb/gpgkey
             repositories: '{"name": "postgresql"}, {"name": "timescale", "keys": ["maker.asc"], "accept_license": true}'
           - name: clickhouse
-            engines: clickhouse@25.8
+            engines: clickhouse@26.8
             key: https://packages.clickhouse.com/rpm/lts/repodata/repomd.xml.key
             repositories: '{"name": "clickhouse", "keys": ["maker.asc"]}'
           - { name: arm64, engines: postgres timescaledb mariadb valkey redis etcd, runner: ubuntu-24.04-arm }

@@ -21,6 +21,14 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
+/// The makers support each LTS release for a year.
+const END_OF_LIFE: &[(&str, &str)] = &[
+    ("25.3", "2026-03-20"),
+    ("25.8", "2026-08-29"),
+    ("26.3", "2027-03-26"),
+    ("26.8", "2027-08-27"),
+];
+
 #[async_trait]
 impl Engine for ClickHouse {
     fn info(&self) -> EngineInfo {
@@ -43,6 +51,7 @@ impl Engine for ClickHouse {
             ),
             // Each version reads the files of all earlier versions.
             series_numbers: 0,
+            end_of_life: END_OF_LIFE,
             wire: WireProtocol::HTTP,
             extra_endpoint: Some(native::ENDPOINT),
             client_family: NAME,
