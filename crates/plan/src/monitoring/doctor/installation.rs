@@ -53,13 +53,15 @@ pub fn no_notification_channel(facts: &ProjectFacts) -> Option<Gap> {
     })
 }
 
-/// The result of a check that could not be made. `why` is used only if the host has answered.
-fn not_checked(facts: &HostFacts, why: &str) -> Gap {
-    Gap::unknown(if facts.has_answered {
+/// The result of a check of `subject` that could not be made. `why` is used only if the host has
+/// answered.
+fn not_checked(facts: &HostFacts, subject: &str, why: &str) -> Gap {
+    let why = if facts.has_answered {
         why
     } else {
         "the host does not answer, or runs an older version of Mainstay"
-    })
+    };
+    Gap::unknown(format!("the state of {subject} is unknown, because {why}"))
 }
 
 pub fn clock_not_synchronized(facts: &HostFacts) -> Option<Gap> {
@@ -69,7 +71,7 @@ pub fn clock_not_synchronized(facts: &HostFacts) -> Option<Gap> {
             Gap::new("the kernel reports that no time server sets the clock")
                 .run("sudo timedatectl set-ntp true"),
         ),
-        None => Some(not_checked(facts, "the host has no timedatectl that answers")),
+        None => Some(not_checked(facts, "the clock", "the host has no timedatectl that answers")),
     }
 }
 
@@ -80,13 +82,13 @@ pub fn not_a_service(facts: &HostFacts) -> Option<Gap> {
             Gap::new("Mainstay was not started by its systemd unit")
                 .run("sudo systemctl enable --now mainstay"),
         ),
-        None => Some(not_checked(facts, "the host does not run systemd")),
+        None => Some(not_checked(facts, "the service", "the host does not run systemd")),
     }
 }
 
 pub fn gateway_outdated(facts: &HostFacts) -> Option<Gap> {
     let Some(gateway) = &facts.gateway else {
-        return Some(not_checked(facts, "the gateway does not answer"));
+        return Some(not_checked(facts, "the gateway", "it does not answer"));
     };
     let detail = match (&gateway.outdated, gateway.draining_connections()) {
         (Some(why), _) => {
