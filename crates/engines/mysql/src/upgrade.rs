@@ -9,7 +9,7 @@ use crate::{
     MariaDb, collations,
     connect::admin_session,
     login_file::LoginFile,
-    mysql::MySql,
+    mysql::{MySql, hash_functions},
     role::{self, Role},
     tools::{require_success, tool},
 };
@@ -108,6 +108,10 @@ fn parse_errors(output: &str) -> Option<String> {
 
 #[async_trait]
 impl Upgrades for MySql {
+    async fn obstacles(&self, node: &Node, to: &Node) -> Result<Vec<String>> {
+        hash_functions::check_upgrade(node, to).await
+    }
+
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
         copy_data(old, &new.paths.data, progress).await?;
         // The server generates a new UUID if this file is missing.

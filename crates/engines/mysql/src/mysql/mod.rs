@@ -25,6 +25,7 @@ mod group;
 mod group_config;
 mod group_log;
 pub(super) mod gtid;
+pub(super) mod hash_functions;
 pub(super) mod login_cache;
 mod non_innodb;
 pub(super) mod parameters;

@@ -1,7 +1,7 @@
 //! The builds of RabbitMQ from Debian testing and of MySQL from Debian unstable, and the upgrades to
 //! them from the vulnerable builds of conda-forge.
 
-use super::{survives_restore, with_space, words};
+use super::{assert_refused, survives_restore, with_space, words};
 use crate::support::{
     Load, Mainstay,
     clients::{Client, repository_root, restore, run_when_unlocked, wait_until_running},
@@ -19,12 +19,23 @@ fn start() -> (tempfile::TempDir, Mainstay) {
     (parent, m)
 }
 
-/// Creates the cluster `shop`, and returns it.
-fn create(m: &Mainstay, nodes: usize, flags: &str) -> Value {
+/// Creates the cluster `shop`.
+fn create(m: &Mainstay, nodes: usize, flags: &str) {
     let replicas = nodes - 1;
-    let shop = m.cli(&words(&format!("cluster create shop --yes --replicas {replicas} {flags}")));
+    m.cli(&words(&format!("cluster create shop --yes --replicas {replicas} {flags}")));
     wait_until_running(m, "shop", nodes);
-    shop
+}
+
+/// Creates `shop` with a build of conda-forge, and accepts its vulnerabilities.
+fn create_vulnerable(m: &Mainstay, nodes: usize, engine: &str, version: &str) {
+    let builds = m.cli(&words("engine list --available"));
+    let is_wanted = |build: &&Value| build["name"] == engine && build["version"] == version;
+    let build = builds.as_array().unwrap().iter().find(is_wanted).unwrap();
+    let mut flags = format!("--engine {engine} --version {version}");
+    for vulnerability in build["vulnerabilities"].as_array().unwrap() {
+        flags += &format!(" --accept-vulnerabilities {}", vulnerability["id"].as_str().unwrap());
+    }
+    create(m, nodes, &flags);
 }
 
 /// Asserts that `nodes` processes run the `program` of the cluster's build, which is from `source`,
@@ -95,7 +106,7 @@ fn rabbitmq_is_restored_with_its_messages() {
 #[test]
 fn rabbitmq_leaves_conda_forge() {
     let (_parent, m) = start();
-    create(&m, 3, "--engine rabbitmq --version 4.2.5 --accept-vulnerabilities rabbitmq-2026");
+    create_vulnerable(&m, 3, "rabbitmq", "4.2.5");
     let written = follow_advice(&m, "4.3", 3);
     assert_runs_on(&m, "Debian testing", "/beam.smp", 3);
     run_when_unlocked(&m, &words("cluster upgrade shop --finalize --yes"));
@@ -119,24 +130,41 @@ fn a_group_of_mysql_is_restored() {
     survives_restore(&m, "shop");
 }
 
-fn mysql_leaves_conda_forge(version: &str, vulnerability: &str) {
-    let (_parent, m) = start();
-    let flags =
-        format!("--engine mysql --version {version} --accept-vulnerabilities {vulnerability}");
-    create(&m, 2, &flags);
-    follow_advice(&m, "9.7", 2);
-    assert_runs_on(&m, "Debian unstable", "/mysqld", 2);
+fn upgrade_mysql(m: &Mainstay) {
+    follow_advice(m, "9.7", 2);
+    assert_runs_on(m, "Debian unstable", "/mysqld", 2);
     // Since 9.6, this function comes from a component.
-    let hash = Client::for_cluster(&m, "shop").mysql("SELECT MD5('')");
+    let hash = Client::for_cluster(m, "shop").mysql("SELECT MD5('')");
     assert_eq!(hash.as_deref(), Some("d41d8cd98f00b204e9800998ecf8427e\n"));
 }
 
 #[test]
 fn mysql_8_4_leaves_conda_forge() {
-    mysql_leaves_conda_forge("8.4.2", "mysql-2024");
+    let (_parent, m) = start();
+    create_vulnerable(&m, 2, "mysql", "8.4.2");
+    let client = Client::for_cluster(&m, "shop");
+    let tables = "CREATE TABLE a (s TEXT, h TEXT AS (SHA1(s)));
+        CREATE TABLE b (s TEXT, h TEXT DEFAULT (MD5(s)));
+        CREATE TABLE c (s TEXT, KEY ((MD5(s))));
+        CREATE TABLE d (s TEXT, h TEXT, CHECK (h = MD5(s)));
+        CREATE TABLE harmless (s CHAR(9) DEFAULT 'md5(s)', h TEXT AS (SHA2(s, 256)));
+        CREATE VIEW hashes AS SELECT MD5(s) FROM harmless";
+    // The backup comes first. With these tables, it would make the next one look too small, and the
+    // rehearsal would use this one.
+    m.cli(&words("backup create shop"));
+    client.mysql(tables).unwrap();
+    m.cli(&words("engine install mysql@9.7"));
+    let dry_run = words("cluster upgrade shop --to 9.7 --dry-run");
+    let names = ["a", "b", "c", "d"].map(|table| format!("{}.{table}", client.login.database));
+    assert_refused(m.try_cli(&dry_run), 4, &format!("check: {};", names.join(", ")));
+    client.mysql("DROP TABLE a, b, c, d").unwrap();
+    assert!(saw(m.cli(&dry_run)).to_string().contains(".hashes"));
+    upgrade_mysql(&m);
 }
 
 #[test]
 fn mysql_9_6_leaves_conda_forge() {
-    mysql_leaves_conda_forge("9.6.0", "mysql-2026");
+    let (_parent, m) = start();
+    create_vulnerable(&m, 2, "mysql", "9.6.0");
+    upgrade_mysql(&m);
 }
