@@ -31,7 +31,7 @@ A webhook receives a POST request with a JSON body and these headers:
   Mainstay-Event      the event
   Mainstay-Delivery   ID of the message; a retry has the same ID, so use the ID to ignore duplicates
   Mainstay-Signature  t=SECONDS,v1=HEX, where HEX is the HMAC-SHA256 of \"SECONDS.BODY\" with the secret
-Without --secret-file, a secret is generated and shown once.
+Without --secret-file, a secret is generated and shown once. That of a heartbeat is not shown.
 
 E-mail is sent with TLS (smtps://) or STARTTLS (smtp://). Unencrypted e-mail is only sent to a mail server on a
 loopback address, such as localhost.

@@ -44,6 +44,9 @@ async fn add(session: &Session, args: Add) -> Outcome<()> {
     let given = read_secret(&args.secret_file)?;
     let generate = || Secret::generate(40, rand::random::<u8>).reveal().to_string();
     let generated = (kind == "webhook" && given.is_none()).then(generate);
+    let events = args.events.map(|events| input::split_lists(&events));
+    // Monitoring services check no signature, so the secret of a heartbeat is not shown.
+    let is_heartbeat = events.iter().flatten().any(|event| event == "heartbeat");
     let body = AddNotifier {
         name: args.name,
         kind,
@@ -55,13 +58,13 @@ async fn add(session: &Session, args: Add) -> Outcome<()> {
         username: args.username,
         password: read_secret(&args.password_file)?,
         ca: input::read_optional(args.ca_file)?,
-        events: args.events.map(|events| input::split_lists(&events)),
+        events,
     };
     let action = format!("add notification channel {}", body.name);
     let Some(notifier) = session.send_or_plan(routes::add_notifier(&body), &action).await? else {
         return Ok(());
     };
-    let added = AddedNotifier { notifier, secret: generated };
+    let added = AddedNotifier { notifier, secret: generated.filter(|_| !is_heartbeat) };
     session.show(&added)?;
     if added.secret.is_some() {
         note("the secret is shown only once; the receiver needs it to check the signatures");

@@ -58,7 +58,7 @@ async fn notify(ended: &EndedOperation<'_>, app: &App, tx: &mut Tx) -> Result<()
     if is_restored && is_about_staging_copy(ended, tx).await? {
         return services::monitoring::notices::post_routine(tx, &notice).await;
     }
-    services::monitoring::notices::post(tx, &notice, None).await
+    services::monitoring::notices::post(tx, &notice).await
 }
 
 async fn is_about_staging_copy(ended: &EndedOperation<'_>, tx: &mut Tx) -> Result<bool> {

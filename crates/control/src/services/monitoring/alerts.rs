@@ -6,13 +6,14 @@
 
 use crate::{App, plan::monitoring::notices::Draft, services::monitoring::notices};
 use mainstay_model::{
-    AlertId, HostId, NodeId, NotifierId, OptionalExtension, ProjectId, Result, Time,
+    AlertId, HostId, NodeId, OptionalExtension, ProjectId, Result, Time,
     alert::{Alert, AlertCondition, AlertKind},
     notification::NotificationKind,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{
     self as store,
+    notifiers::NotifierRow,
     outbox::{Delivery, DeliveryStatus},
 };
 use std::collections::{HashMap, HashSet};
@@ -121,7 +122,8 @@ pub async fn clear(tx: &mut Tx, now: Time, kind: AlertKind, object: &str) -> Res
 }
 
 /// Queues the notification that the alert was raised or cleared. If the alert is about a
-/// notification channel, that channel does not get it.
+/// notification channel, that channel does not get it. Nor does a channel that was added later, as
+/// it has not got the alert.
 async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -> Result<()> {
     let condition = &alert.condition;
     let is_resolved = kind == NotificationKind::AlertCleared;
@@ -142,12 +144,12 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NotificationKind, now: Time) -
         title,
         text,
     };
-    notices::post(
-        tx,
-        &notices::build_notification(&condition.project, draft, now),
-        NotifierId::parse(&condition.object).as_ref(),
-    )
-    .await
+    let notice = notices::build_notification(&condition.project, draft, now);
+    let is_receiver = |channel: &NotifierRow| {
+        let has_missed_alert = is_resolved && channel.created_at > alert.raised_at;
+        channel.id.as_str() != condition.object && !has_missed_alert
+    };
+    notices::post_to(tx, &notice, is_receiver).await
 }
 
 /// Returns the text for a resolved alert. It leaves out the alert's advice, which is of no use now.

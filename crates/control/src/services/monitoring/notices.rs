@@ -2,7 +2,7 @@
 
 use crate::plan::monitoring::notices::Draft;
 use mainstay_model::{
-    NotificationId, NotifierId, ProjectId, Result, Time,
+    NotificationId, ProjectId, Result, Time,
     notification::{EventFilter, Notification},
     sensitive,
 };
@@ -27,14 +27,9 @@ pub(crate) fn build_notification(project: &ProjectId, draft: Draft, at: Time) ->
     }
 }
 
-/// Queues the notification for every notifier of the project that wants it, except `except`, which
-/// it is about.
-pub(crate) async fn post(
-    tx: &mut Tx,
-    notice: &Notification,
-    except: Option<&NotifierId>,
-) -> Result<()> {
-    post_to(tx, notice, |notifier| Some(&notifier.id) != except).await
+/// Queues the notification for every notifier of the project that wants it.
+pub(crate) async fn post(tx: &mut Tx, notice: &Notification) -> Result<()> {
+    post_to(tx, notice, |_| true).await
 }
 
 /// Queues good news that nobody waits for. Notifiers with the default events do not get it.
@@ -42,7 +37,8 @@ pub(crate) async fn post_routine(tx: &mut Tx, notice: &Notification) -> Result<(
     post_to(tx, notice, |notifier| notifier.events != EventFilter::Problems).await
 }
 
-async fn post_to(
+/// Queues the notification for the notifiers that want it, and that `is_receiver` selects.
+pub(crate) async fn post_to(
     tx: &mut Tx,
     notice: &Notification,
     is_receiver: impl Fn(&NotifierRow) -> bool,

@@ -43,6 +43,26 @@ fn condition(cluster: &Cluster, sentence: &str) -> AlertCondition {
 }
 
 #[tokio::test]
+async fn a_channel_does_not_hear_the_end_of_an_alert_from_before_it_was_added() {
+    let world = World::new().await.unwrap();
+    let control = world.start_control().await.unwrap();
+    let app = &control.app;
+    let early = notifier(app, "early", "ok", &["storage_unwell", "alert_cleared"]).await;
+    let cluster = control.deploy("shop", "memo", 0).await.unwrap();
+    let kinds = [AlertKind::StorageUnwell];
+    let full = [condition(&cluster, "it is full")];
+    services::monitoring::alerts::settle(app, &kinds, &full).await.unwrap();
+    let late = notifier(app, "late", "ok", &["storage_unwell", "alert_cleared"]).await;
+    assert!(late.created_at > early.created_at);
+    services::monitoring::alerts::settle(app, &kinds, &[]).await.unwrap();
+    assert_eq!(
+        delivered_kinds(&world, &control, "early").await,
+        [NotificationKind::StorageUnwell, NotificationKind::AlertCleared]
+    );
+    assert_eq!(delivered_kinds(&world, &control, "late").await, []);
+}
+
+#[tokio::test]
 async fn a_condition_is_one_alert_however_often_it_is_seen() {
     let world = World::new().await.unwrap();
     let control = world.start_control().await.unwrap();

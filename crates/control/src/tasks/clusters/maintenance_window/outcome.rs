@@ -196,12 +196,8 @@ pub(super) async fn record(
     }
     // The other results are reported by alerts.
     if result == MaintenanceResult::Done {
-        notices::post(
-            &mut tx,
-            &notices::build_notification(&row.project, draft(&row, &sentence), now),
-            None,
-        )
-        .await?;
+        let notice = notices::build_notification(&row.project, draft(&row, &sentence), now);
+        notices::post(&mut tx, &notice).await?;
     }
     store::commit(tx).await
 }
