@@ -25,7 +25,7 @@ use mainstay_control::{
     requests::backups::groups::{self, GroupRestoreTarget},
     services::backups::{cold::GROUP_REFUSAL, group_backups::GroupBackupView},
 };
-use mainstay_model::{Error, Message, Result, group::Group, role::Role};
+use mainstay_model::{Error, Message, Result, group::Group, role::Role, text::pluralize};
 
 pub(crate) async fn list(
     State(shared): State<ApiState>,
@@ -209,8 +209,8 @@ pub(crate) async fn restore(
         groups::plan_restore(&shared.app, &caller.project.id, &group_backup, &target).await?;
     if query.is_true("dry_run") {
         let mut dry_run = DryRunPlan::of::<RestoreGroup>(format!(
-            "{} clusters will be restored to one consistent point in time",
-            plans.len()
+            "{} will be restored to one consistent point in time",
+            pluralize(plans.len(), "cluster")
         ));
         for planned in plans {
             let plan = planned.plan;

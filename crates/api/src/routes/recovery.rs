@@ -29,6 +29,7 @@ use mainstay_control::{
 };
 use mainstay_model::{
     Error, Result, amount::approximate_size, cluster::ClusterMode, secret::parse_recovery_key,
+    text::pluralize,
 };
 
 /// Returns where to search for backups: a `storage` of the project, or another location (`place`).
@@ -146,8 +147,11 @@ async fn plan_recovery(shared: &ApiState, request: Request) -> Answer {
         backup.backup, repository.name, backup.created_at
     );
     let import_note = format!(
-        "{} backups of that cluster will be added to the project",
-        repository.backups.iter().filter(|backup| backup.error.is_none()).count()
+        "{} of that cluster will be added to the project",
+        pluralize(
+            repository.backups.iter().filter(|backup| backup.error.is_none()).count(),
+            "backup"
+        )
     );
     if !request.use_installed {
         services::hosts::found_builds::learn_from_backup(&shared.app, &backup.facts).await?;

@@ -10,6 +10,7 @@ use crate::{
 use futures::StreamExt;
 use mainstay_api_types::{Logs, routes};
 use mainstay_model::Error;
+use mainstay_model::text::pluralize;
 use std::time::Duration;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,7 +82,8 @@ async fn follow(
             logs.matches.checked_sub(logs.entries.len() as u64).filter(|skipped| *skipped > 0)
         {
             note(format!(
-                "{skipped} entries were skipped, as the log grows too fast; narrow it with --grep"
+                "skipped {}, as the log grows too fast; narrow it with --grep",
+                pluralize(skipped, "entry")
             ));
         }
     }

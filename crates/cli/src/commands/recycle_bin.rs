@@ -143,7 +143,7 @@ impl Show for Policy {
             ("cluster", self.cluster.clone()),
             ("manual backups", manual),
             ("one manual backup per hour", yes_no(self.manual_limit)),
-            ("always kept", format!("the newest {} good backups", self.min_keep)),
+            ("always kept", format!("the newest {}", pluralize(self.min_keep, "good backup"))),
             ("backup source", self.from.text(|from| from.as_str()).into()),
         ];
         card(&fields)

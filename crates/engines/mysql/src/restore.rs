@@ -30,6 +30,7 @@ use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
     node::WalPosition,
+    text::pluralize,
 };
 use parking_lot::Mutex;
 use std::{
@@ -240,7 +241,7 @@ pub(super) async fn check_table_counts(
     };
     let differences: Vec<_> = metadata.exact.iter().filter_map(differs).collect();
     let detail = if differences.is_empty() {
-        format!("{} tables", counted.values().sum::<u64>())
+        pluralize(counted.values().sum::<u64>(), "table")
     } else {
         differences.join("; ")
     };

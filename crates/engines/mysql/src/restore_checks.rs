@@ -3,7 +3,7 @@
 
 use crate::connect::{admin_session, ident};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Sensitive, backup::Check};
+use mainstay_model::{Sensitive, backup::Check, text::pluralize};
 
 /// A MERGE table has no rows of its own, and is reported as corrupt if one of its parts was dropped.
 const TABLES: &str = "
@@ -43,13 +43,13 @@ pub(super) async fn check_all_tables(node: &Node) -> Result<Vec<Check>> {
         tables += 1;
     }
     let detail = if problems.is_empty() {
-        format!("CHECK TABLE found no errors in {tables} tables")
+        format!("CHECK TABLE found no errors in {}", pluralize(tables, "table"))
     } else {
         problems.join("; ")
     };
     Ok(vec![
         Check::new("check_table", problems.is_empty(), detail),
-        Check::new("row_counts", true, format!("{rows} rows can be read")),
+        Check::new("row_counts", true, format!("{} can be read", pluralize(rows, "row"))),
     ])
 }
 

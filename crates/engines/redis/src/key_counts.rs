@@ -7,6 +7,7 @@
 
 use crate::info::Info;
 use mainstay_model::backup::{BackupMetadata, Check};
+use mainstay_model::text::pluralize;
 
 /// Returns how many hashes a server skipped when it loaded its snapshot, because all their fields
 /// had expired. Only its log has that number.
@@ -47,7 +48,7 @@ pub(super) fn check_key_counts(
         // server's count of expired keys explains them.
         let lacks_keys = keys + may_expire < *source_keys && missing > expired;
         if keys > source_keys || lacks_keys {
-            problems.push(format!("db{db} has {keys} keys, but the source had {source_keys}, {may_expire} of them with an expiry"));
+            problems.push(format!("db{db} has {}, but the source had {source_keys}, {may_expire} of them with an expiry", pluralize(*keys, "key")));
         }
     }
     // The file itself must have had all keys, whatever has expired since it was loaded.
@@ -75,8 +76,8 @@ pub(super) fn check_key_counts(
         && estimate("keys.") > estimate("expires.")
     {
         problems.push(format!(
-            "nothing was restored, but the source had about {} keys",
-            estimate("keys.")
+            "nothing was restored, but the source had about {}",
+            pluralize(estimate("keys."), "key")
         ));
     }
     match problems.is_empty() {
@@ -84,8 +85,9 @@ pub(super) fn check_key_counts(
             "key_counts",
             true,
             format!(
-                "{total} keys in {} databases; {missing} expired since the backup",
-                keyspace.len()
+                "{} in {}; {missing} expired since the backup",
+                pluralize(total, "key"),
+                pluralize(keyspace.len(), "database")
             ),
         ),
         false => Check::new("key_counts", false, problems.join("; ")),

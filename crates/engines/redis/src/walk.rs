@@ -10,7 +10,7 @@ use crate::{
     info::{Info, KeyCounts},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, ErrorCode, backup::Check};
+use mainstay_model::{Error, ErrorCode, backup::Check, text::pluralize};
 use redis::cmd;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -106,9 +106,9 @@ fn check_all_read(read: &BTreeMap<u32, u64>, info: &Info) -> Check {
             CHECK_NAME,
             true,
             format!(
-                "all values were read: {} keys in {} databases",
-                read.values().sum::<u64>(),
-                read.len()
+                "all values were read: {} in {}",
+                pluralize(read.values().sum::<u64>(), "key"),
+                pluralize(read.len(), "database")
             ),
         ),
         false => Check::new(CHECK_NAME, false, problems.join("; ")),

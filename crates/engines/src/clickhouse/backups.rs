@@ -117,7 +117,11 @@ async fn compare_rows(node: &Node, metadata: &BackupMetadata) -> Result<Check> {
         };
         compared += 1;
         if actual != *expected {
-            differences.push(format!("{} has {actual} rows, but had {expected}", sanitize(name)));
+            differences.push(format!(
+                "{} has {}, but had {expected}",
+                sanitize(name),
+                pluralize(actual, "row")
+            ));
         }
     }
     Ok(match differences.is_empty() {

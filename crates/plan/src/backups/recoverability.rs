@@ -7,6 +7,7 @@ use mainstay_model::{
     backup::Backup,
     cluster::{Cluster, ClusterStatus},
     restore_test::{RestoreTestOutcome, RestoreTestRecord},
+    text::pluralize,
 };
 use std::collections::BTreeSet;
 
@@ -189,7 +190,8 @@ fn describe_recoverability(
     };
     let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
     format!(
-        "The latest restore point is {to}{contents}. {verified} of {copies} copies verified; {}.",
+        "The latest restore point is {to}{contents}. {verified} of {} verified; {}.",
+        pluralize(copies, "copy"),
         describe_restore_tests(tests)
     )
 }

@@ -10,6 +10,7 @@ use mainstay_model::{
     group::{GroupBackup, GroupBackupStatus},
     notification::NotificationKind,
     restore::Restore,
+    text::pluralize,
 };
 use mainstay_operations::OperationOutcome;
 
@@ -44,8 +45,8 @@ pub fn backup_draft(backup: &Backup, end: OperationOutcome<'_>) -> Option<Draft>
     let name = &backup.cluster_name;
     let good_copies = backup.copies.iter().filter(|c| c.is_good()).count();
     let copies = format!(
-        "{good_copies} of {} copies stored and verified",
-        backup.copies.iter().filter(|c| !c.is_discarded()).count()
+        "{good_copies} of {} stored and verified",
+        pluralize(backup.copies.iter().filter(|c| !c.is_discarded()).count(), "copy")
     );
     let missing = || {
         backup.copies.iter().filter(|c| !c.is_good() && !c.is_discarded()).map(|c| {

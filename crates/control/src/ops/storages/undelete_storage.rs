@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_drivers::{object_versions::UndeleteReport, storage::ScrubDepth};
-use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, output};
+use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, output, text::pluralize};
 use mainstay_operations::{Operation, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::UndeleteObjects;
 use mainstay_store::{self as store, storages::StorageRow};
@@ -96,9 +96,9 @@ async fn undelete(cx: &StepContext<App>, state: &mut State) -> Result<()> {
     }
     let message = format!(
         "new repositories were made in {} after the deletion, so the old ones there can only be read with `mainstay recover --as-of`; \
-         {} objects of other repositories came back",
+         {} of other repositories came back",
         state.done.skipped.join(", "),
-        state.done.objects
+        pluralize(state.done.objects, "object")
     );
     Err(Error::failed(ErrorCode::StorageRefused, message))
 }

@@ -30,6 +30,7 @@ use mainstay_model::{
     engine::RecommendedSetting,
     locale,
     project::Project,
+    text::pluralize,
     wal::PitrConfig,
 };
 use mainstay_operations::LockMode;
@@ -473,14 +474,16 @@ impl PlannedBackups {
     /// Returns the sentences for the summary of the creation.
     pub fn describe(&self) -> Vec<String> {
         let schedules::ScheduleView { schedule, storages, .. } = &self.schedule;
-        let retention = schedule
-            .retention
-            .days
-            .map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
+        let retention = schedule.retention.days.map_or("backups are kept".into(), |days| {
+            format!("each backup is kept {}", pluralize(days, "day"))
+        });
         let storages = storages.join(" and ");
         let backups = format!("backed up {}; {retention} in storage {storages}", schedule.timing);
         let pitr = self.pitr_keep_days.map(|days| {
-            format!("point-in-time recovery (PITR) will be enabled; it will cover at least the last {days} days")
+            format!(
+                "point-in-time recovery (PITR) will be enabled; it will cover at least the last {}",
+                pluralize(days, "day")
+            )
         });
         std::iter::once(backups).chain(pitr).collect()
     }

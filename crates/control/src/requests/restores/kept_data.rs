@@ -6,7 +6,7 @@ use crate::{
     plan::restores::restore::RestorePlan,
     services::{clusters::topology::Topology, hosts::engines, nodes::destroy},
 };
-use mainstay_model::{Result, cluster::DesiredState};
+use mainstay_model::{Result, cluster::DesiredState, text::pluralize};
 
 /// Adds to the plan what remains of the current data after an ordinary restore in place: whether it
 /// is kept for an undo, and whether a safety backup is made.
@@ -21,8 +21,8 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
         return Ok(());
     }
     plan.notes.push(format!(
-        "the current data will be kept for {} days; undo the restore to return to it",
-        app.options.replaced_data_days
+        "the current data will be kept for {}; undo the restore to return to it",
+        pluralize(app.options.replaced_data_days, "day")
     ));
     if target.desired_state == DesiredState::Stopped {
         plan.warn(format!(
@@ -60,7 +60,7 @@ pub(super) async fn replica_warnings(
     let fate = if is_given_up {
         "overwritten".into()
     } else {
-        format!("kept for {} days", app.options.replaced_data_days)
+        format!("kept for {}", pluralize(app.options.replaced_data_days, "day"))
     };
     let mut warnings = vec![];
     for replica in topology.replicas() {

@@ -8,7 +8,7 @@ use super::super::{
 use super::staging::IS_STAGED;
 use crate::{cells::Cells, names::Name, reader::Reader};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, error::sanitize};
+use mainstay_model::{Error, error::sanitize, text::pluralize};
 
 const ACTION: &str = "comparing the rows";
 
@@ -84,7 +84,11 @@ pub(super) async fn compare_large_objects(backup: &Session, cluster: &Session) -
 
 fn require_equal(table: &str, original: Checksum, copied: Checksum) -> Result<()> {
     let reason = if original.rows != copied.rows {
-        format!("the backup has {} rows of {table}, but {} were copied", original.rows, copied.rows)
+        format!(
+            "the backup has {} of {table}, but the copy has {}",
+            pluralize(original.rows, "row"),
+            copied.rows
+        )
     } else if original.written != copied.written {
         format!(
             "the copy of {table} has other values than the backup, for example because a type differs in the cluster"

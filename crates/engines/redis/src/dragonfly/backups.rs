@@ -23,6 +23,7 @@ use mainstay_engine_support::{
     staged::{StagingDirectory, new_backup_metadata, run_while_dir_grows},
 };
 use mainstay_model::backup::{BackupMetadata, Check};
+use mainstay_model::text::pluralize;
 use std::path::{Path, PathBuf};
 
 /// The name of the metadata entry with the minimum number of keys in a backup, in all databases.
@@ -154,7 +155,11 @@ fn compare_keys(saved: u64, read: u64, present: u64) -> Check {
         return Check::new(CHECK_NAME, false, detail);
     }
     let expired = read.saturating_sub(present);
-    Check::new(CHECK_NAME, true, format!("{present} keys; {expired} expired since the backup"))
+    Check::new(
+        CHECK_NAME,
+        true,
+        format!("{}; {expired} expired since the backup", pluralize(present, "key")),
+    )
 }
 
 fn backup_files(node: &Node) -> Result<Vec<String>> {

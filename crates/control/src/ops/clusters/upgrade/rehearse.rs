@@ -17,6 +17,7 @@ use mainstay_model::{
     cluster::{PlannedUpgrade, VersionConfig},
     output,
     schedule::RecurringWindow,
+    text::pluralize,
 };
 use mainstay_operations::{LockMode, Operation, OperationOutcome, StepContext, Tx, Wording, steps};
 use mainstay_rpc::verbs::{PrepareNode, RestoreTestOptions, StageRestore, StageUpgrade};
@@ -186,7 +187,8 @@ fn require_window_fits(window: &RecurringWindow, seconds: f64) -> Result<()> {
     Err(Error::conflict(
         ErrorCode::WindowTooShort,
         format!(
-            "clients would wait for {needed_minutes} minutes, but the window has only {window_minutes}; choose a longer one"
+            "clients would wait for {}, but the window has only {window_minutes}; choose a longer one",
+            pluralize(needed_minutes, "minute")
         ),
     ))
 }
