@@ -44,7 +44,7 @@ pub trait StepTable: StepEnum {
 /// `UndoEffect` and `UndoDb` with those that have an undo.
 #[macro_export]
 macro_rules! steps {
-    ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident())*,)+) => {
+    ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident($($argument:expr)?))*,)+) => {
         // The other arms are internal: `@define` declares one enum, `@sort` distributes the steps
         // over the four subsets, and `@undo` builds a step's `Undo`.
         $crate::steps!(@define Steps $($variant $name)+);
@@ -52,7 +52,7 @@ macro_rules! steps {
 
         impl $crate::StepTable for Steps {
             const ALL: &'static [$crate::Step] =
-                &[$($crate::Step::$kind($name, $title, $crate::steps!(@undo $undo $($why)?)) $(.$flag())*),+];
+                &[$($crate::Step::$kind($name, $title, $crate::steps!(@undo $undo $($why)?)) $(.$flag($($argument)?))*),+];
 
             type Effect = Effect;
             type Db = Db;

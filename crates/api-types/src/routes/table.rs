@@ -368,7 +368,7 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
         start_migration() with MigrationRequest -> operation(ClusterMigrated): Post "/migrations",
             "Migrate a database into a cluster", OWNER dry precondition(MIGRATION_HASH) => start;
         cut_over_migration(id) -> operation(ClusterMigrated): Post "/clusters/{id}/cutover",
-            "Cut over a live migration to the cluster", OWNER checked => cut_over;
+            "Cut over a live migration to the cluster", OWNER dry => cut_over;
         upload_dump(id) with DumpPart -> no_content: Put "/clusters/{id}/dump",
             "Upload part of a dump for a migration", OWNER discreet silent => upload;
     }

@@ -138,8 +138,21 @@ pub(crate) async fn cut_over(
     State(shared): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    query: Query,
 ) -> Answer {
     let cluster = find(&shared, &caller, &id).await?;
+    if query.is_true("dry_run") {
+        migrations::find_awaiting_cutover(&shared.app, &cluster).await?;
+        let summary = format!(
+            "cluster {} will take over from the source, and will accept connections",
+            cluster.name
+        );
+        let warning = "the source will stop accepting writes; applications that use it will get \
+                       errors until they connect to the cluster";
+        let plan =
+            crate::views::dry_run_plan("immediate", vec![summary.into()], vec![warning.into()]);
+        return Ok(Json(plan).into_response());
+    }
     accepted(&shared, &migrations::cut_over(&shared.app, &cluster).await?, None).await
 }
 

@@ -126,7 +126,10 @@ pub(crate) async fn delete(
 ) -> Answer {
     let user = found(&shared, &caller, &id).await?;
     if query.is_true("dry_run") {
-        let summary = format!("user {} will be deleted", user.name);
+        let summary = format!(
+            "user {} will be deleted, with all sessions, memberships and tokens",
+            user.name
+        );
         return plan(&shared, summary, &user, Some(Loss::Everything)).await;
     }
     if body.confirm.as_deref() != Some(&user.name) {

@@ -73,7 +73,7 @@ async fn add(session: &Session, user: String, role: &str) -> Outcome<()> {
 async fn set_role(session: &Session, user: &str, role: &str) -> Outcome<()> {
     let request =
         routes::set_member_role(project(session), user, &SetRole { role: parse_role(role)? });
-    if announce(session, &request, &format!("change the role of {user} to {role}")).await? {
+    if announce(session, &request).await? {
         session.show(&session.send(&request).await?)?;
     }
     Ok(())
@@ -81,7 +81,7 @@ async fn set_role(session: &Session, user: &str, role: &str) -> Outcome<()> {
 
 async fn remove(session: &Session, user: &str) -> Outcome<()> {
     let request = routes::remove_member(project(session), user);
-    if announce(session, &request, &format!("remove {user} from the project")).await? {
+    if announce(session, &request).await? {
         session.send(&request).await?;
         note(format!("{user} removed from the project"));
         note_mapped_role(session, user).await;
@@ -89,24 +89,15 @@ async fn remove(session: &Session, user: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Says which tokens and links end with a change of a user's rights, and which secrets the user has
-/// seen. Returns whether to send the request: a dry run shows the plan with "would `action`" instead.
-pub(super) async fn announce(
-    session: &Session,
-    request: &RawRequest,
-    action: &str,
-) -> Outcome<bool> {
-    let mut plan = session.plan(request).await?;
-    // The first sentence is the change itself.
-    let ending: Vec<String> = plan.summary.drain(..).skip(1).collect();
+/// Shows the plan of a change of a user's rights: which tokens and links end, and which secrets the
+/// user has seen. Returns whether to send the request, which a dry run does not.
+pub(super) async fn announce(session: &Session, request: &RawRequest) -> Outcome<bool> {
+    let plan = session.plan(request).await?;
     if session.is_dry_run() {
-        plan.summary = [vec![format!("would {action}")], ending].concat();
-        plan.summary_messages.clear();
         session.show(&plan)?;
         return Ok(false);
     }
-    ending.iter().for_each(note);
-    plan.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    note(plan.to_text());
     Ok(true)
 }
 

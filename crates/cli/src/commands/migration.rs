@@ -216,10 +216,10 @@ fn describe_effect(effect: Option<OpenEnum<SourceEffect>>) -> String {
 async fn cut_over(session: &Session, cluster: &str) -> Outcome {
     let request = routes::cut_over_migration(cluster);
     if session.is_dry_run() {
-        session.send_or_plan(request, &format!("cut over to cluster {cluster}")).await?;
+        session.show(&session.plan(&request).await?)?;
         return Ok(Exit::Done);
     }
-    session.confirm_without_plan(cluster).await?;
+    session.confirm(&request, cluster).await?;
     let failed_at = |operation: &Operation| operation.cutover?.failed_at;
     let earlier_failure = failed_at(&latest_migration(session, cluster).await?);
     let started = session.send(&request).await?;

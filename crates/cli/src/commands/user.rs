@@ -19,41 +19,16 @@ pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome {
         UserVerb::Me => session.show(&session.get(routes::show_me()).await?)?,
         UserVerb::Administrator { user, switch } => {
             let on = switch == "on";
-            let action = format!(
-                "{} {user}",
-                if on {
-                    "grant administrator rights to"
-                } else {
-                    "revoke the administrator rights of"
-                }
-            );
-            patch(
-                session,
-                &user,
-                PatchUser { administrator: Some(on), ..PatchUser::default() },
-                &action,
-            )
-            .await?;
+            patch(session, &user, PatchUser { administrator: Some(on), ..PatchUser::default() })
+                .await?;
         }
         UserVerb::Disable(args) => {
-            let action = format!("disable user {}", args.user);
-            patch(
-                session,
-                &args.user,
-                PatchUser { disabled: Some(true), ..PatchUser::default() },
-                &action,
-            )
-            .await?;
+            patch(session, &args.user, PatchUser { disabled: Some(true), ..PatchUser::default() })
+                .await?;
         }
         UserVerb::Enable(args) => {
-            let action = format!("enable user {}", args.user);
-            patch(
-                session,
-                &args.user,
-                PatchUser { disabled: Some(false), ..PatchUser::default() },
-                &action,
-            )
-            .await?;
+            patch(session, &args.user, PatchUser { disabled: Some(false), ..PatchUser::default() })
+                .await?;
         }
         UserVerb::Remove(args) => remove(session, &args.user).await?,
         UserVerb::ResetPassword(args) => {
@@ -72,9 +47,9 @@ pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn patch(session: &Session, user: &str, body: PatchUser, action: &str) -> Outcome<()> {
+async fn patch(session: &Session, user: &str, body: PatchUser) -> Outcome<()> {
     let request = routes::patch_user(user, &body);
-    if announce(session, &request, action).await? {
+    if announce(session, &request).await? {
         session.show(&session.send(&request).await?)?;
     }
     Ok(())
@@ -82,11 +57,8 @@ async fn patch(session: &Session, user: &str, body: PatchUser, action: &str) -> 
 
 async fn remove(session: &Session, user: &str) -> Outcome<()> {
     let user = session.get(routes::show_user(user)).await?;
-    let consequence =
-        format!("all sessions, memberships and tokens of user {} are deleted too", user.name);
     let request = routes::delete_user(&user.id, &Confirm { confirm: Some(user.name.clone()) });
-    if announce(session, &request, &format!("delete user {}; {consequence}", user.name)).await? {
-        note(&consequence);
+    if announce(session, &request).await? {
         session.confirm_without_plan(&user.name).await?;
         session.send(&request).await?;
         note(format!("user {} deleted", user.name));

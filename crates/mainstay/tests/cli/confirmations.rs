@@ -25,7 +25,9 @@ fn the_plan_is_shown_before_yes_is_asked_for() {
         let plan = json!({ "kind": "immediate", "summary": ["this will happen"], "steps": [], "warnings": ["this is lost"] });
         (200, plan.to_string())
     });
-    for line in ["cluster delete abc", "cluster stop abc", "cluster resync abc"] {
+    for line in
+        ["cluster delete abc", "cluster stop abc", "cluster resync abc", "migration cutover abc"]
+    {
         let s = run(&[&words(line)[..], &["--server", &server, "--token", "t"]].concat());
         assert!(s.code == 2 && s.out.is_empty(), "{line}: {} {}", s.code, s.err);
         assert!(s.err.contains("this will happen\nwarning: this is lost"), "{line}: {}", s.err);

@@ -277,6 +277,15 @@ pub async fn start(
 /// Requests the cutover of the live migration into this cluster, and returns its operation. The
 /// operation finds the request in the store, and cuts over when the cluster has almost caught up.
 pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
+    let operation = find_awaiting_cutover(app, cluster).await?;
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &cutover_key(&operation), "wanted").await?;
+    store::commit(tx).await?;
+    Ok(operation)
+}
+
+/// Returns the live migration into the cluster. Fails unless it is ready for its cutover.
+pub async fn find_awaiting_cutover(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
     let awaits_cutover = |v: &OperationView| {
         v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP))
@@ -287,11 +296,7 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
         let hint = format!("{list} shows whether one is still copying or has failed");
         Error::conflict(ErrorCode::NoCutover, why).with_hint(hint).with_action(list)
     };
-    let operation = holder.filter(awaits_cutover).ok_or_else(none)?.id;
-    let mut tx = app.store.begin_write().await?;
-    store::kv::put(&mut tx, &cutover_key(&operation), "wanted").await?;
-    store::commit(tx).await?;
-    Ok(operation)
+    Ok(holder.filter(awaits_cutover).ok_or_else(none)?.id)
 }
 
 /// Stores a part of an uploaded dump on the primary's host, where it stays until a migration loads
