@@ -171,7 +171,8 @@ pub async fn add(
     project: &ProjectId,
     new: NewStorage,
 ) -> Result<(StorageRow, StorageReport)> {
-    add_with_purpose(app, project, new, StoragePurpose::NewBackups).await
+    let added = check_and_add(app, project, new, StoragePurpose::NewBackups, false).await?;
+    Ok((added.row, added.report))
 }
 
 /// Like [`add`], but the project's clusters use the storage too if it is the first off-site one.
@@ -181,27 +182,35 @@ pub async fn add_and_cover(
     project: &ProjectId,
     new: NewStorage,
 ) -> Result<(StorageRow, Option<Vec<String>>)> {
-    let secret = new.secret.clone();
-    let (row, _) = check_new(app, project, new, StoragePurpose::NewBackups).await?;
-    let mut tx = app.store.begin_write().await?;
-    insert(app, &mut tx, &row, secret.as_ref()).await?;
-    let covered = cover_with_first_offsite(app, &mut tx, &row).await?;
-    store::commit(tx).await?;
-    Ok((row, covered))
+    let added = check_and_add(app, project, new, StoragePurpose::NewBackups, true).await?;
+    Ok((added.row, added.covered))
 }
 
-async fn add_with_purpose(
+struct AddedStorage {
+    row: StorageRow,
+    report: StorageReport,
+    /// The names of the clusters that use the storage, as it is their first off-site one.
+    covered: Option<Vec<String>>,
+}
+
+/// Checks the storage, and saves it with its credentials.
+async fn check_and_add(
     app: &App,
     project: &ProjectId,
     new: NewStorage,
     purpose: StoragePurpose,
-) -> Result<(StorageRow, StorageReport)> {
+    covers_clusters: bool,
+) -> Result<AddedStorage> {
     let secret = new.secret.clone();
     let (row, report) = check_new(app, project, new, purpose).await?;
     let mut tx = app.store.begin_write().await?;
     insert(app, &mut tx, &row, secret.as_ref()).await?;
+    let covered = match covers_clusters {
+        true => cover_with_first_offsite(app, &mut tx, &row).await?,
+        false => None,
+    };
     store::commit(tx).await?;
-    Ok((row, report))
+    Ok(AddedStorage { row, report, covered })
 }
 
 /// Validates the storage, and has the agent check it. The returned row is not saved yet.
@@ -489,7 +498,7 @@ pub(crate) async fn add_edition(
     new: NewStorage,
     edition: u32,
 ) -> Result<StorageRow> {
-    let (row, _) = add_with_purpose(app, project, new, StoragePurpose::OldBackups).await?;
+    let row = check_and_add(app, project, new, StoragePurpose::OldBackups, false).await?.row;
     if edition == row.edition {
         Ok(row)
     } else {
