@@ -54,7 +54,7 @@ pub struct Operation {
     /// The RFC 3339 times in `failure`, exactly as written there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failure_times: Vec<String>,
-    /// Steps of the operation, in order.
+    /// Steps of the operation, in order. Steps that this request does not need are left out.
     pub steps: Vec<Step>,
     /// ID of the operation that started this one. `null` if there is none.
     pub parent: Option<String>,
@@ -126,7 +126,7 @@ pub struct Step {
     /// Description of the step.
     pub title: String,
     /// `pending`, `running`, `done`, `failed`, `undoing` (being rolled back), `undone` or
-    /// `skipped`.
+    /// `skipped` (by a user).
     pub status: String,
     /// When the step started. `null` if it has not started.
     #[schema(value_type = Option<String>, format = DateTime)]

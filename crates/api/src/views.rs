@@ -254,6 +254,8 @@ pub fn operation(view: OperationView) -> dto::Operation {
     advised.extend(view.cluster.iter().map(|cluster| ActionKind::CutOver.on(cluster)));
     let Message { text: sentence, actions, times } =
         Message::quoting(view.sentence, &advised).with_times();
+    let steps: Vec<_> = view.steps.into_iter().filter(|step| step.is_shown()).collect();
+    let current_step = view.step.filter(|name| steps.iter().any(|step| step.name == *name));
     dto::Operation {
         wording,
         failure,
@@ -263,7 +265,7 @@ pub fn operation(view: OperationView) -> dto::Operation {
         kind: view.kind,
         cluster: view.cluster,
         status: status(view.status).into(),
-        step: view.step,
+        step: current_step,
         percent: view.percent,
         sentence,
         actions,
@@ -273,7 +275,7 @@ pub fn operation(view: OperationView) -> dto::Operation {
         created_at: view.created_at,
         finished_at: view.finished_at,
         error: view.error.map(operation_error),
-        steps: view.steps.into_iter().map(step).collect(),
+        steps: steps.into_iter().map(step).collect(),
         parent: view.parent.map(|p| p.to_string()),
         output: view.output,
         point_of_no_return_passed: view.point_of_no_return_passed,

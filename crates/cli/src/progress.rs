@@ -7,11 +7,11 @@ use mainstay_api_types::Operation;
 use mainstay_model::open_enum::OpenEnum;
 use std::{io::IsTerminal, time::Duration};
 
-/// The display of one operation's progress. `Lines` keeps the line that was printed last, so that
-/// it is not repeated.
+/// The display of one operation's progress. `Lines` keeps the lines that were printed, so that none
+/// is repeated.
 pub enum Progress {
     Bar(ProgressBar),
-    Lines { last: Option<String> },
+    Lines { printed: Vec<String>, was_active: bool },
 }
 
 impl Default for Progress {
@@ -19,7 +19,7 @@ impl Default for Progress {
         if std::io::stderr().is_terminal() {
             Progress::Bar(bar("{spinner} {bar:24} {percent:>3}%  {wide_msg} {elapsed}", 100))
         } else {
-            Progress::Lines { last: None }
+            Progress::Lines { printed: vec![], was_active: false }
         }
     }
 }
@@ -31,11 +31,15 @@ impl Progress {
                 bar.set_position(u64::from(operation.percent));
                 bar.set_message(clean(&bar_message(operation)));
             }
-            Progress::Lines { last } => {
-                let line = step_line(operation);
-                if line.is_some() && *last != line {
-                    note(line.as_deref().unwrap_or_default());
-                    *last = line;
+            // An operation that had ended before it was first shown has no progress to report.
+            Progress::Lines { was_active: false, .. } if operation.finished_at.is_some() => {}
+            Progress::Lines { printed, was_active } => {
+                *was_active = true;
+                for line in begun_step_lines(operation).chain(step_line(operation)) {
+                    if !printed.contains(&line) {
+                        note(&line);
+                        printed.push(line);
+                    }
                 }
             }
         }
@@ -77,8 +81,7 @@ fn bar_message(operation: &Operation) -> String {
     }
 }
 
-/// Formats the current step, such as "3/9 start the engine". As in a plan, steps that were never
-/// needed are not counted.
+/// Formats the current step, such as "3/9 start the engine".
 fn step_line(operation: &Operation) -> Option<String> {
     if let OpenEnum::Unknown(status) = operation.status {
         return Some(format!(
@@ -86,16 +89,22 @@ fn step_line(operation: &Operation) -> Option<String> {
         ));
     }
     let name = operation.step.as_deref()?;
-    let steps: Vec<_> = operation
-        .steps
-        .iter()
-        .filter(|step| step.status != "skipped" || step.finished_at.is_some())
-        .collect();
-    let index = steps.iter().position(|step| step.name == name)?;
+    let index = operation.steps.iter().position(|step| step.name == name)?;
     let undoing = if operation.status == mainstay_api_types::OperationStatus::Unwinding {
         " (undoing)"
     } else {
         ""
     };
-    Some(format!("{}/{} {}{undoing}", index + 1, steps.len(), steps[index].title))
+    Some(format!("{}{undoing}", numbered_title(operation, index)))
+}
+
+/// Formats all steps that have begun. A quick step may begin and end between two events, and its
+/// number would be missing otherwise.
+fn begun_step_lines(operation: &Operation) -> impl Iterator<Item = String> {
+    let begun = operation.steps.iter().enumerate().filter(|(_, step)| step.started_at.is_some());
+    begun.map(|(index, _)| numbered_title(operation, index))
+}
+
+fn numbered_title(operation: &Operation, index: usize) -> String {
+    format!("{}/{} {}", index + 1, operation.steps.len(), operation.steps[index].title)
 }

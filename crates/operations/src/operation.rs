@@ -57,6 +57,9 @@ pub struct Step {
     /// Whether the step is newer than a release of its operation. An unfinished operation that was
     /// started without it continues, and skips it.
     pub is_added: bool,
+    /// The feature that the operation's subject must have for users to see the step, such as
+    /// replicas. See [`OperationListener::has_feature`].
+    pub shown_with: Option<&'static str>,
     /// What the step does, in words for users. Progress and `--dry-run` show it.
     pub title: &'static str,
 }
@@ -72,6 +75,7 @@ impl Step {
             disrupts: false,
             diverges: false,
             is_added: false,
+            shown_with: None,
             title,
         }
     }
@@ -85,6 +89,7 @@ impl Step {
             disrupts: false,
             diverges: false,
             is_added: false,
+            shown_with: None,
             title,
         }
     }
@@ -107,6 +112,12 @@ impl Step {
     /// Marks the step as one that earlier releases of the operation do not have.
     pub const fn added(mut self) -> Self {
         self.is_added = true;
+        self
+    }
+    /// Hides the step from users unless the operation's subject has this feature. The step still
+    /// runs, so a subject that gets the feature after the submission is not harmed.
+    pub const fn shown_with(mut self, feature: &'static str) -> Self {
+        self.shown_with = Some(feature);
         self
     }
 }
@@ -225,13 +236,20 @@ pub trait Operation: Send + Sync + 'static {
 
     /// The names of the steps that this request does not need, according to `needs_step`.
     fn skipped_steps(&self, state: &Self::State) -> Vec<&'static str> {
-        let names = Self::STEPS.iter().map(|step| step.name);
-        names
-            .filter(|name| {
-                <Self::Steps as StepEnum>::parse(name)
-                    .is_some_and(|step| !self.needs_step(step, state))
-            })
-            .collect()
+        step_names::<Self::Steps>(|step| !self.needs_step(step, state))
+    }
+
+    /// Whether the step is not expected to do what its title says. Users do not see such a step,
+    /// but it runs, and it keeps its role as the point of no return. Asked at submission, and again
+    /// after each step for as long as the step is hidden.
+    fn hides_step(&self, step: Self::Steps, state: &Self::State) -> bool {
+        let _ = (step, state);
+        false
+    }
+
+    /// The names of the steps that users do not see, according to `hides_step`.
+    fn hidden_steps(&self, state: &Self::State) -> Vec<&'static str> {
+        step_names::<Self::Steps>(|step| self.hides_step(step, state))
     }
 
     /// The result for a caller that waits for the operation, for example the ID of the new object.
@@ -249,6 +267,12 @@ pub type DbStep<O> = <<O as Operation>::Steps as StepTable>::Db;
 pub type UndoEffectStep<O> = <<O as Operation>::Steps as StepTable>::UndoEffect;
 /// The enum of the `db` steps of the operation `O` that have an undo.
 pub type UndoDbStep<O> = <<O as Operation>::Steps as StepTable>::UndoDb;
+
+/// The names of the steps for which `is_selected` is true.
+fn step_names<S: StepTable>(is_selected: impl Fn(S) -> bool) -> Vec<&'static str> {
+    let names = S::ALL.iter().map(|step| step.name);
+    names.filter(|name| S::parse(name).is_some_and(&is_selected)).collect()
+}
 
 /// Fails the build if an operation leaves out a method for which it has steps.
 fn assert_no_steps<S: StepEnum>(_: S) -> std::future::Ready<Result<()>> {
@@ -359,6 +383,18 @@ pub trait OperationListener<W>: Send + Sync + 'static {
     /// Called after a forced cancel has dropped the running steps of these operations. Stop the
     /// work that they started elsewhere.
     async fn on_interrupted(&self, _operations: &[OperationId], _app: &W) {}
+
+    /// Whether the subject with this lock key has a feature that [`Step::shown_with`] names. Asked
+    /// in the transaction that submits an operation.
+    async fn has_feature(
+        &self,
+        _lock_key: &str,
+        _feature: &str,
+        _app: &W,
+        _tx: &mut Tx,
+    ) -> Result<bool> {
+        Ok(true)
+    }
 }
 
 /// The context of a running step: the shared services, and the calls to its runner.

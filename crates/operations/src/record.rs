@@ -82,15 +82,18 @@ pub(crate) struct OperationRecord {
 }
 
 impl OperationRecord {
-    /// The percentage of steps that are done or skipped. Undone steps do not count.
+    /// The percentage of the shown steps that are done or skipped. Undone steps do not count.
     pub fn percent_done(&self) -> u8 {
         let done = self.steps_done();
-        (done * 100 / self.steps.len().max(1)) as u8
+        (done * 100 / self.shown_steps().count().max(1)) as u8
     }
-    /// The number of steps that are done or skipped.
+    /// The steps that users see.
+    pub fn shown_steps(&self) -> impl Iterator<Item = &StepView> {
+        self.steps.iter().filter(|step| step.is_shown())
+    }
+    /// The number of shown steps that are done or skipped.
     pub fn steps_done(&self) -> usize {
-        self.steps
-            .iter()
+        self.shown_steps()
             .filter(|s| matches!(s.status, StepStatus::Done | StepStatus::Skipped))
             .count()
     }
@@ -178,6 +181,7 @@ pub(crate) fn pending_steps(plan: &[Step]) -> Vec<StepView> {
         started_at: None,
         finished_at: None,
         error: None,
+        is_hidden: false,
     };
     plan.iter().map(step).collect()
 }

@@ -133,6 +133,17 @@ impl<W: Send + Sync + 'static> OperationListener<AnyApp> for ErasedListener<W> {
         let Ok(app) = app.downcast::<W>() else { return };
         self.0.on_interrupted(operations, &app).await;
     }
+
+    async fn has_feature(
+        &self,
+        lock_key: &str,
+        feature: &str,
+        app: &AnyApp,
+        tx: &mut Tx,
+    ) -> Result<bool> {
+        let app = app.downcast::<W>()?;
+        self.0.has_feature(lock_key, feature, &app, tx).await
+    }
 }
 
 /// An `Operation` with its types erased and its state as JSON, so that one registry can hold all
@@ -144,6 +155,7 @@ pub(crate) trait DynOperation: Send + Sync {
     fn wording(&self) -> &'static Wording;
     fn is_preemptible(&self) -> bool;
     fn skipped_steps(&self, state: &Value) -> Result<Vec<&'static str>>;
+    fn hidden_steps(&self, state: &Value) -> Result<Vec<&'static str>>;
     fn output(&self, state: &Value) -> Result<Value>;
     async fn check(&self, app: &AnyApp, state: &Value) -> Result<()>;
     async fn effect(
@@ -205,6 +217,10 @@ impl<W: Send + Sync + 'static> DynOperation for Registered<W> {
 
     fn skipped_steps(&self, state: &Value) -> Result<Vec<&'static str>> {
         Ok(self.load(state)?.skipped_steps())
+    }
+
+    fn hidden_steps(&self, state: &Value) -> Result<Vec<&'static str>> {
+        Ok(self.load(state)?.hidden_steps())
     }
 
     fn output(&self, state: &Value) -> Result<Value> {
@@ -301,6 +317,7 @@ trait LoadedOperation<W>: Send + Sync {
     fn state(&self) -> serde_json::Result<Value>;
     fn output(&self) -> serde_json::Result<Value>;
     fn skipped_steps(&self) -> Vec<&'static str>;
+    fn hidden_steps(&self) -> Vec<&'static str>;
     fn check<'a>(&'a self, app: &'a W) -> StepFuture<'a>;
     fn effect<'a>(
         &'a mut self,
@@ -340,6 +357,10 @@ impl<O: Operation> LoadedOperation<O::AppState> for Loaded<'_, O> {
 
     fn skipped_steps(&self) -> Vec<&'static str> {
         O::skipped_steps(self.operation, &self.state)
+    }
+
+    fn hidden_steps(&self) -> Vec<&'static str> {
+        O::hidden_steps(self.operation, &self.state)
     }
 
     fn check<'a>(&'a self, app: &'a O::AppState) -> StepFuture<'a> {

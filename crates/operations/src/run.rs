@@ -138,12 +138,31 @@ impl OperationRun {
         }
     }
 
+    /// Publishes that a step or its undo begins. A hidden step keeps the previous message.
+    fn begin_progress(&self, index: usize, sentence: &str) {
+        let step = &self.record.steps[index];
+        let sentence = if step.is_shown() { sentence } else { self.record.sentence.as_str() };
+        let total = self.record.shown_steps().count();
+        self.progress.begin(&step.name, self.record.steps_done(), total, sentence);
+        self.runner.publish(&self.record.id);
+    }
+
+    /// Shows the pending steps that the operation hid, and for which earlier steps have found work.
+    pub fn reveal_steps(&self, record: &mut OperationRecord) {
+        for (step, recorded) in self.steps().iter().zip(&mut record.steps) {
+            let is_pending = recorded.status == StepStatus::Pending;
+            if recorded.is_hidden && is_pending && step.shown_with.is_none() {
+                let hidden = self.entry.hidden_steps(&record.state).unwrap_or_default();
+                recorded.is_hidden = hidden.contains(&step.name);
+            }
+        }
+    }
+
     /// Runs one step. If it fails, the rollback starts, or the operation gets stuck if a rollback
     /// is no longer possible.
     async fn run_step(&mut self, index: usize) -> Result<(), RunStop> {
         let step = self.steps()[index];
-        self.progress.begin(step.name, self.record.steps_done(), self.steps().len(), step.title);
-        self.runner.publish(&self.record.id);
+        self.begin_progress(index, step.title);
         if let Some(e) = self.check_before(index).await? {
             return self.fail_between_steps(e).await;
         }
@@ -216,9 +235,7 @@ impl OperationRun {
     /// Undoes one step. If that fails, the operation gets stuck.
     async fn undo_step(&mut self, index: usize) -> Result<(), RunStop> {
         let step = self.steps()[index];
-        let sentence = format!("undoes: {}", step.title);
-        self.progress.begin(step.name, self.record.steps_done(), self.steps().len(), &sentence);
-        self.runner.publish(&self.record.id);
+        self.begin_progress(index, &format!("undoes: {}", step.title));
         if step.kind == StepKind::Effect && self.record.steps[index].status != StepStatus::Undoing {
             let edit =
                 |record: &mut OperationRecord| record.steps[index].status = StepStatus::Undoing;

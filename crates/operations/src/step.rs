@@ -268,6 +268,7 @@ impl OperationRun {
                 Err(e) => return Ok(AttemptResult::Failed(e)),
             }
             edit(&mut next);
+            self.reveal_steps(&mut next);
             let saved = match self.save(&mut tx, &mut next).await {
                 Ok(Some(saved)) => saved,
                 Ok(None) => return Err(RunStop::Lost),

@@ -55,13 +55,14 @@ impl RunnerCore {
         submission: Submission,
     ) -> BoxFuture<'a, Result<OperationId>> {
         Box::pin(async move {
-            let record = self.new_record(
+            let mut record = self.new_record(
                 submission.kind,
                 submission.state,
                 submission.subject,
                 submission.lock,
                 submission.requested_by,
             )?;
+            self.hide_steps_without_feature(tx, &mut record).await?;
             let takes_lock = record.lock != LockMode::None;
             let key = if takes_lock { record.cluster_key.clone() } else { None };
             if let Some(key) = &key
@@ -183,8 +184,10 @@ impl RunnerCore {
         // An unreadable state is refused now, instead of making the operation stuck later.
         entry.output(&state)?;
         let skipped_steps = entry.skipped_steps(&state)?;
+        let hidden_steps = entry.hidden_steps(&state)?;
         let mut steps = pending_steps(entry.steps());
         for step in &mut steps {
+            step.is_hidden = hidden_steps.contains(&step.name.as_str());
             if skipped_steps.contains(&step.name.as_str()) {
                 step.status = StepStatus::Skipped;
             }
@@ -223,6 +226,26 @@ impl RunnerCore {
         })
     }
 
+    /// Hides the steps that are about a feature which the operation's subject lacks.
+    async fn hide_steps_without_feature(
+        &self,
+        tx: &mut Tx,
+        record: &mut OperationRecord,
+    ) -> Result<()> {
+        let (Some(listener), Some(app), Some(key)) =
+            (self.registry().listener(), self.app(), record.cluster_key.clone())
+        else {
+            return Ok(());
+        };
+        let plan = self.registry().steps(&record.kind).unwrap_or_default();
+        for (step, recorded) in plan.iter().zip(&mut record.steps) {
+            if let Some(feature) = step.shown_with {
+                recorded.is_hidden = !listener.has_feature(&key, feature, &app, tx).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the child with this key, and submits it first unless it is active or has succeeded.
     /// It works under the parent's lock and takes none itself.
     pub(crate) async fn ensure_child(
@@ -252,6 +275,7 @@ impl RunnerCore {
             record.project = parent_record.project;
             record.cluster = parent_record.cluster;
             record.cluster_key = parent_record.cluster_key;
+            self.hide_steps_without_feature(&mut tx, &mut record).await?;
             match journal::insert(&mut tx, &record).await {
                 Err(e)
                     if matches!(

@@ -91,6 +91,21 @@ pub struct StepView {
     pub finished_at: Option<Time>,
     /// The error with which the step or its undo failed.
     pub error: Option<Error>,
+    /// Whether the step has nothing to do that users would recognize. It runs all the same.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hidden: bool,
+}
+
+impl StepView {
+    /// Whether users see and count the step. They see every step that has failed, or that one of
+    /// them has skipped.
+    pub fn is_shown(&self) -> bool {
+        match self.status {
+            // Only a step that a user has skipped has an end time.
+            StepStatus::Skipped => self.finished_at.is_some(),
+            _ => !self.is_hidden || self.error.is_some(),
+        }
+    }
 }
 
 /// A snapshot of an operation's status and progress.
@@ -157,4 +172,22 @@ pub struct OperationPage<T> {
     pub items: Vec<T>,
     /// The cursor of the next page. `None` on the last page.
     pub next: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_is_shown_unless_it_was_unneeded_or_is_hidden_without_an_error() {
+        // This is a step as earlier releases have stored it.
+        let stored = r#"{"name":"a","title":"A","status":"done","started_at":null,"finished_at":null,"error":null}"#;
+        let step: StepView = serde_json::from_str(stored).unwrap();
+        let hidden = StepView { is_hidden: true, ..step.clone() };
+        let failed = StepView { error: Some(Error::internal("broken")), ..hidden.clone() };
+        let unneeded = StepView { status: StepStatus::Skipped, ..step.clone() };
+        let skipped_by_user = StepView { finished_at: Some(Time(1)), ..unneeded.clone() };
+        let shown = [step, hidden, failed, unneeded, skipped_by_user].map(|step| step.is_shown());
+        assert_eq!(shown, [true, false, true, false, true]);
+    }
 }

@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
-use mainstay_control::Actor;
+use mainstay_control::{Actor, ops::features};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Message, OperationId};
 use mainstay_operations::{LockMode, Operation, OperationView, Step};
 use sha2::{Digest, Sha256};
@@ -78,6 +78,8 @@ pub(crate) struct DryRunPlan<'a> {
     lock: LockMode,
     /// ID of the cluster or backup that it locks.
     locks: Option<&'a str>,
+    /// ID of the cluster whose features decide which steps are listed.
+    cluster: Option<&'a str>,
     summary: Vec<Message>,
     warnings: Vec<Message>,
     numbers: BTreeMap<String, Option<u64>>,
@@ -92,21 +94,41 @@ impl<'a> DryRunPlan<'a> {
             steps: O::STEPS.to_vec(),
             lock: O::LOCK,
             locks: None,
+            cluster: None,
             summary: vec![summary.into()],
             warnings: vec![],
             numbers: BTreeMap::new(),
             new_cluster: None,
         }
     }
-    /// Removes steps that have nothing to do.
+    /// Removes steps that the operation skips.
     pub(crate) fn without(mut self, steps: &[&str]) -> Self {
         self.steps.retain(|step| !steps.contains(&step.name));
         self
     }
+    /// Removes steps that run, but that users do not see. If one is the point of no return, the
+    /// next listed step takes its place.
+    pub(crate) fn hiding(mut self, steps: &[&str]) -> Self {
+        let mut is_past_return = false;
+        self.steps.retain_mut(|step| {
+            if steps.contains(&step.name) {
+                is_past_return |= step.point_of_no_return;
+                return false;
+            }
+            step.point_of_no_return |= std::mem::take(&mut is_past_return);
+            true
+        });
+        self
+    }
+    /// Names the cluster that the operation works on, so that the plan hides steps about features
+    /// that it lacks. [`Self::locking`] does so too.
+    pub(crate) fn on_cluster(self, id: &'a str) -> Self {
+        DryRunPlan { cluster: Some(id), ..self }
+    }
     /// Names the object that the operation locks, so that the plan warns if another operation holds
     /// it.
     pub(crate) fn locking(self, key: &'a str) -> Self {
-        DryRunPlan { locks: Some(key), ..self }
+        DryRunPlan { locks: Some(key), ..self.on_cluster(key) }
     }
     /// Adds a sentence to the summary.
     pub(crate) fn also(mut self, sentence: impl Into<Message>) -> Self {
@@ -131,6 +153,10 @@ impl<'a> DryRunPlan<'a> {
 
     /// The response to `?dry_run=true`.
     pub(crate) async fn planned(mut self, shared: &ApiState) -> Answer {
+        if let Some(cluster) = self.cluster {
+            let hidden = features::hidden_steps(&shared.app, cluster, &self.steps).await?;
+            self = self.hiding(&hidden);
+        }
         let holder = match self.locks {
             Some(key) => shared.app.runner.blocker(key, self.lock).await?,
             None => None,

@@ -194,6 +194,7 @@ async fn plan_creation(shared: &ApiState, caller: &Caller, new: &NewCluster) -> 
         true => dry_run,
         false => dry_run.without(&[mainstay_control::ops::backups::first_backup::FIRST_BACKUP]),
     };
+    let dry_run = dry_run.hiding(if planned.replicas == 0 { &["seed_replicas"] } else { &[] });
     let dry_run = dry_run.warning(planned.warnings.clone()).warning(unit_warnings);
     let requires_tls = protection::requires_tls(&shared.app, new.require_tls);
     let dry_run = backups
@@ -472,8 +473,9 @@ fn describe_remaining_backups(
         }
         _ => {
             format!(
-                "{deleted_clause}{} will be kept for {days} days; until then {undelete} restores the cluster",
-                pluralize(remaining, "backup")
+                "{deleted_clause}{} will be kept for {}; until then {undelete} restores the cluster",
+                pluralize(remaining, "backup"),
+                pluralize(days, "day")
             )
         }
     };

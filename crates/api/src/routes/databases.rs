@@ -21,7 +21,7 @@ use mainstay_control::{
     ops::clusters::set_database::SetDatabase, requests::clusters::db_users,
     services::clusters::slots,
 };
-use mainstay_model::{amount::approximate_size, error::sanitize};
+use mainstay_model::{amount::approximate_size, error::sanitize, text::pluralize};
 
 /// The cluster and the name of the database or slot in the path.
 type Named = Path<(String, String)>;
@@ -88,10 +88,7 @@ pub(crate) async fn delete(
                 "no backup will be made: what was written since the last backup will be lost",
             ]),
             false => dry_run
-                .also(format!(
-                    "the cluster will be backed up first; that backup will be kept for {} days",
-                    shared.app.options.final_backup_days
-                ))
+                .also(format!("the cluster will be backed up first; that backup will be kept for {}", pluralize(shared.app.options.final_backup_days, "day")))
                 .warning(Vec::from_iter(cluster.pitr.is_none().then_some(
                     "if clients write to the database during that backup, it is deleted only if data loss is allowed",
                 ))),
@@ -108,6 +105,8 @@ pub(crate) async fn delete(
                 .into_iter()
                 .collect(),
         );
+        let allows_data_loss = on.caller.actor.allows_data_loss;
+        let dry_run = dry_run.without(if allows_data_loss { &["fingerprint"] } else { &[] });
         return dry_run.without(&["create"]).locking(cluster.id.as_str()).planned(shared).await;
     }
     let operation = db_users::delete_database(

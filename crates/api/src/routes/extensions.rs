@@ -55,6 +55,13 @@ pub(crate) async fn remove(
 }
 
 async fn set(on: OnCluster, change: ExtensionChange<'_>) -> Answer {
+    // If the extension cannot be found, the check below says why.
+    let found = extensions::find_available(&on.shared.app, &on.cluster().await?, change).await.ok();
+    let is_preloaded = found.as_ref().is_some_and(|extension| extension.preload);
+    let permission = found.and_then(|extension| extension.permission);
+    let missing_permission = permission.filter(|permission| change.wanted && !permission.granted);
+    let needs_settings = is_preloaded || missing_permission.is_some();
+    let on = on.hiding(if needs_settings { &[] } else { &["record", "tell_nodes"] });
     let app = &on.shared.app;
     let actor = &on.caller.actor;
     let location = change
@@ -63,10 +70,7 @@ async fn set(on: OnCluster, change: ExtensionChange<'_>) -> Answer {
         .unwrap_or_default();
     let summary = match change.wanted {
         true => {
-            // If the extension cannot be found, the check below says why.
-            let found = extensions::find_available(app, &on.cluster().await?, change).await;
-            let permission = found.ok().and_then(|extension| extension.permission);
-            let allowed = permission.filter(|permission| !permission.granted).map(|permission| {
+            let allowed = missing_permission.map(|permission| {
                 format!(", and {} will be turned on. {}", permission.setting, permission.allows)
             });
             let allowed = allowed.unwrap_or_default();

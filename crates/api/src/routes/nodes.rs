@@ -237,7 +237,7 @@ pub(crate) async fn move_to(
             }
             true => dry_run
                 .also("it is the primary, so connections will wait while the new node is promoted; those that cannot move will be closed"),
-            false => dry_run.without(&["check", "promote"]),
+            false => dry_run.hiding(&["check", "promote"]),
         };
         return dry_run
             .warning(placement.warnings)

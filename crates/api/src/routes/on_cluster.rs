@@ -70,6 +70,8 @@ pub(crate) struct OnCluster {
     path: ClusterPath,
     query: Query,
     headers: HeaderMap,
+    /// The steps that the plan of a dry run does not list.
+    hidden_steps: &'static [&'static str],
 }
 
 #[derive(Deserialize)]
@@ -97,6 +99,7 @@ impl FromRequestParts<ApiState> for OnCluster {
             path,
             query,
             headers: parts.headers.clone(),
+            hidden_steps: &[],
         })
     }
 }
@@ -104,6 +107,11 @@ impl FromRequestParts<ApiState> for OnCluster {
 impl OnCluster {
     pub fn is_dry_run(&self) -> bool {
         self.query.is_true("dry_run")
+    }
+
+    /// Leaves steps that this request does not need out of the plan of [`Self::run`].
+    pub fn hiding(self, hidden_steps: &'static [&'static str]) -> Self {
+        OnCluster { hidden_steps, ..self }
     }
 
     /// Returns the cluster in the path. Fails if it has changed since the caller read it.
@@ -139,6 +147,7 @@ impl OnCluster {
         let numbers = check(&cluster).await?;
         if self.is_dry_run() {
             let dry_run = DryRunPlan::of::<O>(format!("in cluster {}, {summary}", cluster.name))
+                .hiding(self.hidden_steps)
                 .locking(cluster.id.as_str());
             return numbers
                 .into_iter()

@@ -36,6 +36,12 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn set(on: OnCluster, Body(body): Body<dto::SetPointInTime>) -> Answer {
+    let is_enabled = on.cluster().await?.pitr.is_some();
+    let on = on.hiding(match (body.on, is_enabled) {
+        (true, false) => &["last_wal"],
+        (true, true) => &["last_wal", "base"],
+        (false, _) => &["base"],
+    });
     let summary = match body.on {
         true => {
             "point-in-time recovery (PITR) will be enabled; the recovery window will start with the next backup"

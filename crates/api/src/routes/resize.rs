@@ -51,6 +51,7 @@ fn resize_dry_run(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'stat
         cluster.name,
         describe_size(&planned.size)
     ))
+    .hiding(&planned.hidden_steps())
     .warning(planned.warnings);
     let dry_run = if planned.changes.is_empty() {
         dry_run
@@ -60,7 +61,7 @@ fn resize_dry_run(cluster: &Cluster, planned: PlannedResize) -> DryRunPlan<'stat
     match planned.needs_restart {
         true if planned.is_single => dry_run.also("the only node will restart; clients will be disconnected until it is back"),
         true => dry_run.also("the nodes will restart one by one; where a replica can take over, clients will wait only for its promotion"),
-        false => dry_run.also("no node will restart").without(&["restart"]),
+        false => dry_run.also("no node will restart"),
     }
 }
 
@@ -117,6 +118,7 @@ pub(crate) async fn plan(on: OnCluster, Body(body): Body<dto::PlanMaintenance>) 
         return dry_run
             .also(format!("it will wait for {}, for {} minutes", window.begins, window.minutes))
             .warning(Vec::from_iter(replaced))
+            .on_cluster(cluster.id.as_str())
             .planned(shared)
             .await;
     }

@@ -42,7 +42,9 @@ use mainstay_model::{
     cluster_copy::parse_lifetime,
     restore::{Restore, RestoreStatus},
     role::Role,
+    text::pluralize,
 };
+use mainstay_operations::Operation;
 use mainstay_store::restores::RestoreFilter;
 
 fn to_request(body: dto::RestoreRequest) -> Result<RestoreRequest> {
@@ -104,7 +106,8 @@ pub(crate) async fn run(
     }
     let request = to_request(body)?;
     if query.is_true("dry_run") {
-        let plan = restores::plan(&shared.app, &caller.project.id, &request).await?.plan;
+        let planned = restores::plan(&shared.app, &caller.project.id, &request).await?;
+        let plan = planned.plan.clone();
         let moment = plan.until.map(|t| format!(" as of {t}")).unwrap_or_default();
         let summary = format!("backup {} will be restored to {}{moment}", plan.backup, plan.target);
         let dry_run = match request.to {
@@ -113,12 +116,13 @@ pub(crate) async fn run(
             }
             Some(_) if request.delta => DryRunPlan::of::<DeltaRestore>(summary),
             Some(_) => DryRunPlan::of::<restore_in_place::RestoreInPlace>(summary),
-            None if request.lifetime_seconds.is_some() => {
+            None if planned.has_first_backup(&shared.app) => {
                 DryRunPlan::of::<restore_new::RestoreNew>(summary)
-                    .without(&[mainstay_control::ops::backups::first_backup::FIRST_BACKUP])
             }
-            None => DryRunPlan::of::<restore_new::RestoreNew>(summary),
+            None => DryRunPlan::of::<restore_new::RestoreNew>(summary)
+                .without(&[ops::backups::first_backup::FIRST_BACKUP]),
         };
+        let dry_run = planned.target_id().into_iter().fold(dry_run, DryRunPlan::on_cluster);
         // `GATHER` and `MEET` are steps that only the restore of a group needs.
         let dry_run =
             plan.notes.into_iter().fold(dry_run.without(&[GATHER, MEET]), DryRunPlan::also);
@@ -214,6 +218,7 @@ async fn plan_extraction(
         .then(|| format!("not checked: whether the backup has {object_name}, and whether it can be copied; that shows once the backup is read"));
     let precision_warning = time_warning(&shared.app, &target.engine, source).await;
     DryRunPlan::of::<ops::restores::extract::Extract>(summary)
+        .hiding(&ops::restores::extract::Extract.hidden_steps(&state))
         .warning(loss_warning.into_iter().chain(unknown).chain(precision_warning).collect())
         .number("rows", rows)
         .number("seconds", seconds.map(|seconds| seconds.ceil() as u64))
@@ -329,8 +334,8 @@ pub(crate) async fn undo(
         let summary =
             format!("cluster {} will return to the data it had {from}", restore.target_name);
         let kept_note = format!(
-            "data written since {since} will be kept for {} days; undo again to return to it",
-            shared.app.options.replaced_data_days
+            "data written since {since} will be kept for {}; undo again to return to it",
+            pluralize(shared.app.options.replaced_data_days, "day")
         );
         // A delta restore has overwritten the old data, so its undo restores the safety backup.
         if let Some(planned) = restores::plan_undo_by_backup(&shared.app, &restore).await? {

@@ -30,6 +30,7 @@ use mainstay_model::{
 use std::net::IpAddr;
 
 pub(crate) async fn set_pooling(on: OnCluster, Body(body): Body<dto::SetPooling>) -> Answer {
+    let on = on.hiding(if body.mode.is_some() { &[] } else { &["find_ports"] });
     let check = async |cluster: &Cluster| {
         pooling::plan_change(&on.shared.app, cluster, body.mode, body.size).await.map(drop)
     };
@@ -47,6 +48,7 @@ pub(crate) async fn set_extra_endpoint(
     on: OnCluster,
     Body(body): Body<dto::SetExtraEndpoint>,
 ) -> Answer {
+    let on = on.hiding(if body.enabled { &[] } else { &["find_port"] });
     let check = async |cluster: &Cluster| {
         extra_endpoint::plan_port(&on.shared.app, cluster, body.enabled).await.map(drop)
     };

@@ -62,7 +62,7 @@ fn dry_run_plan(
         _ => dry_run.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
     };
     dry_run = match planned.removed.is_empty() {
-        true => dry_run.without(&["retire", "forget"]),
+        true => dry_run.hiding(&["retire", "forget"]),
         false => dry_run.also(format!(
             "these nodes will be deleted when they have no keys left: {}",
             planned.removed.join(", ")

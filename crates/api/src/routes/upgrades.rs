@@ -38,6 +38,7 @@ use mainstay_control::{
 };
 use mainstay_model::{
     ActionKind, Message, Result, build::plain_version, cluster::Cluster, schedule::RecurringWindow,
+    text::pluralize,
 };
 
 pub(crate) async fn upgrade(
@@ -109,7 +110,10 @@ async fn plan_upgrade(
     let (effects, risks) = minor_effects(cluster, &planned);
     let undo = ActionKind::UndoUpgrade.on(name).short();
     let days = shared.app.options.replaced_data_days;
-    let undo_note = format!("the old data will be kept for {days} days; return to it with {undo}");
+    let undo_note = format!(
+        "the old data will be kept for {}; return to it with {undo}",
+        pluralize(days, "day")
+    );
     let dry_run = match planned.how {
         UpgradeMethod::Restart if rehearse_only || window.is_some() => {
             return Err(upgrades::nothing_to_rehearse(&planned.to).into());
@@ -143,6 +147,7 @@ async fn plan_upgrade(
         )),
         None => dry_run,
     };
+    let dry_run = dry_run.on_cluster(cluster.id.as_str());
     let dry_run = if needs_lock { dry_run.locking(cluster.id.as_str()) } else { dry_run };
     let dry_run = effects.into_iter().fold(dry_run, |dry_run, effect| dry_run.also(effect));
     dry_run.warning([risks, planned.warnings].concat()).planned(shared).await
@@ -252,8 +257,8 @@ pub(crate) async fn undo(
             cluster.name, old.release.version
         );
         let lost = format!(
-            "the cluster will lose all data written since {since}; that data will be kept for {} days, and another undo returns to it",
-            shared.app.options.replaced_data_days
+            "the cluster will lose all data written since {since}; that data will be kept for {}, and another undo returns to it",
+            pluralize(shared.app.options.replaced_data_days, "day")
         );
         let lost_slots = slots::data_replacement_warning(&shared.app, &cluster.id).await?;
         return DryRunPlan::of::<UndoUpgrade>(summary)

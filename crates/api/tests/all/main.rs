@@ -34,6 +34,7 @@ mod sso;
 mod sso_provider;
 mod sso_trial;
 mod sso_vendors;
+mod steps;
 mod storages;
 mod streams;
 mod support;

@@ -1,9 +1,9 @@
-//! Hooks for the end of every operation: they queue notifications, and set the state of a cluster
-//! whose operation was left unfinished.
+//! Hooks for every operation: they queue notifications, set the state of a cluster whose operation
+//! was left unfinished, and say which features a cluster has.
 
 use crate::{
     App,
-    ops::{monitoring::notices, nodes::node_steps},
+    ops::{features, monitoring::notices, nodes::node_steps},
 };
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -69,5 +69,15 @@ impl OperationListener<App> for ClusterListener {
         if tokio::time::timeout(CANCEL_TIMEOUT, join_all(calls)).await.is_err() {
             tracing::warn!("a host is still working for an operation that was interrupted");
         }
+    }
+
+    async fn has_feature(
+        &self,
+        lock_key: &str,
+        feature: &str,
+        app: &App,
+        tx: &mut Tx,
+    ) -> Result<bool> {
+        features::has(app, tx, lock_key, feature).await
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod backups;
 pub mod clusters;
+pub mod features;
 pub mod hosts;
 pub mod listener;
 pub mod monitoring;

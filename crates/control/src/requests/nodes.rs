@@ -418,6 +418,8 @@ pub async fn move_away(
     let to_move = |(name, to): (&String, _)| {
         Ok(move_node::Move { old: find(&topology, name)?.id.clone(), new: NodeId::new(), to })
     };
+    let is_replica =
+        |name: &String| find(&topology, name).is_ok_and(|node| !topology.is_primary(node));
     let state = move_node::State {
         cluster: cluster.id.clone(),
         moves: nodes
@@ -430,6 +432,7 @@ pub async fn move_away(
         had_read_only: cluster.read_only.is_some(),
         default_port: engines::get(app, &cluster.engine).await?.default_port,
         allows_data_loss: by.allows_data_loss,
+        moves_only_replicas: nodes.iter().all(is_replica),
     };
     state.guard_data(app, cluster).await?;
     submit::<move_node::MoveNode>(app, by, cluster, &state).await

@@ -18,6 +18,7 @@ pub mod rehearsals;
 pub mod source;
 mod space;
 pub mod stale_database;
+mod steps;
 
 pub use planning::{PlannedRestore, plan};
 pub use source::RestoreRequest;

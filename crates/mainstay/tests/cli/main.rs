@@ -7,6 +7,7 @@ mod exit_codes;
 mod later_server;
 mod latest_backup;
 mod local_server;
+mod output;
 mod support;
 mod usage;
 mod verbs;

@@ -102,6 +102,10 @@ impl Operation for SetPitr {
         !matches!(step, Steps::LastWal) || state.keeping.is_none()
     }
 
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        step == Steps::Base && (state.keeping.is_none() || state.before.is_some())
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         output::PitrSet { cluster: state.cluster.clone(), backup: state.base.clone() }
     }

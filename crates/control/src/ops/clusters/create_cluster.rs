@@ -10,6 +10,7 @@ use crate::{
     ops::{
         backups::first_backup::{self, FIRST_BACKUP},
         clusters::addresses::{self, AddressAssignment},
+        features,
         nodes::{cold_start, node_steps, shard_steps},
     },
     plan::nodes::slot_map,
@@ -45,7 +46,7 @@ steps! {
     RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
     PrepareNodes = effect("prepare_nodes", "Create the nodes' directories", undo),
     StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo("removed with the node")),
-    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo("removed with the node")),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo("removed with the node")).shown_with(features::REPLICAS),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
     FirstBackup = effect(FIRST_BACKUP, "Make the first backup", no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),

@@ -20,6 +20,7 @@ use crate::{
     app::{call_agent, call_agent_on},
     ops::{
         backups::child_backup,
+        features,
         nodes::{cold_start, node_steps},
         restores::revisions,
     },
@@ -84,7 +85,7 @@ steps! {
     Compare = effect("compare", "Compare the data on both sides", no_undo("only looks")).diverges(),
     StageRaised = effect("stage_raised", "Copy the data with a higher revision", undo).diverges().added(),
     SwitchToRaised = effect("switch_to_raised", "Start the primary from that copy", undo).diverges().added(),
-    Rejoin = effect("rejoin", "Rebuild the other nodes", no_undo("their previous data is deleted")).no_return().added(),
+    Rejoin = effect("rejoin", "Rebuild the other nodes", no_undo("their previous data is deleted")).no_return().added().shown_with(features::REPLICAS),
     DrainSource = effect(DRAIN, "Move the messages from the source to the cluster", no_undo("the cluster has the only copy of moved messages")).no_return().added(),
     OpenEndpoint = effect("open_endpoint", "Allow client connections to the cluster", no_undo(FORWARD)).no_return(),
     FindUsers = effect("find_users", "List the logins that came along", no_undo(FORWARD)).added(),
@@ -464,7 +465,7 @@ async fn wait_for_cutover(
                 }
                 Ok(bytes) => {
                     let cut_over = ActionKind::CutOver.on(&topology.cluster.name);
-                    let next = format!("to cut over: {}", cut_over.command);
+                    let next = format!("when you are ready: {}", cut_over.command);
                     format!("the cluster follows the source, {} MB behind; {next}", bytes >> 20)
                 }
                 Err(e) if !e.is_transient() => return Err(e),

@@ -44,13 +44,16 @@ pub struct State {
     /// The primary before the restart, which an undo promotes again.
     pub primary_before: Option<NodeId>,
     pub restart_needed: bool,
+    /// Whether the plan of the request has announced a restart.
+    #[serde(default)]
+    pub expects_restart: bool,
 }
 
 steps! {
     Record = db("record", "Save the new size", undo),
     Raise = effect("raise_limits", "Raise the limits that grow", undo),
     Configure = effect("configure", "Apply the settings for the new size", undo),
-    Restart = effect("restart", "Restart the nodes one by one, if a setting needs it", undo),
+    Restart = effect("restart", "Restart the nodes one by one", undo),
     Lower = effect("lower_limits", "Lower the limits that shrink", no_undo("last step")).no_return(),
 }
 
@@ -165,6 +168,18 @@ impl Operation for Resize {
             Ok(())
         } else {
             change(tx, &state.cluster, |setup| setup.is_resizing = false).await
+        }
+    }
+
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        let old = limits(state.size_before.as_ref());
+        let new = limits(state.size.as_ref());
+        let has_one_size = state.node_sizes_before.is_empty();
+        match step {
+            Steps::Raise => has_one_size && larger_limits(old, new) == old,
+            Steps::Lower => has_one_size && larger_limits(old, new) == new,
+            Steps::Restart => !state.expects_restart && !state.restart_needed,
+            Steps::Record | Steps::Configure => false,
         }
     }
 

@@ -98,6 +98,11 @@ impl Operation for SetExtension {
         store::clusters::update(tx, &cluster).await
     }
 
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        let needs_settings = state.preload || (state.wanted && state.permission.is_some());
+        matches!(step, Steps::Record | Steps::TellNodes) && !needs_settings
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         output::ExtensionSet {
             cluster: state.cluster.clone(),

@@ -96,6 +96,10 @@ impl Operation for SetExtraEndpoint {
         record(tx, &state.cluster, |cluster| cluster.setup.extra_port = state.before).await
     }
 
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        step == Steps::FindPort && state.wished_port.is_none()
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         output::ClusterOutput { cluster: state.cluster.clone() }
     }

@@ -94,6 +94,10 @@ impl Operation for SetPooling {
         record(tx, &state.cluster, |cluster| cluster.setup.pooling.clone_from(&state.before)).await
     }
 
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        step == Steps::FindPorts && state.wanted.is_none()
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         output::ClusterOutput { cluster: state.cluster.clone() }
     }

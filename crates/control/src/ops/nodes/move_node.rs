@@ -48,6 +48,9 @@ pub struct State {
     /// Whether the user accepts the loss of volatile data.
     #[serde(default)]
     pub allows_data_loss: bool,
+    /// Whether none of the nodes was a primary when the operation began.
+    #[serde(default)]
+    pub moves_only_replicas: bool,
 }
 
 /// The replacement of the node `old` by the node `new`.
@@ -81,8 +84,8 @@ const FORWARD: &str = "past the point of no return";
 
 steps! {
     Add = effect("add", "Add a replica on the other host", undo),
-    Check = effect("check", "Check that it can be promoted, if the primary moves", no_undo("only looks")),
-    Promote = effect("promote", "Promote it, if the primary moves", no_undo(FORWARD)).no_return(),
+    Check = effect("check", "Check that it can be promoted", no_undo("only looks")),
+    Promote = effect("promote", "Promote it", no_undo(FORWARD)).no_return(),
     Remove = effect("remove", "Remove the old node", no_undo(FORWARD)),
 }
 
@@ -165,6 +168,10 @@ impl Operation for MoveNode {
         let mut cluster = store::clusters::get(tx, &state.cluster).await?;
         cluster.mode = state.mode;
         store::clusters::update(tx, &cluster).await
+    }
+
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        matches!(step, Steps::Check | Steps::Promote) && state.moves_only_replicas
     }
 
     fn output(&self, state: &State) -> impl Serialize {

@@ -99,7 +99,7 @@ steps! {
     Stop = effect("stop", "Stop the node", undo),
     PutAside = effect("put_aside", "Move its old data aside", undo),
     Seed = effect("seed", "Copy or rewind the data and wait until the node has caught up", undo),
-    LetBack = db("let_back", "Remove the fence, if the node was fenced", undo),
+    LetBack = db("let_back", "Record that the node is rebuilt", undo),
     WaitRunning = effect("wait_running", "Wait until the node is running", no_undo("only waits")),
     OpenEndpoint = effect("open_endpoint", "Send clients to the node again", no_undo("the drain's undo does it")),
     DropOld = effect("drop_old", "Delete the old data, or keep it if it may be the only copy of some writes",

@@ -89,6 +89,10 @@ impl Operation for Extract {
         }
     }
 
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        step == Steps::Finish && !state.part.replace
+    }
+
     fn output(&self, state: &State) -> impl Serialize {
         output::DataExtracted {
             backup: state.backup.clone(),

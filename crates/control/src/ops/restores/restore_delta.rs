@@ -10,6 +10,7 @@ use crate::{
     app::call_agent,
     ops::{
         backups::{child_backup, restore_test::Refused},
+        features,
         nodes::node_steps,
         restores::{
             delta_ahead::{self, Staged},
@@ -87,9 +88,9 @@ steps! {
     Record = db("record", "Record that the data was replaced", no_undo(FORWARD)).diverges(),
     Start = effect("start", "Start the primary with the current credentials", no_undo(FORWARD)).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)),
-    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
-    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)).shown_with(features::READ_ONLY_ENDPOINT),
     Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
 }
 

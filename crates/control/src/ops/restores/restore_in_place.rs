@@ -13,6 +13,7 @@ use crate::{
     ops::{
         backups::{child_backup, restore_test::Refused},
         clusters::create_cluster,
+        features,
         nodes::{cold_start, node_steps, shard_steps},
         restores::{
             delta,
@@ -169,9 +170,9 @@ steps! {
     Start = effect("start", "Start the primary with the current credentials", undo).diverges(),
     Meet = effect(MEET, "Wait for the other members of a group", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
-    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
-    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)).shown_with(features::READ_ONLY_ENDPOINT),
     Finish = db("finish", "Keep the replaced data for a while", no_undo(FORWARD)),
 }
 

@@ -10,6 +10,7 @@ use crate::{
     ops::{
         backups::first_backup::FIRST_BACKUP,
         clusters::{addresses, create_cluster},
+        features,
         restores::restore_new,
     },
     services::clusters::routes,
@@ -37,7 +38,7 @@ steps! {
     Restore = effect("restore", "Restore the latest good backup and check the data", no_undo(GOES)),
     SwapIn = effect("swap_in", "Switch to the restored data", no_undo(GOES)),
     Start = effect("start", "Start the primary with the cluster's credentials", no_undo(GOES)),
-    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(GOES)),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(GOES)).shown_with(features::REPLICAS),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
     FirstBackup = effect(FIRST_BACKUP, "Make the first backup", no_undo("a good backup stays")).no_return().added(),
     Ready = db("ready", "Mark the cluster as running and resume its schedules", no_undo("put back when the operation ends")),

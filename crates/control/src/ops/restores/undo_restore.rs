@@ -8,6 +8,7 @@ use crate::{
     App,
     app::call_agent,
     ops::{
+        features,
         nodes::{cold_start, node_steps, shard_steps},
         restores::{
             replace_steps,
@@ -84,9 +85,9 @@ steps! {
     StageRaised = effect("stage_raised", "Copy the data with a higher revision", undo).diverges().added(),
     SwitchToRaised = effect("switch_to_raised", "Start the primary from that copy", undo).diverges().added(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
-    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
-    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)).shown_with(features::READ_ONLY_ENDPOINT),
     Finish = db("finish", "Record that the restore was undone", no_undo(FORWARD)),
 }
 

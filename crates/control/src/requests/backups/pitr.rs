@@ -194,7 +194,7 @@ pub async fn set(
     let state = set_pitr::State {
         cluster: cluster.id.clone(),
         keeping: config,
-        before: None,
+        before: cluster.pitr.clone(),
         began: false,
         base: None,
         optional,

@@ -89,7 +89,8 @@ pub async fn set(
     cluster: &Cluster,
     change: ExtensionChange<'_>,
 ) -> Result<OperationId> {
-    let name = find_available(app, cluster, change).await?.name;
+    let Extension { name, preload, permission, .. } = find_available(app, cluster, change).await?;
+    let missing_permission = permission.filter(|permission| !permission.granted);
     let database = change.database.map(String::from);
     let state = set_extension::State {
         cluster: cluster.id.clone(),
@@ -98,8 +99,8 @@ pub async fn set(
         name,
         wanted: change.wanted,
         was: false,
-        preload: false,
-        permission: None,
+        preload,
+        permission: missing_permission.map(|permission| permission.setting),
         before: None,
     };
     submit::<set_extension::SetExtension>(app, by, cluster, &state).await

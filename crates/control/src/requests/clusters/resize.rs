@@ -26,6 +26,7 @@ use mainstay_model::{
     size_plan::SizePlan,
     timing::RecurringWindow,
 };
+use mainstay_operations::Operation;
 use mainstay_rpc::verbs::{CheckSize, MeasureNodes};
 use mainstay_store as store;
 use std::collections::BTreeMap;
@@ -39,6 +40,13 @@ pub struct PlannedResize {
     pub is_single: bool,
     pub warnings: Vec<String>,
     state: resize::State,
+}
+
+impl PlannedResize {
+    /// The names of the steps that have nothing to do.
+    pub fn hidden_steps(&self) -> Vec<&'static str> {
+        resize::Resize.hidden_steps(&self.state)
+    }
 }
 
 /// Returns the size plan that the request asks for, based on the offered plans and the cluster's
@@ -125,11 +133,12 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
             reasons: Some(cluster.setup.reasons.clone()),
             ..configure::State::of(cluster)
         },
-        size_before: None,
-        node_sizes_before: BTreeMap::new(),
+        size_before: cluster.setup.plan.clone(),
+        node_sizes_before: cluster.setup.node_sizes.clone(),
         maintenance_before: None,
         primary_before: None,
         restart_needed: false,
+        expects_restart: needs_restart,
     };
     Ok(PlannedResize {
         size,

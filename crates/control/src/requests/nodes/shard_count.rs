@@ -79,6 +79,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
         .zip(placed.hosts.chunks(nodes_per_shard))
         .map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
     let new: BTreeMap<_, _> = new.collect();
+    let keeps_all_shards = current_slots.keys().all(|number| numbers.contains(number));
     let is_removed = |node: &NodeId| {
         cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number))
     };
@@ -128,6 +129,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<PlannedRes
             safety: None,
             before: Default::default(),
             wanted: Default::default(),
+            keeps_all_shards,
         },
         hosts: placed.names,
     })

@@ -2,15 +2,19 @@
 
 use crate::{
     App,
-    ops::restores::restore_delta::{DeltaRestore, SAFETY_BACKUP},
+    ops::{
+        features,
+        restores::restore_delta::{DeltaRestore, SAFETY_BACKUP},
+    },
     plan::{
         backups::damage,
         restores::{delta, outage::Workload, restore::RestorePlan},
     },
+    requests::restores::steps::step_titles,
     services::{clusters::topology::Topology, hosts::engines},
 };
 use mainstay_drivers::delta::DeltaMethod;
-use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup};
+use mainstay_model::{Error, ErrorCode, RestoreId, Result, backup::Backup, text::pluralize};
 use mainstay_operations::Operation;
 use mainstay_rpc::verbs::CheckDelta;
 
@@ -79,10 +83,10 @@ impl Overwrite {
         }
         // The restore is possible. The rest replaces the steps and the estimates, and adds
         // warnings.
-        let steps = DeltaRestore::STEPS
-            .iter()
-            .filter(|step| step.name != SAFETY_BACKUP || !self.skip_safety_backup);
-        plan.steps = steps.map(|step| step.title.to_string()).collect();
+        let steps = DeltaRestore::STEPS;
+        let mut omitted = features::hidden_steps(app, cluster.id.as_str(), steps).await?;
+        omitted.extend(self.skip_safety_backup.then_some(SAFETY_BACKUP));
+        plan.steps = step_titles(steps, &omitted);
         // Replicas on the same host grow as much.
         let host = &topology.primary()?.host;
         let nodes = topology.nodes.iter().filter(|node| node.host == *host).count() as u64;
@@ -117,7 +121,7 @@ impl Overwrite {
         if !self.skip_safety_backup {
             let days = app.options.replaced_data_days;
             plan.notes
-                .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
+                .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {}", pluralize(days, "day")));
             let volatile = engines::properties(app, &cluster.engine)
                 .await?
                 .and_then(|facts| facts.volatile_tables);

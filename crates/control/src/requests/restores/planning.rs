@@ -6,10 +6,8 @@
 use crate::{
     App,
     ops::backups::first_backup,
-    ops::restores::{
-        group_barrier::{GATHER, MEET},
-        restore_in_place, restore_new,
-    },
+    ops::features,
+    ops::restores::{restore_in_place, restore_new},
     plan::{
         backups::damage,
         hosts::builds::lost_extensions,
@@ -23,6 +21,7 @@ use crate::{
             kept_data,
             source::{self, RestoreRequest, Source},
             space,
+            steps::step_titles,
         },
     },
     services::{
@@ -155,13 +154,26 @@ pub async fn plan(
     Ok(planned)
 }
 
+impl PlannedRestore {
+    /// The ID of the existing cluster whose data is replaced.
+    pub fn target_id(&self) -> Option<&str> {
+        self.target.as_ref().map(|cluster| cluster.id.as_str())
+    }
+
+    /// Whether the restore waits for the first backup of a new cluster.
+    pub fn has_first_backup(&self, app: &App) -> bool {
+        let progress = first_backup::Progress::after_restore(app, self.backup.data_bytes);
+        self.target.is_none() && self.copy.is_none() && progress.needs_step()
+    }
+}
+
 /// Builds the part of a plan that follows from the backup and its WAL alone.
 fn base_plan(
     source: &Source,
     copy: &StoredCopy,
     target: &str,
     action: Action,
-    steps: &[mainstay_operations::Step],
+    steps: Vec<String>,
 ) -> RestorePlan {
     let backup = &source.backup;
     let replay = source.replay.as_ref();
@@ -176,12 +188,7 @@ fn base_plan(
         target: target.into(),
         action,
         loses: vec![],
-        // Only the restore of a group has to wait for other members.
-        steps: steps
-            .iter()
-            .filter(|s| !matches!(s.name, GATHER | MEET))
-            .map(|s| s.title.to_string())
-            .collect(),
+        steps,
         recovery_point: replay.map_or(backup.data_as_of(), |r| r.until),
         position: backup
             .metadata
@@ -238,13 +245,10 @@ async fn plan_in_place(
     require_extensions(app, backup, &target, upgrade.as_ref()).await?;
     // The target can take the backup. The rest describes what is lost and what is kept.
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
-    let mut plan = base_plan(
-        &source,
-        &copy,
-        target.name.as_str(),
-        action,
-        restore_in_place::RestoreInPlace::STEPS,
-    );
+    let steps = restore_in_place::RestoreInPlace::STEPS;
+    let hidden = features::hidden_steps(app, target.id.as_str(), steps).await?;
+    let titles = step_titles(steps, &hidden);
+    let mut plan = base_plan(&source, &copy, target.name.as_str(), action, titles);
     if request.undoes.is_none() {
         plan.loses.push(format!(
             "all changes to {} since {} will be lost",
@@ -482,30 +486,22 @@ async fn plan_new(
     )
     .await?;
     require_compatible_engine(&source.backup, &source.backup.engine, &version)?;
-    let mut plan = base_plan(
-        &source,
-        &copy,
-        name.as_str(),
-        Action::NewCluster,
-        restore_new::RestoreNew::STEPS,
-    );
+    let expires_at = request.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds));
+    let is_copy = request.is_copy || expires_at.is_some();
+    let progress = first_backup::Progress::after_restore(app, source.backup.data_bytes);
+    let has_first_backup = !is_copy && progress.needs_step();
+    let skipped: &[&str] = if has_first_backup { &[] } else { &[first_backup::FIRST_BACKUP] };
+    let titles = step_titles(restore_new::RestoreNew::STEPS, skipped);
+    let mut plan = base_plan(&source, &copy, name.as_str(), Action::NewCluster, titles);
     plan.warn_all(source.emptied());
     plan.warn_all(restore::other_build_warning(&source.backup.engine_version, &version));
     let origin = app.cluster(&source.backup.cluster).await.optional()?;
     let access = protection::restored_access(app, &source.backup.cluster, None).await?;
     let origin_name = source.backup.cluster_name.as_str();
     restore::add_inherited_settings(&mut plan, origin_name, origin.as_ref(), &access);
-    let expires_at = request.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds));
-    let is_copy = request.is_copy || expires_at.is_some();
     plan.notes.push(restore::describe_protection(origin.as_ref(), is_copy));
     plan.notes
         .extend(expires_at.map(|at| format!("it is deleted at {at}, without a final backup")));
-    if is_copy || !first_backup::Progress::after_restore(app, source.backup.data_bytes).needs_step()
-    {
-        let mut steps = restore_new::RestoreNew::STEPS.iter();
-        let skipped = steps.find(|step| step.name == first_backup::FIRST_BACKUP);
-        plan.steps.retain(|title| skipped.is_none_or(|step| step.title != title));
-    }
     if source.backup.metadata.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
         plan.notes
             .push("the database users get new passwords, and deleted ones are disabled".into());

@@ -142,6 +142,7 @@ impl Scenario for Move {
             had_read_only: false,
             default_port,
             allows_data_loss: false,
+            moves_only_replicas: false,
         };
         app.runner
             .submit(submit::submission::<move_node::MoveNode>(

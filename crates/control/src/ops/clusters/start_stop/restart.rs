@@ -9,6 +9,7 @@ use crate::{
     App,
     ops::{
         clusters::start_stop::restart_node,
+        features,
         nodes::{node_steps, promote, shards::promote as shard_promote},
         submit::child,
     },
@@ -59,10 +60,10 @@ impl State {
 const DONE: &str = "what was restarted runs";
 
 steps! {
-    NotePrimary = db("note_primary", "Record the primary and its successor", no_undo("only notes")),
-    Replicas = effect("replicas", "Restart the replicas one by one", no_undo(DONE)),
-    HandOver = effect("hand_over", "Promote a replica, if there is one", undo),
-    Primary = effect("primary", "Restart the old primary", no_undo(DONE)),
+    NotePrimary = db("note_primary", "Record the primary and its successor", no_undo("only notes")).shown_with(features::REPLICAS),
+    Replicas = effect("replicas", "Restart the replicas one by one", no_undo(DONE)).shown_with(features::REPLICAS),
+    HandOver = effect("hand_over", "Promote a replica, if one can take over", undo).shown_with(features::REPLICAS),
+    Primary = effect("primary", "Restart the original primary", no_undo(DONE)),
 }
 
 pub struct RestartCluster;

@@ -8,6 +8,7 @@ pub use super::State;
 use crate::{
     App,
     app::call_agent,
+    ops::features,
     ops::nodes::{cold_start, node_steps},
     services::{
         clusters::{
@@ -44,7 +45,7 @@ steps! {
     Want = db("want", "Record that the cluster should run", undo),
     StartPrimary = effect("start_primary", "Start the primary", undo),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
-    StartReplicas = effect("start_replicas", "Start the replicas", no_undo(FORWARD)).no_return(),
+    StartReplicas = effect("start_replicas", "Start the replicas", no_undo(FORWARD)).no_return().shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
 }
 

@@ -6,7 +6,7 @@
 use crate::{
     App,
     app::call_agent,
-    ops::{clusters::create_cluster, nodes::node_steps, submit::label},
+    ops::{clusters::create_cluster, features, nodes::node_steps, submit::label},
     services::{
         backups::{
             histories::{self, Replacement},
@@ -42,7 +42,7 @@ steps! {
     Mark = db("mark", "Record that the cluster should run", no_undo(FORWARD)).no_return(),
     Prepare = effect("prepare", "Create the nodes' directories", no_undo(FORWARD)),
     StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo(FORWARD)),
-    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(FORWARD)),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
     OpenEndpoint = effect("open_endpoint", "Open the endpoint", no_undo(FORWARD)),
     Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),

@@ -6,6 +6,7 @@ use crate::{
     App,
     ops::{
         clusters::start_stop::save_writes,
+        features,
         nodes::{cold_start, node_steps},
     },
     services::{
@@ -25,9 +26,9 @@ steps! {
     Want = db("want", "Record that the cluster should be stopped", undo).disrupts(),
     CloseEndpoint = effect("close_endpoint", "Close the endpoint", undo),
     SaveWrites = effect("save_writes", "Archive or back up the last writes", undo).added(),
-    StopReplicas = effect("stop_replicas", "Stop the replicas", undo),
+    StopReplicas = effect("stop_replicas", "Stop the replicas", undo).shown_with(features::REPLICAS),
     StopPrimary = effect("stop_primary", "Stop the primary", undo),
-    ColdBackup = effect("cold_backup", "Back up the stopped nodes, if the engine needs that", no_undo("a good backup stays")).added(),
+    ColdBackup = effect("cold_backup", "Back up the stopped nodes", no_undo("a good backup stays")).added().shown_with(features::COLD_BACKUPS),
 }
 
 /// Logs and drops an error of saving the last writes, unless the operation was cancelled: a failing

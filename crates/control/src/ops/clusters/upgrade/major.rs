@@ -14,6 +14,7 @@ use crate::{
     app::call_agent,
     ops::{
         backups::child_backup,
+        features,
         nodes::{cold_start, node_steps},
         restores::{
             replace_steps,
@@ -83,10 +84,10 @@ steps! {
     Record = db("record", "Record the new version", undo).diverges(),
     Start = effect("start", "Start the primary with the new version", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
-    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
-    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
-    DropOlder = effect("drop_older", "Delete the data that an earlier upgrade replaced", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)).shown_with(features::READ_ONLY_ENDPOINT),
+    DropOlder = effect("drop_older", "Delete the data that an earlier upgrade replaced", no_undo(FORWARD)).shown_with(features::PREVIOUS_VERSION),
     Finish = db("finish", "Keep the old version's data for a while", no_undo(FORWARD)),
     BackUp = effect("back_up", "Back up the upgraded data", no_undo(FORWARD)),
 }

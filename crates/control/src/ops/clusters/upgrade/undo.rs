@@ -10,6 +10,7 @@ use crate::{
     app::call_agent,
     ops::{
         backups::child_backup,
+        features,
         nodes::{cold_start, node_steps},
         restores::{
             replace_steps,
@@ -69,9 +70,9 @@ steps! {
     Record = db("record", "Record the old version", undo).diverges(),
     Start = effect("start", "Start the primary with the old version", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
-    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
-    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)).shown_with(features::READ_ONLY_ENDPOINT),
     Finish = db("finish", "Keep the replaced data for a while", no_undo(FORWARD)),
     BackUp = effect("back_up", "Back up the old version's data", no_undo(FORWARD)),
 }

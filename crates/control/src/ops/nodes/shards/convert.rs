@@ -9,6 +9,7 @@ use crate::{
     app::call_agent,
     ops::{
         clusters::{addresses, configure},
+        features,
         nodes::{cold_start, node_steps, shard_steps, shards::reshard},
         restores::{
             replace_steps,
@@ -72,7 +73,7 @@ steps! {
     Record = db("record", "Record the first shard", undo).diverges(),
     Start = effect("start", "Start the primary as the first shard", undo).diverges(),
     Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
-    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)).shown_with(features::REPLICAS),
     Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
     Reshard = effect("reshard", "Add the other shards and move slots to them", no_undo(FORWARD)),
 }

@@ -62,6 +62,9 @@ pub struct State {
     pub before: SlotMap,
     /// The slots that each shard is to have.
     pub wanted: SlotMap,
+    /// Whether no shard is removed.
+    #[serde(default)]
+    pub keeps_all_shards: bool,
 }
 
 impl State {
@@ -201,6 +204,10 @@ impl Operation for Reshard {
             Steps::Reserve | Steps::AddNodes | Steps::Ready => !state.new.is_empty(),
             _ => true,
         }
+    }
+
+    fn hides_step(&self, step: Steps, state: &State) -> bool {
+        matches!(step, Steps::Retire | Steps::Forget) && state.keeps_all_shards
     }
 
     fn output(&self, state: &State) -> impl Serialize {
