@@ -117,6 +117,9 @@ export interface NotifierDraft {
   events: string[];
 }
 
+/** The address of a channel often contains its token. */
+export const NOTIFIER_SECRETS = ['url', 'secret', 'password'];
+
 /** Returns a signing secret for a webhook: 160 random bits in hexadecimal. */
 export const generateSecret = (): string =>
   Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) =>

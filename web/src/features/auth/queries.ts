@@ -4,6 +4,7 @@ import { api, readBody } from '~/api/client';
 import { setConnection } from '~/api/connection';
 import { isProblem } from '~/api/problem';
 import { broadcastSession } from '~/api/session';
+import { discardDrafts } from '~/shared/lib/draft';
 import { asSentence } from '~/shared/lib/messages';
 import { setDrift } from '~/shared/lib/now';
 
@@ -67,6 +68,7 @@ export function useSignOut() {
       }),
     onSuccess: () => {
       client.clear();
+      discardDrafts();
       broadcastSession('out');
     },
   });

@@ -11,6 +11,9 @@ export interface SshDraft {
 
 export const NO_SSH: SshDraft = { login: '', signIn: 'own', key: '', password: '' };
 
+/** What a stored draft leaves out. The host key is among it, so that it is confirmed again. */
+export const SSH_SECRETS = ['key', 'password', 'hostKey'];
+
 /** A fingerprint is sent only once it is confirmed. */
 export const accessOf = (d: SshDraft): SshAccess => ({
   login: d.login.trim(),

@@ -2,6 +2,7 @@ import { useEffect, useRef, useState, type ReactNode } from 'react';
 import { Button, Group, TextInput } from '@mantine/core';
 import { count } from '~/shared/lib/bytes';
 import { ActError } from './ErrorCard';
+import { useIsShownAtField } from './FieldError';
 import { errorText, hiddenError, revealErrors, showError } from './revealErrors';
 import { Sentence } from './Sentence';
 import classes from './DialogFooter.module.css';
@@ -22,6 +23,7 @@ export function DialogFooter({ confirmation, error, children }: Props) {
   const footer = useRef<HTMLDivElement>(null);
   const [covered, setCovered] = useState(0);
   const [repeated, setRepeated] = useState<string>();
+  const isShownAtField = useIsShownAtField(error);
   useEffect(() => {
     return revealErrors(footer.current);
   }, []);
@@ -46,7 +48,7 @@ export function DialogFooter({ confirmation, error, children }: Props) {
           Show {count(covered, 'warning')} below
         </Button>
       ) : null}
-      {error ? (
+      {error && !isShownAtField ? (
         <div className={classes.error}>
           <ActError error={error} />
         </div>

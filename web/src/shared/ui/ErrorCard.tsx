@@ -3,6 +3,7 @@ import { Link } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { CheckAgain } from './CheckAgain';
 import { CopyButton } from './CopyField';
+import { useIsShownAtField } from './FieldError';
 import { InstallButton } from './InstallButton';
 import { ErrorMessage } from './Message';
 import { Sentence } from './Sentence';
@@ -58,10 +59,11 @@ export function ErrorCard({ error, things, project, retry }: Props) {
 }
 
 /**
- * Shows why an action of a dialog or a form failed, or nothing without an error. If an engine version is missing, it offers to install it.
+ * Shows why an action of a dialog or a form failed, or nothing without an error or if a field shows it. If an engine version is missing, it offers to install it.
  */
 export function ActError({ error }: { error: unknown }) {
-  if (!error) return null;
+  const isShownAtField = useIsShownAtField(error);
+  if (!error || isShownAtField) return null;
   const problem = isProblem(error) ? error : undefined;
   if (problem?.install) {
     return (

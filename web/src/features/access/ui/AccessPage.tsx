@@ -7,6 +7,7 @@ import type { AllowEntry, Cluster } from '~/api/schema';
 import { meQuery } from '~/features/auth';
 import { clusterQuery, isLocal } from '~/features/clusters';
 import { count } from '~/shared/lib/bytes';
+import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
@@ -208,8 +209,8 @@ function AddEntry({
   list: readonly AllowEntry[];
   add: (entries: AllowEntry[]) => void;
 }) {
-  const [cidr, setCidr] = useState('');
-  const [note, setNote] = useState('');
+  const [cidr, setCidr] = useDraft('address-cidr', '');
+  const [note, setNote] = useDraft('address-note', '');
   const [checked, setChecked] = useState(false);
   const fault = checked ? entryFault(cidr, list) : undefined;
   const submit = (event: FormEvent) => {

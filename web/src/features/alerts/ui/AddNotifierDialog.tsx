@@ -1,15 +1,17 @@
 import { useState } from 'react';
 import { NativeSelect, PasswordInput, Stack, TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import {
   channels,
   emptyNotifier,
   generateSecret,
   HEARTBEAT,
+  NOTIFIER_SECRETS,
   notifierBody,
   notifierFaults,
   PROBLEMS,
@@ -22,7 +24,7 @@ const visibilityToggle = { 'aria-label': 'Show value', tabIndex: 0 };
 
 /** Adds a notification channel. If it generates a webhook's secret, it shows that secret afterwards instead of closing. */
 export function AddNotifierDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [draft, setDraft] = useState<NotifierDraft>(emptyNotifier);
+  const [draft, setDraft] = useDraft<NotifierDraft>('channel', emptyNotifier, NOTIFIER_SECRETS);
   const [tried, setTried] = useState(false);
   const [key, setKey] = useState(newIdempotencyKey);
   const add = useAddNotifier(project);
@@ -30,15 +32,9 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   const [generated] = useState(generateSecret);
   const usesGenerated = draft.kind === 'webhook' && !draft.secret;
   const secretToShow = add.isSuccess && usesGenerated ? generated : undefined;
-  const problem = isProblem(add.error) ? add.error : undefined;
+
   const faults = tried ? notifierFaults(draft) : {};
-  // The field at which the server's error is shown. The type and the events have no place for one, so the footer shows theirs.
-  const refusedField =
-    problem?.field && problem.field in draft && !['kind', 'events'].includes(problem.field)
-      ? (problem.field as keyof NotifierDraft)
-      : undefined;
-  const faultOf = (name: keyof NotifierDraft) =>
-    faults[name] ?? (refusedField === name ? problem?.detail : undefined);
+  const faultOf = (name: keyof NotifierDraft) => faults[name] ?? errorAt(add.error, name);
   // A changed draft is another request, so it needs a new idempotency key.
   const change = (part: Partial<NotifierDraft>) => {
     setDraft((before) => ({ ...before, ...part }));
@@ -115,7 +111,7 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
       action="Add channel"
       size={600}
       busy={add.isPending}
-      error={refusedField ? undefined : add.error}
+      error={add.error}
       focus="action"
       onConfirm={send}
     >

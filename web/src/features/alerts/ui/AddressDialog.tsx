@@ -1,9 +1,8 @@
 import { useState } from 'react';
 import { PasswordInput, Text, TextInput } from '@mantine/core';
-import { isProblem } from '~/api/problem';
 import type { Notifier } from '~/api/schema';
-import { asSentence } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { usePatchNotifier } from '../queries';
 
 /** The server never uses a stored secret with a new address, so these kinds ask for it again. */
@@ -28,12 +27,9 @@ export function AddressDialog({
   const [url, setUrl] = useState('');
   const [secret, setSecret] = useState('');
   const patch = usePatchNotifier(project, n.id);
-  const faultOf = (field: string) =>
-    isProblem(patch.error, 422) && patch.error.field === field
-      ? asSentence(patch.error.message)
-      : undefined;
+
   const secretField = secrets[n.kind];
-  const error = faultOf('url') || (secretField && faultOf('secret')) ? undefined : patch.error;
+
   const save = () =>
     patch.mutate({ url: url.trim(), secret: secret || undefined }, { onSuccess: onClose });
   return (
@@ -43,7 +39,7 @@ export function AddressDialog({
       title={`Change the address of ${n.name}`}
       action="Change address"
       busy={patch.isPending}
-      error={error}
+      error={patch.error}
       blocked={url.trim() ? undefined : 'Enter an address.'}
       onConfirm={save}
     >
@@ -53,7 +49,7 @@ export function AddressDialog({
         placeholder="https://…"
         value={url}
         onChange={(e) => setUrl(e.currentTarget.value)}
-        error={faultOf('url')}
+        error={errorAt(patch.error, 'url')}
         autoComplete="off"
         spellCheck={false}
         data-autofocus
@@ -63,7 +59,7 @@ export function AddressDialog({
           {...secretField}
           value={secret}
           onChange={(e) => setSecret(e.currentTarget.value)}
-          error={faultOf('secret')}
+          error={errorAt(patch.error, 'secret')}
           autoComplete="off"
           visibilityToggleButtonProps={{ 'aria-label': 'Show value', tabIndex: 0 }}
         />

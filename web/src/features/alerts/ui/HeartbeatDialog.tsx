@@ -1,11 +1,14 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import {
   emptyNotifier,
   generateSecret,
   HEARTBEAT,
+  NOTIFIER_SECRETS,
   notifierBody,
   notifierFaults,
   type NotifierDraft,
@@ -14,12 +17,16 @@ import { useAddNotifier } from '../queries';
 
 /** Adds a webhook that gets only heartbeats. Its secret is not shown, as monitoring services check no signature. */
 export function HeartbeatDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [draft, setDraft] = useState<NotifierDraft>(() => ({
-    ...emptyNotifier,
-    name: HEARTBEAT,
-    secret: generateSecret(),
-    events: [HEARTBEAT],
-  }));
+  const [draft, setDraft] = useDraft<NotifierDraft>(
+    'heartbeat',
+    () => ({
+      ...emptyNotifier,
+      name: HEARTBEAT,
+      secret: generateSecret(),
+      events: [HEARTBEAT],
+    }),
+    NOTIFIER_SECRETS,
+  );
   const [tried, setTried] = useState(false);
   const add = useAddNotifier(project);
   const faults = notifierFaults(draft);
@@ -34,7 +41,7 @@ export function HeartbeatDialog({ project, onClose }: { project: string; onClose
       placeholder={placeholder}
       value={draft[name]}
       onChange={(e) => setDraft({ ...draft, [name]: e.currentTarget.value })}
-      error={tried && faults[name]}
+      error={(tried && faults[name]) || errorAt(add.error, name)}
       autoComplete="off"
       spellCheck={false}
     />

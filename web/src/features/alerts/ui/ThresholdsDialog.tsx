@@ -1,11 +1,12 @@
-import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Threshold } from '~/api/schema';
 import { bytesOf, minutesOf, percentOf, secondsOf } from '~/shared/lib/amounts';
 import { engineBytes } from '~/shared/lib/bytes';
 import { daysOf } from '~/shared/lib/days';
+import { useDraft } from '~/shared/lib/draft';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { thresholdsQuery, usePatchThresholds } from '../queries';
 
 /** The name of a threshold ends with its unit. */
@@ -25,7 +26,7 @@ const sizeText = (size: number) =>
 /** From where on alerts are raised in the project. An empty field goes back to the default. */
 export function ThresholdsDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const { data } = useQuery(thresholdsQuery(project));
-  const [changes, setChanges] = useState<Record<string, number | string>>({});
+  const [changes, setChanges] = useDraft<Record<string, number | string>>('thresholds', {});
   const patch = usePatchThresholds(project);
   const shown = (t: Threshold) => changes[t.name] ?? t.value;
   const faultOf = (t: Threshold) => {
@@ -60,7 +61,7 @@ export function ThresholdsDialog({ project, onClose }: { project: string; onClos
           read={readerOf(t)}
           format={t.name.endsWith('_bytes') ? sizeText : undefined}
           value={shown(t)}
-          error={faultOf(t)}
+          error={faultOf(t) ?? errorAt(patch.error, t.name, `thresholds.${t.name}`)}
           onChange={(value) => setChanges((before) => ({ ...before, [t.name]: value }))}
         />
       ))}

@@ -1,5 +1,5 @@
 import { useMemo } from 'react';
-import { Anchor, Button, Group, Stack, Text, TextInput } from '@mantine/core';
+import { Anchor, Button, Group, Stack, Text } from '@mantine/core';
 import { useInfiniteQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import type { AuditEntry } from '~/api/schema';
@@ -13,6 +13,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean } from '~/search';
+import { UrlTextInput } from '~/shared/ui/UrlTextInput';
 import { actionTitle, objectKindTitle, pieces, resultLook, span } from '../model';
 import { auditQuery } from '../queries';
 import type { AuditSearch } from '../search';
@@ -178,31 +179,32 @@ function Filters({
         onChange={(result) => change({ result: result as AuditSearch['result'] })}
       />
       {object ? null : (
-        <TextInput
+        <UrlTextInput
           className={classes.text}
           aria-label="Object name or ID"
+          maxLength={60}
           placeholder="Object name or ID"
-          value={search.object ?? ''}
-          onChange={(e) => change({ object: e.currentTarget.value || undefined })}
+          value={search.object}
+          onChange={(text) => change({ object: text })}
         />
       )}
-      <TextInput
+      <UrlTextInput
         type="date"
         className={classes.date}
         leftSection="From"
         leftSectionWidth={52}
         aria-label="Start date"
-        value={search.from ?? ''}
-        onChange={(e) => change({ from: e.currentTarget.value || undefined })}
+        value={search.from}
+        onChange={(from) => change({ from })}
       />
-      <TextInput
+      <UrlTextInput
         type="date"
         className={classes.date}
         leftSection="to"
         leftSectionWidth={32}
         aria-label="End date"
-        value={search.until ?? ''}
-        onChange={(e) => change({ until: e.currentTarget.value || undefined })}
+        value={search.until}
+        onChange={(until) => change({ until })}
       />
     </Group>
   );

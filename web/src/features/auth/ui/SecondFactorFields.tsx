@@ -1,3 +1,4 @@
+import type { ReactNode } from 'react';
 import { Stack, Text, TextInput } from '@mantine/core';
 import type { SecondFactorSetup } from '~/api/schema';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -29,7 +30,7 @@ interface Props {
   onChange: (value: string) => void;
   /** The code confirms a new app, so a recovery code does not count. */
   first?: boolean;
-  error?: string;
+  error?: ReactNode;
   autoFocus?: boolean;
 }
 

@@ -1,10 +1,11 @@
 import { useRef, useState, type ReactNode } from 'react';
-import { Button, Group, TextInput } from '@mantine/core';
+import { Button, Group } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import type { Backup } from '~/api/schema';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { lookOf } from '~/shared/lib/statuses';
 import { FilterMenu } from '~/shared/ui/FilterMenu';
+import { UrlTextInput } from '~/shared/ui/UrlTextInput';
 import { backupKind, backupKinds, hasFilters } from '../model';
 import type { BackupsSearch } from '../search';
 import classes from './Backups.module.css';
@@ -41,13 +42,13 @@ export function BackupFilters({ backups, search, change, clusters, children }: P
   }
   return (
     <Group gap="sm" className={classes.filters}>
-      <TextInput
+      <UrlTextInput
         ref={input}
         className={classes.text}
         aria-label="Filter by text"
         placeholder="Filter by text"
-        value={search.q ?? ''}
-        onChange={(event) => change({ q: event.currentTarget.value || undefined })}
+        value={search.q}
+        onChange={(q) => change({ q })}
       />
       {clusters ? (
         <FilterMenu
@@ -75,25 +76,25 @@ export function BackupFilters({ backups, search, change, clusters, children }: P
         options={storages.map((s) => ({ value: s, label: s }))}
         onChange={(storage) => change({ storage })}
       />
-      <TextInput
+      <UrlTextInput
         type="date"
         size="sm"
         className={classes.date}
         leftSection="From"
         leftSectionWidth={52}
         aria-label="Start date"
-        value={search.from ?? ''}
-        onChange={(e) => change({ from: e.currentTarget.value || undefined })}
+        value={search.from}
+        onChange={(from) => change({ from })}
       />
-      <TextInput
+      <UrlTextInput
         type="date"
         size="sm"
         className={classes.date}
         leftSection="to"
         leftSectionWidth={32}
         aria-label="End date"
-        value={search.until ?? ''}
-        onChange={(e) => change({ until: e.currentTarget.value || undefined })}
+        value={search.until}
+        onChange={(until) => change({ until })}
       />
       {children}
     </Group>

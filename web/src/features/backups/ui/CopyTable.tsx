@@ -5,10 +5,12 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { BackupItem, ExtractRequest, Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { isSharded } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { ErrorMessage } from '~/shared/ui/Message';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -32,10 +34,10 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   const [chosen, setChosen] = useState(backup.cluster);
   // A sharded cluster cannot be the target. If the backup's own cluster is sharded, the user has to choose another one.
   const to = sharded.includes(chosen) ? '' : chosen;
-  const [rename, setRename] = useState('');
+  const [rename, setRename] = useDraft(`table-${item.name}-rename`, '');
   // The keys of a backup are listed as one item, whose name is the pattern for all of them.
   const isKeys = item.name === '*' && !item.exportable;
-  const [pattern, setPattern] = useState(item.name);
+  const [pattern, setPattern] = useDraft(`table-${item.name}-pattern`, item.name);
   const [replace, setReplace] = useState(false);
   const [key] = useState(newIdempotencyKey);
   const act = useExtract(project);
@@ -86,6 +88,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
           label="Keys"
           description="A pattern, such as session:*"
           value={pattern}
+          error={errorAt(act.error ?? error, 'name')}
           onChange={(event) => setPattern(event.currentTarget.value)}
           autoComplete="off"
           spellCheck={false}
@@ -95,6 +98,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
           label="Name of the copy"
           placeholder="Same as in the backup"
           value={rename}
+          error={errorAt(act.error ?? error, 'rename')}
           onChange={(event) => setRename(event.currentTarget.value)}
           autoComplete="off"
           spellCheck={false}

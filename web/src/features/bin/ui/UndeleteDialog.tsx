@@ -5,14 +5,16 @@ import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import type { Backup, Cluster } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
 import { undeletePlanQuery, useUndelete } from '../queries';
 
-/** Under its own name where that is free, else under another. */
+/** Restores a deleted cluster. It needs a new name if its own is taken. */
 export function UndeleteDialog({
   project,
   cluster,
@@ -28,7 +30,7 @@ export function UndeleteDialog({
   const used = (name: string) =>
     clusters?.items.some((c) => c.name === name && c.id !== cluster.id) ?? false;
   const taken = used(cluster.name);
-  const [name, setName] = useState('');
+  const [name, setName] = useDraft(`undelete-${cluster.id}`, '');
   const wanted = name.trim();
   const fault = used(wanted) ? `${wanted} already exists in ${project}.` : undefined;
   const [as] = useDebouncedValue(wanted, 300);
@@ -73,7 +75,7 @@ export function UndeleteDialog({
         placeholder={taken ? `${cluster.name}-restored` : cluster.name}
         value={name}
         onChange={(e) => setName(e.currentTarget.value)}
-        error={fault}
+        error={fault ?? errorAt(act.error ?? error, 'as', 'name')}
         autoComplete="off"
         spellCheck={false}
       />

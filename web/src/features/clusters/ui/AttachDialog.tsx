@@ -5,8 +5,10 @@ import { useNavigate } from '@tanstack/react-router';
 import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { EngineEntry } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { attachmentOf, nameFault } from '../create';
 import { clustersQuery, useAttachCluster } from '../queries';
@@ -35,9 +37,12 @@ export function AttachDialog({
   engine: EngineEntry;
   onClose: () => void;
 }) {
-  const [name, setName] = useState('');
-  const [settings, setSettings] = useState<Record<string, string>>({});
-  const [user, setUser] = useState('');
+  const [name, setName] = useDraft(`attach-${engine.name}-name`, '');
+  const [settings, setSettings] = useDraft<Record<string, string>>(
+    `attach-${engine.name}-settings`,
+    {},
+  );
+  const [user, setUser] = useDraft(`attach-${engine.name}-user`, '');
   const [password, setPassword] = useState('');
   const [submitted, setSubmitted] = useState(false);
   const [key] = useState(newIdempotencyKey);
@@ -50,14 +55,7 @@ export function AttachDialog({
   const fault = nameFault(name, namesake && !isReattaching ? [name] : [], project);
   const parameters = engine.parameters ?? [];
   const hasLogin = engine.name === 'camunda';
-  const fields = [
-    'name',
-    ...parameters.map((p) => `settings.${p.name}`),
-    ...(hasLogin ? ['user', 'password'] : []),
-  ];
-  // The server's error is shown at the field that it names, and otherwise below the form.
-  const refused = (field: string) =>
-    isProblem(act.error) && act.error.field === field ? act.error.detail : undefined;
+  const refused = (field: string) => errorAt(act.error, field);
   const blocked = administrator ? undefined : 'Requires an administrator of the installation.';
   const confirm = () => {
     setSubmitted(true);
@@ -82,7 +80,7 @@ export function AttachDialog({
       title={`Attach ${engine.title}`}
       action="Attach cluster"
       busy={act.isPending}
-      error={fields.some(refused) ? undefined : act.error}
+      error={act.error}
       blocked={blocked}
       onConfirm={confirm}
     >

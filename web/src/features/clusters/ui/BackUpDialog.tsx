@@ -2,13 +2,14 @@ import { useState } from 'react';
 import { Checkbox, MultiSelect, Stack, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
+import { useDraft } from '~/shared/lib/draft';
 import { asSentence, withActions } from '~/shared/lib/messages';
 import { sharedStorages, storagesUnlessDefault } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { snapshotStoragesQuery, stopPlanQuery, storageNamesQuery, useBackUp } from '../queries';
@@ -24,15 +25,18 @@ export function BackUpDialog({
   cluster: Cluster;
   onClose: () => void;
 }) {
-  const [description, setDescription] = useState('');
-  const [days, setDays] = useState<number | string>(7);
-  const [keep, setKeep] = useState(false);
+  const [description, setDescription] = useDraft(`backup-${cluster.name}-description`, '');
+  const [days, setDays] = useDraft<number | string>(`backup-${cluster.name}-days`, 7);
+  const [keep, setKeep] = useDraft(`backup-${cluster.name}-keep`, false);
   const defaultStorages = sharedStorages([cluster]);
-  const [chosen, setChosen] = useState<string[]>();
+  const [chosen, setChosen] = useDraft<string[] | undefined>(
+    `backup-${cluster.name}-chosen`,
+    undefined,
+  );
   const storages = chosen ?? defaultStorages;
   const noStorage = storages.length === 0 ? 'Choose at least one storage.' : undefined;
   // The copy in a storage can be kept for fewer days than the backup.
-  const [copyDays, setCopyDays] = useState<DaysOf>({});
+  const [copyDays, setCopyDays] = useDraft<DaysOf>(`backup-${cluster.name}-copy-days`, {});
   const { data: storageNames } = useQuery(storageNamesQuery(project));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
   const engine = useEngine(project, cluster);
@@ -50,10 +54,7 @@ export function BackUpDialog({
     snapshots,
     most: keep || hasInvalidDays ? undefined : Number(days),
   });
-  const retentionRefusal =
-    storages.length > 1 && isProblem(act.error, 422) && act.error.field === 'copy_retention'
-      ? act.error.detail
-      : undefined;
+
   const copyRetention = copyBodyOf({ places: storages, days: copyDays });
   const confirm = () =>
     act.mutate(
@@ -76,7 +77,7 @@ export function BackUpDialog({
       title={`Back up ${cluster.name}`}
       action="Back up now"
       busy={act.isPending}
-      error={retentionRefusal ? undefined : act.error}
+      error={act.error}
       blocked={
         hasInvalidDays
           ? 'Enter the number of days to keep the backup.'
@@ -114,6 +115,7 @@ export function BackUpDialog({
           value={description}
           onChange={(e) => setDescription(e.currentTarget.value)}
           maxLength={200}
+          error={errorAt(act.error, 'description')}
         />
         <DaysInput
           label="Keep for"
@@ -121,7 +123,7 @@ export function BackUpDialog({
           value={days}
           onChange={setDays}
           disabled={keep}
-          error={hasInvalidDays ? 'Enter at least 1 day.' : undefined}
+          error={hasInvalidDays ? 'Enter at least 1 day.' : errorAt(act.error, 'retention_days')}
         />
         <Checkbox
           label="Keep until deleted"
@@ -134,7 +136,7 @@ export function BackUpDialog({
             data={storageNames}
             value={storages}
             onChange={setChosen}
-            error={noStorage}
+            error={noStorage ?? errorAt(act.error, 'storages')}
             comboboxProps={{ withinPortal: true }}
           />
         ) : null}
@@ -143,7 +145,7 @@ export function BackUpDialog({
           days={copyDays}
           onChange={setCopyDays}
           faults={copyErrors}
-          refused={retentionRefusal}
+          refused={errorAt(act.error, 'copy_retention')}
         />
       </Stack>
     </ConfirmDialog>

@@ -1,4 +1,4 @@
-import { Anchor, Button, Group, Stack, TextInput, UnstyledButton } from '@mantine/core';
+import { Anchor, Button, Group, Stack, UnstyledButton } from '@mantine/core';
 import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router';
@@ -19,6 +19,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { RowsSkeleton, Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { clean, sortOf, sortText, type ClustersSearch } from '~/search';
+import { UrlTextInput } from '~/shared/ui/UrlTextInput';
 import { byTrouble, filtered, needsAttention } from '../model';
 import { mayOffsiteMove, needsOffsite } from '../offsite';
 import { clustersQuery } from '../queries';
@@ -228,13 +229,13 @@ function Filters({ clusters, search, change }: FiltersProps) {
       {attention > 0 || search.only === 'attention'
         ? chip('attention', `${attention} ${attention === 1 ? 'needs' : 'need'} attention`)
         : null}
-      <TextInput
+      <UrlTextInput
         ref={input}
         className={classes.text}
         aria-label="Filter by name or text"
         placeholder="Filter by name or text"
-        value={search.q ?? ''}
-        onChange={(event) => change({ q: event.currentTarget.value || undefined })}
+        value={search.q}
+        onChange={(q) => change({ q })}
       />
       <FilterMenu
         label="Status"

@@ -1,8 +1,10 @@
 import { useState } from 'react';
 import { NativeSelect, Stack, TextInput } from '@mantine/core';
 import type { Cluster, ClusterCopy } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Facts } from '~/shared/ui/Facts';
+import { errorAt } from '~/shared/ui/FieldError';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -86,9 +88,9 @@ function ChangeDialog({
   copy: ClusterCopy;
   onClose: () => void;
 }) {
-  const [expires, setExpires] = useState('');
-  const [refresh, setRefresh] = useState('');
-  const [times, setTimes] = useState('mon-fri 06:00');
+  const [expires, setExpires] = useDraft('copy-change-expires', '');
+  const [refresh, setRefresh] = useDraft('copy-change-refresh', '');
+  const [times, setTimes] = useDraft('copy-change-times', 'mon-fri 06:00');
   const patch = usePatchCluster(project, name);
   const isCustom = refresh === CUSTOM.value;
   const save = () =>
@@ -122,6 +124,7 @@ function ChangeDialog({
         description={EXPIRY_NOTE}
         data={[UNCHANGED, ...EXPIRY]}
         value={expires}
+        error={errorAt(patch.error, 'expires')}
         onChange={(e) => setExpires(e.currentTarget.value)}
       />
       <NativeSelect
@@ -136,6 +139,7 @@ function ChangeDialog({
           label="Days and times"
           description="In the time zone of the server"
           value={times}
+          error={errorAt(patch.error, 'refresh')}
           onChange={(e) => setTimes(e.currentTarget.value)}
           autoComplete="off"
         />

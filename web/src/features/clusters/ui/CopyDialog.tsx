@@ -4,10 +4,11 @@ import { useDebouncedValue } from '@mantine/hooks';
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { PlanSelect } from '~/features/maintenance';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { EXPIRY, EXPIRY_NOTE, REFRESH, REFRESH_NOTE } from '../copy';
@@ -32,7 +33,7 @@ export function CopyDialog({
   cluster: Cluster;
   onClose: () => void;
 }) {
-  const [draft, setDraft] = useState({
+  const [draft, setDraft] = useDraft(`copy-${c.name}`, {
     name: `${c.name.slice(0, 32)}-staging`,
     data: c.recoverability.to ? 'backup' : 'present',
     script: '',
@@ -51,6 +52,7 @@ export function CopyDialog({
   const navigate = useNavigate();
   const field = (name: keyof typeof draft) => ({
     value: draft[name],
+    error: errorAt(act.error, name === 'databases' ? 'keep_databases' : name),
     onChange: ({ currentTarget: { value } }: { currentTarget: { value: string } }) => {
       setDraft({ ...draft, [name]: value });
       setKey(newIdempotencyKey());
@@ -63,7 +65,7 @@ export function CopyDialog({
   const fault = act.isPending
     ? undefined
     : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
-  const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
+
   const [settledName] = useDebouncedValue(name, 400);
   const canPreview =
     Boolean(clusters && c.recoverability.to) &&
@@ -114,7 +116,7 @@ export function CopyDialog({
       action="Create copy"
       size={600}
       busy={act.isPending}
-      error={refused ? undefined : act.error}
+      error={act.error}
       blocked={noBackup}
       onConfirm={confirm}
     >
@@ -124,7 +126,7 @@ export function CopyDialog({
       <TextInput
         label="Name"
         {...field('name')}
-        error={(tried && fault) || refused}
+        error={(tried && fault) || errorAt(act.error, 'name')}
         autoComplete="off"
         spellCheck={false}
       />

@@ -172,6 +172,7 @@ export function CreateName({
           <CreateBackups project={project} kept={backupChoice} choice={choice} change={change} />
           <WindowFields
             value={maintenance}
+            error={act.error}
             onChange={setWindowChoice}
             canUpgrade={canUpgrade}
             isSingle={choice.mode === 'single'}

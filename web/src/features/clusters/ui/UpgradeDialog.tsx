@@ -5,8 +5,10 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { timeZone } from '~/features/maintenance';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -55,8 +57,11 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
         : value;
   const choices = versions.map((value) => ({ value, label: label(value) }));
   const [chosen, setChosen] = useState<string | null>(null);
-  const [when, setWhen] = useState<When>('now');
-  const [windowText, setWindowText] = useState('sun 03:00-05:00');
+  const [when, setWhen] = useDraft<When>(`upgrade-${cluster.name}-when`, 'now');
+  const [windowText, setWindowText] = useDraft(
+    `upgrade-${cluster.name}-window-text`,
+    'sun 03:00-05:00',
+  );
   // The default is the rebuild, or else the first newer version that is already installed.
   const to = chosen ?? rebuild ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
   const { data, error, isLoading, refetch } = useQuery(
@@ -128,6 +133,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
           label="Maintenance window"
           description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`}
           value={windowText}
+          error={errorAt(act.error, 'window')}
           onChange={(event) => setWindowText(event.currentTarget.value)}
         />
       ) : null}

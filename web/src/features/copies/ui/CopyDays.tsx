@@ -1,4 +1,4 @@
-import { useId } from 'react';
+import { useId, type ReactNode } from 'react';
 import { daysIn, type CopyFaults, type DaysOf } from '../model';
 import classes from './CopyDays.module.css';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -9,20 +9,20 @@ interface Props {
   days: DaysOf;
   onChange: (days: DaysOf) => void;
   faults: CopyFaults;
-  /** What the server said of them. */
-  refused?: string;
+  /** The server's error about these fields. */
+  refused?: ReactNode;
 }
 
-/** How long copies stay, by storage, where that is shorter than their backup. With one storage there is nothing to say. */
+/** The fields for keeping the copy in a storage for less time than its backup. They need at least two storages. */
 export function CopyDays({ places, days, onChange, faults, refused }: Props) {
   const id = useId();
   if (places.length < 2) return null;
-  const said = faults.rule ?? refused;
+  const error = faults.rule ?? refused;
   return (
     <div
       role="group"
       aria-labelledby={`${id}-name`}
-      aria-describedby={said ? `${id}-hint ${id}-fault` : `${id}-hint`}
+      aria-describedby={error ? `${id}-hint ${id}-fault` : `${id}-hint`}
     >
       <div id={`${id}-name`} className={classes.name}>
         Shorter retention for copies
@@ -42,9 +42,9 @@ export function CopyDays({ places, days, onChange, faults, refused }: Props) {
           />
         ))}
       </div>
-      {said ? (
-        <p id={`${id}-fault`} role="alert" className={classes.fault}>
-          {said}
+      {error ? (
+        <p id={`${id}-fault`} role={faults.rule ? 'alert' : undefined} className={classes.fault}>
+          {error}
         </p>
       ) : null}
     </div>

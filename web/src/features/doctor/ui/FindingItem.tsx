@@ -2,10 +2,12 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import type { Finding, FindingObject } from '~/api/schema';
 import { linkOf } from '~/shared/lib/actions';
+import { useDraft } from '~/shared/lib/draft';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { ManualLink } from '~/shared/ui/ManualLink';
 import { WithCommands } from '~/shared/ui/Message';
@@ -125,7 +127,7 @@ function AcceptDialog({
   object: o,
   onClose,
 }: Props & { object: FindingObject; onClose: () => void }) {
-  const [reason, setReason] = useState('');
+  const [reason, setReason] = useDraft(`accept-${f.code}-${nameOf(f, o)}`, '');
   const accept = useAcceptFinding(project);
   const confirm = () =>
     accept.mutate({ code: f.code, name: nameOf(f, o), reason }, { onSuccess: onClose });
@@ -147,6 +149,7 @@ function AcceptDialog({
         label="Reason (optional)"
         maxLength={500}
         value={reason}
+        error={errorAt(accept.error, 'reason')}
         onChange={(event) => setReason(event.currentTarget.value)}
       />
     </ConfirmDialog>

@@ -1,15 +1,17 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
+import { useDraft } from '~/shared/lib/draft';
 import { nameWrong } from '~/shared/lib/name';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { membersFault } from '../model';
 import { useCreateGroup } from '../queries';
 import { MemberChoice } from './MemberChoice';
 
 export function CreateGroupDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [name, setName] = useState('');
-  const [members, setMembers] = useState<string[]>([]);
+  const [name, setName] = useDraft('group-name', '');
+  const [members, setMembers] = useDraft<string[]>('group-members', []);
   const [tried, setTried] = useState(false);
   const [key, setKey] = useState(newIdempotencyKey);
   const act = useCreateGroup(project);
@@ -41,7 +43,7 @@ export function CreateGroupDialog({ project, onClose }: { project: string; onClo
         placeholder="shop"
         value={name}
         onChange={(e) => setName(e.currentTarget.value)}
-        error={tried ? nameFault : undefined}
+        error={(tried && nameFault) || errorAt(act.error, 'name')}
         autoComplete="off"
         spellCheck={false}
       />

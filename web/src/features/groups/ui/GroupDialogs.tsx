@@ -2,8 +2,10 @@ import { useState } from 'react';
 import { Checkbox, Stack, TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
 import type { CreateBackup, Group } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { errorAt } from '~/shared/ui/FieldError';
 import { membersChange, membersFault } from '../model';
 import { useBackUpGroup, useDeleteGroup, useSetMembers } from '../queries';
 import { MemberChoice } from './MemberChoice';
@@ -15,9 +17,9 @@ interface Props {
 }
 
 export function BackUpGroupDialog({ project, group, onClose }: Props) {
-  const [description, setDescription] = useState('');
-  const [days, setDays] = useState<number | string>(7);
-  const [keep, setKeep] = useState(false);
+  const [description, setDescription] = useDraft(`backup-${group.id}-description`, '');
+  const [days, setDays] = useDraft<number | string>(`backup-${group.id}-days`, 7);
+  const [keep, setKeep] = useDraft(`backup-${group.id}-keep`, false);
   const [key] = useState(newIdempotencyKey);
   const act = useBackUpGroup(project, group.id);
   const wrong = !keep && (typeof days !== 'number' || days < 1);
@@ -47,13 +49,14 @@ export function BackUpGroupDialog({ project, group, onClose }: Props) {
           value={description}
           onChange={(e) => setDescription(e.currentTarget.value)}
           maxLength={200}
+          error={errorAt(act.error, 'description')}
         />
         <DaysInput
           label="Keep for"
           value={days}
           onChange={setDays}
           disabled={keep}
-          error={wrong ? 'Enter at least 1 day.' : undefined}
+          error={wrong ? 'Enter at least 1 day.' : errorAt(act.error, 'retention_days')}
         />
         <Checkbox
           label="Keep until deleted"
@@ -66,7 +69,7 @@ export function BackUpGroupDialog({ project, group, onClose }: Props) {
 }
 
 export function MembersDialog({ project, group, onClose }: Props) {
-  const [members, setMembers] = useState(group.members);
+  const [members, setMembers] = useDraft(`members-${group.id}`, group.members);
   const act = useSetMembers(project, group.id);
   const fault = membersFault(members);
   const change = membersChange(group.members, members);

@@ -5,9 +5,11 @@ import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import type { Group, GroupBackup, RestoreGroup } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -32,7 +34,7 @@ export function RestoreGroupDialog({
   const admin = useMay('admin');
   const { data: clusters } = useQuery(clustersQuery(project));
   const [where, setWhere] = useState<'new' | 'members'>('new');
-  const [suffix, setSuffix] = useState('restored');
+  const [suffix, setSuffix] = useDraft(`restore-${backup.id}`, 'restored');
   // The backup's members count, as the group may have changed since.
   const members = backup.parts.map((part) => part.cluster);
   const hadOthers = membersChange(members, group.members) !== undefined;
@@ -107,7 +109,7 @@ export function RestoreGroupDialog({
               description={members.map((m) => `${m}-${suffix}`).join(', ')}
               value={suffix}
               onChange={(e) => setSuffix(e.currentTarget.value)}
-              error={fault}
+              error={fault ?? errorAt(act.error ?? plan.error, 'new_suffix', 'name')}
               ml={28}
               autoComplete="off"
               spellCheck={false}

@@ -10,12 +10,14 @@ import {
   useRented,
   type MachineDraft,
 } from '~/features/providers';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useCreateHostToken } from '../queries';
 import { useAddHost, usePlanHost } from '../setup';
-import { accessOf, hostKeyOf, NO_SSH, sshBlocked } from '../ssh';
+import { accessOf, hostKeyOf, NO_SSH, SSH_SECRETS, sshBlocked } from '../ssh';
 import { HostKey } from './HostKey';
 import { JoinDialog } from './JoinDialog';
 import { SshFields } from './SshFields';
@@ -34,11 +36,11 @@ export function AddHostDialog({
   onClose: () => void;
 }) {
   const [key] = useState(newIdempotencyKey);
-  const [method, setMethod] = useState('ssh');
-  const [draft, setDraft] = useState({ name: '', region: '', address: '' });
-  const [noEtcd, setNoEtcd] = useState(false);
-  const [ssh, setSsh] = useState(NO_SSH);
-  const [machine, setMachine] = useState<MachineDraft>({});
+  const [method, setMethod] = useDraft('host-method', 'ssh');
+  const [draft, setDraft] = useDraft('host', { name: '', region: '', address: '' });
+  const [noEtcd, setNoEtcd] = useDraft('host-no-etcd', false);
+  const [ssh, setSsh] = useDraft('host-ssh', NO_SSH, SSH_SECRETS);
+  const [machine, setMachine] = useDraft<MachineDraft>('host-machine', {});
   const rented = useRented(project, method === 'provider' ? machine : undefined);
   const [token, plan, add] = [
     useCreateHostToken(project),
@@ -114,6 +116,7 @@ export function AddHostDialog({
   };
   const field = (name: keyof typeof draft) => ({
     value: draft[name],
+    error: errorAt(error, name),
     onChange: (e: { currentTarget: { value: string } }) =>
       setDraft({ ...draft, [name]: e.currentTarget.value }),
     autoComplete: 'off',
@@ -169,7 +172,7 @@ export function AddHostDialog({
           {rented ? (
             <MachinePicker project={project} value={rented} onChange={setMachine} />
           ) : (
-            <SshFields project={project} value={ssh} onChange={setSsh} />
+            <SshFields project={project} value={ssh} error={error} onChange={setSsh} />
           )}
           <details>
             <summary>More options</summary>

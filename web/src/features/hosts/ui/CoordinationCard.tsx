@@ -3,10 +3,12 @@ import { Card, Group, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import { secondsOf } from '~/shared/lib/amounts';
+import { useDraft } from '~/shared/lib/draft';
 import { useStanding } from '~/shared/lib/role';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -106,7 +108,7 @@ function LeaseDialog({
   current?: number;
   onClose: () => void;
 }) {
-  const [seconds, setSeconds] = useState<number | string>(current ?? '');
+  const [seconds, setSeconds] = useDraft<number | string>('lease', current ?? '');
   const act = useSetLease(project);
   const fault = typeof seconds === 'number' ? undefined : 'Use a duration such as 10s.';
   return (
@@ -124,7 +126,7 @@ function LeaseDialog({
         label="Lease in seconds"
         description="From 4.5 to 60. A longer lease tolerates longer stalls of a host, and makes every failover slower."
         read={secondsOf}
-        error={fault}
+        error={fault ?? errorAt(act.error, 'lease_seconds')}
         value={seconds}
         onChange={setSeconds}
       />

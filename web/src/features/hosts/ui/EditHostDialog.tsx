@@ -1,8 +1,9 @@
 import { useState } from 'react';
 import { Textarea, TextInput } from '@mantine/core';
-import { isProblem } from '~/api/problem';
 import type { Host } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { changeOf, draftOf, parseLabels, type Draft } from '../model';
 import { useChangeHost } from '../queries';
 
@@ -16,22 +17,16 @@ export function EditHostDialog({
   onClose: () => void;
 }) {
   const [before] = useState(() => draftOf(host));
-  const [draft, setDraft] = useState(before);
+  const [draft, setDraft] = useDraft(`host-${host.id}`, before);
   const [tried, setTried] = useState(false);
   const act = useChangeHost(project, host.id);
   const { fault } = parseLabels(draft.labels);
-  const refused =
-    isProblem(act.error) && act.error.field && act.error.field in draft ? act.error : undefined;
+
   const field = (name: keyof Draft) => ({
     value: draft[name],
     onChange: (e: { currentTarget: { value: string } }) =>
       setDraft({ ...draft, [name]: e.currentTarget.value }),
-    error:
-      name === 'labels' && tried && fault
-        ? fault
-        : refused?.field === name
-          ? refused.detail
-          : undefined,
+    error: name === 'labels' && tried && fault ? fault : errorAt(act.error, name),
     autoComplete: 'off',
     spellCheck: false,
   });
@@ -46,7 +41,7 @@ export function EditHostDialog({
       title={`Edit ${before.name}`}
       action="Save"
       busy={act.isPending}
-      error={refused ? undefined : act.error}
+      error={act.error}
       onConfirm={save}
     >
       <TextInput label="Name" {...field('name')} />

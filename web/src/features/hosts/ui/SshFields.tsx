@@ -1,6 +1,7 @@
 import { Group, PasswordInput, Radio, Stack, Text, Textarea, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { CopyField } from '~/shared/ui/CopyField';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Loaded } from '~/shared/ui/Loaded';
 import { RowsSkeleton } from '~/shared/ui/Skeletons';
 import { sshKeyQuery } from '../setup';
@@ -11,10 +12,12 @@ const ONCE = 'Used once to add Mainstay’s key to the machine, and not stored.'
 export function SshFields({
   project,
   value: d,
+  error,
   onChange,
 }: {
   project: string;
   value: SshDraft;
+  error: unknown;
   onChange: (draft: SshDraft) => void;
 }) {
   const own = useQuery(sshKeyQuery(project));
@@ -25,6 +28,7 @@ export function SshFields({
         description="USER@ADDRESS or USER@ADDRESS:PORT. The user is root, or can use sudo without a password."
         placeholder="root@192.0.2.7"
         value={d.login}
+        error={errorAt(error, 'login', 'ssh.login')}
         onChange={(e) => onChange({ ...d, login: e.currentTarget.value, hostKey: undefined })}
         autoComplete="off"
         autoCapitalize="off"
@@ -47,6 +51,7 @@ export function SshFields({
           description={ONCE}
           rows={3}
           value={d.key}
+          error={errorAt(error, 'ssh_key', 'ssh.ssh_key')}
           onChange={(e) => onChange({ ...d, key: e.currentTarget.value })}
           autoComplete="off"
           spellCheck={false}
@@ -56,6 +61,7 @@ export function SshFields({
           label="Password of the user"
           description={ONCE}
           value={d.password}
+          error={errorAt(error, 'password', 'ssh.password')}
           onChange={(e) => onChange({ ...d, password: e.currentTarget.value })}
           autoComplete="new-password"
         />

@@ -1,8 +1,8 @@
-import { useState } from 'react';
 import type { Host } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { useChangeHost } from '../queries';
-import { accessOf, hostKeyOf, NO_SSH, sshBlocked, type SshDraft } from '../ssh';
+import { accessOf, hostKeyOf, NO_SSH, SSH_SECRETS, sshBlocked, type SshDraft } from '../ssh';
 import { HostKey } from './HostKey';
 import { SshFields } from './SshFields';
 
@@ -15,7 +15,11 @@ export function SshLoginDialog({
   host: Host;
   onClose: () => void;
 }) {
-  const [ssh, setSsh] = useState<SshDraft>({ ...NO_SSH, login: h.ssh ?? '' });
+  const [ssh, setSsh] = useDraft<SshDraft>(
+    `ssh-${h.id}`,
+    { ...NO_SSH, login: h.ssh ?? '' },
+    SSH_SECRETS,
+  );
   const act = useChangeHost(project, h.id);
   const save = () =>
     act.mutate(
@@ -42,7 +46,7 @@ export function SshLoginDialog({
       <p style={{ margin: 0 }}>
         Mainstay uses this login to upgrade the host. The login is tested before it is saved.
       </p>
-      <SshFields project={project} value={ssh} onChange={setSsh} />
+      <SshFields project={project} value={ssh} error={act.error} onChange={setSsh} />
       {ssh.hostKey ? (
         <HostKey
           key={ssh.hostKey.fingerprint}

@@ -6,9 +6,11 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { planText } from '~/features/clusters/create';
+import { useDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { NO_SIZE, sizeOf } from '../model';
@@ -27,9 +29,12 @@ export function MaintenanceDialog({
   verb: 'resize' | 'restart';
   onClose: () => void;
 }) {
-  const [choice, setChoice] = useState(NO_SIZE);
-  const [inWindow, setInWindow] = useState(false);
-  const [windowText, setWindowText] = useState('sun 03:00-05:00');
+  const [choice, setChoice] = useDraft(`${verb}-${cluster.name}-choice`, NO_SIZE);
+  const [inWindow, setInWindow] = useDraft(`${verb}-${cluster.name}-in-window`, false);
+  const [windowText, setWindowText] = useDraft(
+    `${verb}-${cluster.name}-window-text`,
+    'sun 03:00-05:00',
+  );
   const [key] = useState(newIdempotencyKey);
   const navigate = useNavigate();
   const resizes = verb === 'resize';
@@ -80,6 +85,7 @@ export function MaintenanceDialog({
             cluster={cluster}
             none="Choose a size"
             value={choice}
+            error={act.error ?? error}
             onChange={setChoice}
           />
         </>
@@ -104,6 +110,7 @@ export function MaintenanceDialog({
           label="Maintenance window"
           description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`}
           value={windowText}
+          error={errorAt(act.error ?? error, 'window')}
           onChange={(event) => setWindowText(event.currentTarget.value)}
         />
       ) : null}

@@ -6,6 +6,7 @@ import { planText } from '~/features/clusters/create';
 import { useHosts } from '~/features/hosts';
 import { gigabytesOf, isUnreadable } from '~/shared/lib/amounts';
 import { AmountInput } from '~/shared/ui/AmountInput';
+import { errorAt } from '~/shared/ui/FieldError';
 import { CUSTOM, GB, type SizeChoice } from '../model';
 
 interface Props {
@@ -14,11 +15,12 @@ interface Props {
   /** What it means to choose nothing. */
   none: string;
   value: SizeChoice;
+  error: unknown;
   onChange: (value: SizeChoice) => void;
 }
 
 /** A plan, or CPUs, memory and disk. */
-export function SizeFields({ project, cluster, none, value, onChange }: Props) {
+export function SizeFields({ project, cluster, none, value, error, onChange }: Props) {
   const plans = useQuery(plansQuery(project)).data?.items ?? [];
   const severalHosts = useHosts(project).length > 1;
   const now = cluster.size ?? plans[0];
@@ -31,7 +33,11 @@ export function SizeFields({ project, cluster, none, value, onChange }: Props) {
     <AmountInput
       label={label}
       read={gigabytesOf}
-      error={isUnreadable(value[field]) && 'Use a size such as 4 GB.'}
+      error={
+        isUnreadable(value[field])
+          ? 'Use a size such as 4 GB.'
+          : errorAt(error, field === 'memory' ? 'memory_bytes' : 'storage_bytes')
+      }
       placeholder={current ? String(Number(current.toFixed(2))) : undefined}
       value={value[field]}
       onChange={(next) => onChange({ ...value, [field]: next })}
@@ -43,6 +49,7 @@ export function SizeFields({ project, cluster, none, value, onChange }: Props) {
         label="Size"
         data={data}
         value={value.plan}
+        error={errorAt(error, 'plan')}
         onChange={(event) => onChange({ ...value, plan: event.currentTarget.value })}
       />
       {value.plan === CUSTOM ? (
@@ -55,6 +62,7 @@ export function SizeFields({ project, cluster, none, value, onChange }: Props) {
               allowDecimal={false}
               placeholder={now?.cpus.toString()}
               value={value.cpus}
+              error={errorAt(error, 'cpus')}
               onChange={(cpus) => onChange({ ...value, cpus })}
             />
             {amount('memory', 'Memory (GB)', now && now.memory_bytes / GB)}

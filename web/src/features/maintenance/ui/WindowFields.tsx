@@ -1,4 +1,5 @@
 import { Stack, Switch, TextInput } from '@mantine/core';
+import { errorAt } from '~/shared/ui/FieldError';
 import type { WindowChoice } from '../window';
 
 interface Props {
@@ -8,10 +9,11 @@ interface Props {
   canUpgrade: boolean;
   isSingle: boolean;
   disabled?: boolean;
+  error: unknown;
 }
 
 /** The maintenance window, and what happens in it. */
-export function WindowFields({ value, onChange, canUpgrade, isSingle, disabled }: Props) {
+export function WindowFields({ value, onChange, canUpgrade, isSingle, disabled, error }: Props) {
   const pause = isSingle
     ? 'The cluster has one node, and is down while that restarts.'
     : 'The nodes restart one after another.';
@@ -35,6 +37,7 @@ export function WindowFields({ value, onChange, canUpgrade, isSingle, disabled }
             maw={400}
             disabled={disabled}
             value={value.window}
+            error={errorAt(error, 'window')}
             onChange={(event) => onChange({ ...value, window: event.currentTarget.value })}
           />
           <TextInput
@@ -43,6 +46,7 @@ export function WindowFields({ value, onChange, canUpgrade, isSingle, disabled }
             maw={400}
             disabled={disabled}
             value={value.zone}
+            error={errorAt(error, 'time_zone')}
             onChange={(event) => onChange({ ...value, zone: event.currentTarget.value })}
           />
           <Switch

@@ -1,17 +1,18 @@
 import { useState } from 'react';
 import { Select, TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
 import type { Role } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { mayDo, roles } from '../model';
 import { useInvite } from '../queries';
 import { LinkOnce } from './LinkOnce';
 
 /** A link for one person, shown once: whoever has it becomes a member. */
 export function InviteDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [email, setEmail] = useState('');
-  const [role, setRole] = useState<Role>('operator');
+  const [email, setEmail] = useDraft('invitation-email', '');
+  const [role, setRole] = useDraft<Role>('invitation-role', 'operator');
   const [tried, setTried] = useState(false);
   const [key] = useState(newIdempotencyKey);
   const act = useInvite(project);
@@ -32,8 +33,7 @@ export function InviteDialog({ project, onClose }: { project: string; onClose: (
         onClose={onClose}
       />
     );
-  const named =
-    isProblem(act.error, 422) && act.error.field === 'email' ? act.error.detail : undefined;
+
   return (
     <ConfirmDialog
       opened
@@ -41,7 +41,7 @@ export function InviteDialog({ project, onClose }: { project: string; onClose: (
       title={`Invite to ${project}`}
       action="Invite"
       busy={act.isPending}
-      error={named ? undefined : act.error}
+      error={act.error}
       focus="action"
       onConfirm={send}
     >
@@ -51,7 +51,7 @@ export function InviteDialog({ project, onClose }: { project: string; onClose: (
         placeholder="ann@example.org"
         value={email}
         onChange={(e) => setEmail(e.currentTarget.value)}
-        error={(tried ? fault : undefined) ?? named}
+        error={(tried ? fault : undefined) ?? errorAt(act.error, 'email')}
         autoComplete="off"
         data-autofocus
       />

@@ -20,6 +20,7 @@ import {
 } from '~/features/providers';
 import { PROMOTE_ANYWAY, REMOVE_ANYWAY } from '~/shared/lib/actions';
 import { count } from '~/shared/lib/bytes';
+import { useDraft } from '~/shared/lib/draft';
 import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
 import { useStanding } from '~/shared/lib/role';
 import { useSettled } from '~/shared/lib/settled';
@@ -110,7 +111,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const [host, setHost] = useState<string>();
   const [shard, setShard] = useState<number>();
   const [force, setForce] = useState(false);
-  const [choice, setChoice] = useState(NO_SIZE);
+  const [choice, setChoice] = useDraft('node-size', NO_SIZE);
   const { settled: size, current } = useSettled(sizeOf(choice));
   const keepsSessions =
     useQuery(enginesQuery(project))
@@ -246,6 +247,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
           cluster={cluster}
           none="Same as the cluster"
           value={choice}
+          error={run.error ?? error}
           onChange={setChoice}
         />
       ) : null}

@@ -1,8 +1,8 @@
 import { useState } from 'react';
 import { Card, PasswordInput, Stack } from '@mantine/core';
-import { isProblem } from '~/api/problem';
 import { count } from '~/shared/lib/bytes';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { useChangePassword } from '../queries';
@@ -16,7 +16,7 @@ export function PasswordCard() {
   const [tried, setTried] = useState(false);
   const act = useChangePassword();
   const short = next.length < 12 ? 'Use 12 characters or more.' : undefined;
-  const problem = isProblem(act.error) ? act.error : undefined;
+
   const send = () => {
     setTried(true);
     if (short || current === '') return;
@@ -45,7 +45,7 @@ export function PasswordCard() {
             label="Current password"
             value={current}
             onChange={(e) => setCurrent(e.currentTarget.value)}
-            error={problem?.field === 'current' ? problem.detail : undefined}
+            error={errorAt(act.error, 'current')}
             autoComplete="current-password"
             visibilityToggleButtonProps={show}
           />
@@ -54,13 +54,11 @@ export function PasswordCard() {
             description="12 characters or more"
             value={next}
             onChange={(e) => setNext(e.currentTarget.value)}
-            error={
-              (tried ? short : undefined) ?? (problem?.field === 'new' ? problem.detail : undefined)
-            }
+            error={(tried ? short : undefined) ?? errorAt(act.error, 'new')}
             autoComplete="new-password"
             visibilityToggleButtonProps={show}
           />
-          {problem?.field ? null : <ActError error={act.error} />}
+          <ActError error={act.error} />
           {act.data ? (
             <Sentence tone="good">
               Password changed; {count(act.data.ended, 'other session')} ended.

@@ -1,22 +1,22 @@
 import { useState } from 'react';
 import { Card, PasswordInput, Stack, TextInput } from '@mantine/core';
-import { isProblem } from '~/api/problem';
+import { useDraft } from '~/shared/lib/draft';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { usePatchMe } from '../queries';
 import classes from './Profile.module.css';
 
-/** Another e-mail address is another way in: it wants the password. */
+/** Edits the name and the e-mail address. Users sign in with the address, so changing it needs the password. */
 export function PersonCard({ me }: { me: { name: string; email?: string | null } }) {
-  const [name, setName] = useState(me.name);
-  const [email, setEmail] = useState(me.email ?? '');
+  const [name, setName] = useDraft('account-name', me.name);
+  const [email, setEmail] = useDraft('account-email', me.email ?? '');
   const [password, setPassword] = useState('');
   const act = usePatchMe();
   const moved = email.trim() !== (me.email ?? '');
   const changed = name.trim() !== me.name || moved;
-  const faultOf = (field: string) =>
-    isProblem(act.error, 422) && act.error.field === field ? act.error.detail : undefined;
+
   const save = () =>
     act.mutate(
       {
@@ -39,7 +39,7 @@ export function PersonCard({ me }: { me: { name: string; email?: string | null }
             label="Name"
             value={name}
             onChange={(e) => setName(e.currentTarget.value)}
-            error={faultOf('name')}
+            error={errorAt(act.error, 'name')}
             autoComplete="name"
           />
           <TextInput
@@ -47,7 +47,7 @@ export function PersonCard({ me }: { me: { name: string; email?: string | null }
             type="email"
             value={email}
             onChange={(e) => setEmail(e.currentTarget.value)}
-            error={faultOf('email')}
+            error={errorAt(act.error, 'email')}
             autoComplete="email"
           />
           {moved ? (
@@ -56,12 +56,12 @@ export function PersonCard({ me }: { me: { name: string; email?: string | null }
               description="Required to change your e-mail address"
               value={password}
               onChange={(e) => setPassword(e.currentTarget.value)}
-              error={faultOf('password')}
+              error={errorAt(act.error, 'password')}
               autoComplete="current-password"
               visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
             />
           ) : null}
-          {isProblem(act.error, 422) && act.error.field ? null : <ActError error={act.error} />}
+          <ActError error={act.error} />
           {act.isSuccess && !changed ? <Sentence tone="good">Saved.</Sentence> : null}
           <ActButton
             type="submit"

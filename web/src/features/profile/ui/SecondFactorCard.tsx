@@ -1,11 +1,11 @@
 import { useState } from 'react';
 import { Card, Group, PasswordInput, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { isProblem } from '~/api/problem';
 import type { SecondFactor, SecondFactorSetup } from '~/api/schema';
 import { CodeInput, SetupDetails } from '~/features/auth';
 import { count } from '~/shared/lib/bytes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -79,12 +79,6 @@ function Manage({ factor }: { factor: SecondFactor }) {
   );
 }
 
-const faultOf = (error: unknown, field: string) =>
-  isProblem(error, 422) && error.field === field ? error.detail : undefined;
-/** Returns the error unless it is shown at the password or the code field. */
-const otherThanFields = (error: unknown) =>
-  faultOf(error, 'password') || faultOf(error, 'code') ? undefined : error;
-
 /** What proves the user's identity before a change: the password and, if there is a second factor, its current code. */
 interface Proof {
   password: string;
@@ -108,7 +102,7 @@ function ProofFields({
         label="Password"
         value={proof.password}
         onChange={(e) => onChange({ ...proof, password: e.currentTarget.value })}
-        error={faultOf(error, 'password')}
+        error={errorAt(error, 'password')}
         autoComplete="current-password"
         visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
       />
@@ -116,7 +110,7 @@ function ProofFields({
         <CodeInput
           value={proof.code}
           onChange={(code) => onChange({ ...proof, code })}
-          error={faultOf(error, 'code')}
+          error={errorAt(error, 'code')}
         />
       ) : null}
     </>
@@ -134,7 +128,7 @@ function SetUpDialog({ replaces, onClose }: { replaces: boolean; onClose: () => 
       title={replaces ? 'Replace the second factor' : 'Set up a second factor'}
       action="Continue"
       busy={act.isPending}
-      error={otherThanFields(act.error)}
+      error={act.error}
       onConfirm={() => act.mutate(proof)}
     >
       {replaces ? (
@@ -156,11 +150,11 @@ function FirstCodeDialog({ setup, onClose }: { setup: SecondFactorSetup; onClose
       title="Add Mainstay to your app"
       action="Enable second factor"
       busy={act.isPending}
-      error={otherThanFields(act.error)}
+      error={act.error}
       onConfirm={() => act.mutate(code, { onSuccess: onClose })}
     >
       <SetupDetails setup={setup} />
-      <CodeInput value={code} onChange={setCode} first error={faultOf(act.error, 'code')} />
+      <CodeInput value={code} onChange={setCode} first error={errorAt(act.error, 'code')} />
       <Sentence tone="warn">Your other sessions will end.</Sentence>
     </ConfirmDialog>
   );
@@ -177,7 +171,7 @@ function DisableDialog({ onClose }: { onClose: () => void }) {
       action="Disable second factor"
       danger
       busy={act.isPending}
-      error={otherThanFields(act.error)}
+      error={act.error}
       onConfirm={() => act.mutate(proof, { onSuccess: onClose })}
     >
       <Text>Your password alone will sign you in. Your recovery codes stop working.</Text>

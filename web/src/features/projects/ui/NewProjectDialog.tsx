@@ -2,12 +2,13 @@ import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { useNavigate } from '@tanstack/react-router';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { nameFault } from '../model';
 import { useCreateProject } from '../queries';
 
-/** For administrators: what belongs together, and who may see it. */
+/** Creates a project. Only administrators may do that. */
 export function NewProjectDialog({
   taken,
   onClose,
@@ -15,14 +16,13 @@ export function NewProjectDialog({
   taken: readonly string[];
   onClose: () => void;
 }) {
-  const [name, setName] = useState('');
+  const [name, setName] = useDraft('project', '');
   const [tried, setTried] = useState(false);
   const [key] = useState(newIdempotencyKey);
   const navigate = useNavigate();
   const act = useCreateProject();
   const fault = nameFault(name, taken);
-  const named =
-    isProblem(act.error, 422) && act.error.field === 'name' ? act.error.detail : undefined;
+
   const create = () => {
     setTried(true);
     if (fault) return;
@@ -39,7 +39,7 @@ export function NewProjectDialog({
       title="New project"
       action="Create project"
       busy={act.isPending}
-      error={named ? undefined : act.error}
+      error={act.error}
       focus="action"
       onConfirm={create}
     >
@@ -52,7 +52,7 @@ export function NewProjectDialog({
         placeholder="lab"
         value={name}
         onChange={(e) => setName(e.currentTarget.value)}
-        error={(tried ? fault : undefined) ?? named}
+        error={(tried ? fault : undefined) ?? errorAt(act.error, 'name')}
         autoComplete="off"
         spellCheck={false}
         data-autofocus

@@ -8,9 +8,10 @@ import {
   TextInput,
 } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
 import type { Provider } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { credentialsOf, keyLines, KINDS, NO_CREDENTIALS } from '../model';
 import { useAddProvider, useChangeProvider } from '../queries';
@@ -26,21 +27,28 @@ export function ProviderDialog({
   onClose: () => void;
 }) {
   const [key] = useState(newIdempotencyKey);
-  const [draft, setDraft] = useState({
-    ...NO_CREDENTIALS,
-    kind: existing?.kind ?? 'hetzner',
-    name: '',
-    endpoint: '',
-    image: existing?.image ?? '',
-    ssh_public_keys: existing?.ssh_public_keys.join('\n') ?? '',
-  });
-  const [limit, setLimit] = useState<number | string>(existing?.max_machines ?? 10);
+  const [draft, setDraft] = useDraft(
+    `provider-${existing?.id ?? 'new'}`,
+    {
+      ...NO_CREDENTIALS,
+      kind: existing?.kind ?? 'hetzner',
+      name: '',
+      endpoint: '',
+      image: existing?.image ?? '',
+      ssh_public_keys: existing?.ssh_public_keys.join('\n') ?? '',
+    },
+    ['token', 'secret_key'],
+  );
+  const [limit, setLimit] = useDraft<number | string>(
+    `provider-${existing?.id ?? 'new'}-limit`,
+    existing?.max_machines ?? 10,
+  );
   const [add, change] = [useAddProvider(project), useChangeProvider(project, existing?.id ?? '')];
   const act = existing ? change : add;
-  const nameRefusal =
-    isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
+
   const field = (name: keyof typeof draft) => ({
     value: draft[name],
+    error: errorAt(act.error, name),
     onChange: (e: { currentTarget: { value: string } }) =>
       setDraft({ ...draft, [name]: e.currentTarget.value }),
     autoComplete: 'off',
@@ -84,7 +92,7 @@ export function ProviderDialog({
       title={existing ? `Edit ${existing.name}` : 'Add provider'}
       action={existing ? 'Save' : 'Add provider'}
       busy={act.isPending}
-      error={nameRefusal ? undefined : act.error}
+      error={act.error}
       blocked={incomplete || hasPrivateKey ? 'Complete the form.' : undefined}
       onConfirm={save}
     >
@@ -99,7 +107,7 @@ export function ProviderDialog({
             data={Object.entries(KINDS).map(([value, label]) => ({ value, label }))}
             {...field('kind')}
           />
-          <TextInput label="Name" placeholder="my-cloud" error={nameRefusal} {...field('name')} />
+          <TextInput label="Name" placeholder="my-cloud" {...field('name')} />
         </>
       )}
       {draft.kind === 'ec2' ? (
@@ -131,6 +139,7 @@ export function ProviderDialog({
         allowDecimal={false}
         allowNegative={false}
         value={limit}
+        error={errorAt(act.error, 'max_machines')}
         onChange={setLimit}
       />
       <details>
@@ -139,11 +148,13 @@ export function ProviderDialog({
           <Textarea
             label="SSH public keys (optional)"
             description="One on each line. They let you sign in to new machines as the user admin."
-            error={
-              hasPrivateKey ? 'This is a private key. Use the file that ends in .pub.' : undefined
-            }
             rows={2}
             {...field('ssh_public_keys')}
+            error={
+              hasPrivateKey
+                ? 'This is a private key. Use the file that ends in .pub.'
+                : errorAt(act.error, 'ssh_public_keys')
+            }
           />
           {existing ? null : (
             <TextInput

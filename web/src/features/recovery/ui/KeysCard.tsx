@@ -2,9 +2,11 @@ import { useState } from 'react';
 import { Button, Card, Group, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
+import { useDraft } from '~/shared/lib/draft';
 import { nameWrong } from '~/shared/lib/name';
 import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
@@ -94,7 +96,7 @@ export function KeysCard({ project }: { project: string }) {
 
 /** Asks for the name of a new recovery key, and then shows that key once. `key` in the request is the idempotency key. */
 function AddDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [name, setName] = useState('');
+  const [name, setName] = useDraft('recovery-key', '');
   const [key] = useState(newIdempotencyKey);
   const act = useAddKey(project);
   if (act.data) {
@@ -133,6 +135,7 @@ function AddDialog({ project, onClose }: { project: string; onClose: () => void 
         placeholder="safe-deposit"
         description="a-z, 0-9 and -, starting with a letter"
         value={name}
+        error={errorAt(act.error, 'name')}
         onChange={(e) => setName(e.currentTarget.value)}
         autoComplete="off"
         spellCheck={false}

@@ -16,6 +16,8 @@ import { CountSelect } from '~/shared/ui/CountSelect';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import type { RestoreSearch } from '~/search';
+import { useDraft } from '~/shared/lib/draft';
+import { errorAt } from '~/shared/ui/FieldError';
 import {
   freeName,
   isDown,
@@ -120,8 +122,8 @@ function RestoreForm({
   const admin = useMay('admin');
   const where = (admin ? asked.to : undefined) ?? 'new';
   const taken = clusters.map((c) => c.name);
-  const [name, setName] = useState(() => freeName(cluster.name, taken));
-  const [shards, setShards] = useState<number>();
+  const [name, setName] = useDraft('restore-name', () => freeName(cluster.name, taken));
+  const [shards, setShards] = useDraft<number | undefined>('restore-shards', undefined);
   const engine = useEngine(project, cluster);
   const [other, setOther] = useState('');
   const [method, setMethod] = useState<Method>('beside');
@@ -208,7 +210,7 @@ function RestoreForm({
               setName={setName}
               other={other}
               setOther={setOther}
-              fault={fault}
+              fault={fault ?? errorAt(run.error ?? plan.error, 'new', 'name')}
             >
               {canShard(engine) ? (
                 <CountSelect

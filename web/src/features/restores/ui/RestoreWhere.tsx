@@ -13,7 +13,7 @@ interface Props {
   setName: (name: string) => void;
   other: string;
   setOther: (name: string) => void;
-  fault?: string;
+  fault?: ReactNode;
   /** More options of a new cluster. */
   children: ReactNode;
 }

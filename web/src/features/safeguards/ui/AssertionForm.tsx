@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { Button, Group, NativeSelect, Stack, Textarea, TextInput } from '@mantine/core';
 import type { Assertion } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { assertionFaults, expectOf, expectText, forms, type Form } from '../model';
 import classes from './Safeguards.module.css';
 
@@ -13,9 +14,14 @@ interface Props {
 
 /** A name, a question in the engine's own words, and what its answer has to be. */
 export function AssertionForm({ assertion, others, onDone, onCancel }: Props) {
-  const [name, setName] = useState(assertion?.name ?? '');
-  const [query, setQuery] = useState(assertion?.query ?? '');
-  const [expected, setExpected] = useState(() => expectOf(assertion?.expect ?? 'at least 1'));
+  const [name, setName] = useDraft(`check-${assertion?.name ?? ''}-name`, assertion?.name ?? '');
+  const [query, setQuery] = useDraft(
+    `check-${assertion?.name ?? ''}-query`,
+    assertion?.query ?? '',
+  );
+  const [expected, setExpected] = useDraft(`check-${assertion?.name ?? ''}-expected`, () =>
+    expectOf(assertion?.expect ?? 'at least 1'),
+  );
   const [tried, setTried] = useState(false);
   const made: Assertion = {
     name,

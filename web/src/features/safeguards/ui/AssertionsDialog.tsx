@@ -34,7 +34,7 @@ export function AssertionsDialog({ project, cluster, kept, onStale, onClose }: P
     draft: checks,
     setDraft: setChecks,
     tag,
-  } = useTaggedDraft<readonly Assertion[]>(kept.assertions, kept.tag, set.error);
+  } = useTaggedDraft<readonly Assertion[]>('checks', kept.assertions, kept.tag, set.error);
   const liveTest = useTryAssertions(project, cluster);
   const change = (next: readonly Assertion[]) => {
     setChecks(next);

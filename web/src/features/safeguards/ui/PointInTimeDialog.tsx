@@ -1,13 +1,14 @@
-import { useState } from 'react';
 import { MultiSelect, Radio, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { PointInTime } from '~/api/schema';
 import { NoOffsiteWarning, storageNamesQuery } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -30,7 +31,7 @@ interface Props {
 
 /** Enables or disables point-in-time recovery, and sets how long and in which storages the WAL archive is kept. */
 export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale, onClose }: Props) {
-  const [draft, setDraft] = useState(() => keepingDraft(kept, usual));
+  const [draft, setDraft] = useDraft('pitr', () => keepingDraft(kept, usual));
   const { data: storages } = useQuery(storageNamesQuery(project));
   const set = useSetKeeping(project, cluster);
   const fieldErrors = draft.on ? keepingFaults(draft) : {};
@@ -99,7 +100,7 @@ export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale,
               label="Keep at least"
               value={draft.days}
               onChange={(days) => setDraft({ ...draft, days })}
-              error={fieldErrors.days}
+              error={fieldErrors.days ?? errorAt(set.error ?? error, 'keep_days')}
               maw={200}
             />
             <MultiSelect
@@ -107,7 +108,7 @@ export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale,
               data={storages ?? []}
               value={[...draft.storages]}
               onChange={(next) => setDraft({ ...draft, storages: next })}
-              error={fieldErrors.storages}
+              error={fieldErrors.storages ?? errorAt(set.error ?? error, 'storages')}
             />
             <NoOffsiteWarning project={project} chosen={draft.storages} />
           </>

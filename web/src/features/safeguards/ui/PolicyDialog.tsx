@@ -6,6 +6,7 @@ import { useTaggedDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -38,7 +39,12 @@ export function PolicyDialog({
   onClose,
 }: Props) {
   const set = useSetPolicy(project, cluster);
-  const { draft, setDraft, tag } = useTaggedDraft(policyDraft(policy), currentTag, set.error);
+  const { draft, setDraft, tag } = useTaggedDraft(
+    'policy',
+    policyDraft(policy),
+    currentTag,
+    set.error,
+  );
   const change = (part: Partial<PolicyDraft>) => {
     setDraft((before) => ({ ...before, ...part }));
     set.reset();
@@ -107,7 +113,7 @@ export function PolicyDialog({
           allowDecimal={false}
           value={draft.minKeep}
           onChange={(minKeep) => change({ minKeep })}
-          error={fieldErrors.minKeep}
+          error={fieldErrors.minKeep ?? errorAt(set.error ?? error, 'min_keep')}
           maw={360}
         />
         <NumberInput
@@ -117,7 +123,7 @@ export function PolicyDialog({
           allowDecimal={false}
           value={draft.keepLast}
           onChange={(keepLast) => change({ keepLast })}
-          error={fieldErrors.keepLast}
+          error={fieldErrors.keepLast ?? errorAt(set.error ?? error, 'manual_keep_last')}
           maw={360}
         />
         <Checkbox

@@ -12,8 +12,7 @@ import {
 import { useDebouncedValue } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
-import type { Overlap, Schedule } from '~/api/schema';
+import type { Overlap, Schedule, SchedulePreview } from '~/api/schema';
 import {
   clustersQuery,
   snapshotStoragesQuery,
@@ -22,9 +21,11 @@ import {
 } from '~/features/clusters';
 import { CopyDays } from '~/features/copies';
 import { count } from '~/shared/lib/bytes';
+import { useDraft } from '~/shared/lib/draft';
 import { sharedStorages } from '~/shared/lib/storageList';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { errorAt, useIsShownAtField } from '~/shared/ui/FieldError';
 import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -98,11 +99,16 @@ function ScheduleForm({
   usual,
   mayStop,
 }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
-  const [draft, setDraft] = useState<Draft>(() => draftOf(schedule, browserZone, usual));
+  const [draft, setDraft] = useDraft<Draft>(`schedule-${of.name}-${schedule?.name ?? ''}`, () =>
+    draftOf(schedule, browserZone, usual),
+  );
   const [tried, setTried] = useState(false);
   const [key] = useState(newIdempotencyKey);
   const set = useSetSchedule(project, of);
-  const change = (part: Partial<Draft>) => setDraft((before) => ({ ...before, ...part }));
+  const change = (part: Partial<Draft>) => {
+    setDraft((before) => ({ ...before, ...part }));
+    if (set.error) set.reset();
+  };
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
   const copyErrors = copiesWrong(draft, schedule, snapshots);
   const fieldErrors = faults(draft, schedule ? [] : all.map((s) => s.name), copyErrors, schedule);
@@ -112,10 +118,11 @@ function ScheduleForm({
     if (Object.keys(fieldErrors).length === 0)
       set.mutate({ key, body: bodyOf(draft, schedule, usual) }, { onSuccess: onClose });
   };
-  const refused =
-    draft.storages.length > 1 && isProblem(set.error, 422) && set.error.field === 'copy_retention'
-      ? set.error.detail
-      : undefined;
+  const isValid = Object.keys(fieldErrors).every((field) => field === 'name');
+  const [settled] = useDebouncedValue(draft, 300);
+  const previewBody = bodyOf({ ...settled, name: 'preview' }, schedule);
+  const preview = useQuery(previewQuery(project, of, previewBody, isValid));
+  const refused = (...fields: string[]) => errorAt(set.error ?? preview.error, ...fields);
   const title = schedule ? `Edit the schedule ${schedule.name}` : `Add a schedule to ${of.name}`;
   return (
     <ConfirmDialog
@@ -125,7 +132,7 @@ function ScheduleForm({
       action="Save schedule"
       size={800}
       busy={set.isPending}
-      error={refused ? undefined : set.error}
+      error={set.error}
       focus="action"
       onConfirm={save}
     >
@@ -136,12 +143,17 @@ function ScheduleForm({
             placeholder="nightly"
             value={draft.name}
             onChange={(e) => change({ name: e.currentTarget.value })}
-            error={shownErrors.name}
+            error={shownErrors.name ?? refused('name')}
             autoComplete="off"
             data-autofocus
           />
         )}
-        <WhenFields draft={draft} change={change} faults={shownErrors} />
+        <WhenFields
+          draft={draft}
+          change={change}
+          faults={shownErrors}
+          timesError={refused('times')}
+        />
         <WeekGrid
           when={draft}
           label="Backup times by day and hour"
@@ -157,14 +169,14 @@ function ScheduleForm({
             searchable
             limit={50}
             allowDeselect={false}
-            error={shownErrors.timeZone}
+            error={shownErrors.timeZone ?? refused('time_zone')}
           />
           <MultiSelect
             label="Storages"
             data={[...storages]}
             value={draft.storages}
             onChange={(next) => change({ storages: next })}
-            error={shownErrors.storages}
+            error={shownErrors.storages ?? refused('storages')}
           />
         </Group>
         <Group grow align="flex-start">
@@ -172,7 +184,7 @@ function ScheduleForm({
             label="Keep for"
             value={draft.keepDays}
             onChange={(keepDays) => change({ keepDays })}
-            error={shownErrors.retention}
+            error={shownErrors.retention ?? refused('retention_days', 'retention.days')}
           />
           <NumberInput
             label="Latest backups to keep"
@@ -181,6 +193,7 @@ function ScheduleForm({
             max={100_000}
             allowDecimal={false}
             value={draft.keepLast}
+            error={refused('keep_last', 'retention.keep_last')}
             onChange={(keepLast) => change({ keepLast })}
           />
         </Group>
@@ -189,7 +202,7 @@ function ScheduleForm({
           days={draft.copyDays}
           onChange={(copyDays) => change({ copyDays })}
           faults={copyErrors}
-          refused={refused}
+          refused={refused('copy_retention')}
         />
         <Radio.Group
           label="If the previous backup is still running"
@@ -213,40 +226,31 @@ function ScheduleForm({
             onChange={(e) => change({ stopNodes: e.currentTarget.checked })}
           />
         ) : null}
-        <Preview
-          project={project}
-          of={of}
-          draft={draft}
-          schedule={schedule}
-          ready={Object.keys(fieldErrors).filter((f) => f !== 'name').length === 0}
-        />
+        {isValid && !set.error ? (
+          <Preview data={preview.data} error={preview.error} draft={draft} schedule={schedule} />
+        ) : null}
       </Stack>
     </ConfirmDialog>
   );
 }
 
-/** Shows the next runs of the draft, and about how many backups it keeps. `ready` says whether the draft is valid, apart from its name. */
+/** Shows the next runs of the draft, and about how many backups it keeps. */
 function Preview({
-  project,
-  of,
+  data,
+  error,
   draft,
   schedule,
-  ready,
 }: {
-  project: string;
-  of: Of;
+  data?: SchedulePreview;
+  error: Error | null;
   draft: Draft;
   schedule?: Schedule;
-  ready: boolean;
 }) {
-  const [settled] = useDebouncedValue(draft, 300);
-  const body = bodyOf({ ...settled, name: 'preview' }, schedule);
-  const { data, error } = useQuery(previewQuery(project, of, body, ready));
   const number = (v: number | string) => (typeof v === 'number' ? v : undefined);
   const kept = hasOtherRules(schedule)
     ? undefined
     : keptAtOnce(draft, number(draft.keepDays), number(draft.keepLast));
-  if (!ready) return null;
+  if (useIsShownAtField(error)) return null;
   return (
     <section aria-label="Preview" aria-live="polite">
       {data?.stop ? (

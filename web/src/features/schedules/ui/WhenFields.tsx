@@ -1,4 +1,4 @@
-import { useState } from 'react';
+import { useState, type ReactNode } from 'react';
 import { TextInput, UnstyledButton } from '@mantine/core';
 import {
   dayShort,
@@ -17,12 +17,14 @@ interface Props {
   draft: Draft;
   change: (part: Partial<Draft>) => void;
   faults: { days?: string; hours?: string };
+  /** The server's error about the typed times. */
+  timesError: ReactNode;
 }
 
 const hours = Array.from({ length: 24 }, (_, n) => n);
 
 /** Seven toggles for the days, twenty-four for the hours, and a line for the times between them. */
-export function WhenFields({ draft, change, faults }: Props) {
+export function WhenFields({ draft, change, faults, timesError }: Props) {
   const [between, setBetween] = useState(draft.between?.join(', ') ?? '');
   const type = (text: string) => {
     setBetween(text);
@@ -95,6 +97,7 @@ export function WhenFields({ draft, change, faults }: Props) {
         label="Other times"
         placeholder="03:30, 15:45"
         value={between}
+        error={timesError}
         onChange={(e) => type(e.currentTarget.value)}
         autoComplete="off"
         spellCheck={false}

@@ -1,4 +1,3 @@
-import { useState } from 'react';
 import { Card, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { entryOf } from '~/api/enums';
@@ -14,6 +13,7 @@ import {
   windowLength,
   type WindowChoice,
 } from '~/features/maintenance';
+import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
@@ -28,7 +28,7 @@ const TONES = { idle: 'idle', done: 'good', skipped: 'warn', failed: 'bad' } as 
 export function MaintenanceCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
   const admin = useMay('admin');
-  const [draft, setDraft] = useState<WindowChoice>();
+  const [draft, setDraft] = useDraft<WindowChoice | undefined>('window', undefined);
   const set = useSetWindow(project, c.name);
   if (!engine || c.attached) return null;
   const canUpgrade = engine.capabilities.includes('auto_upgrade');
@@ -46,6 +46,7 @@ export function MaintenanceCard({ project, cluster: c }: { project: string; clus
         <h2 className={classes.title}>Maintenance</h2>
         <WindowFields
           value={choice}
+          error={set.error}
           onChange={setDraft}
           canUpgrade={canUpgrade}
           isSingle={c.nodes.length === 1}

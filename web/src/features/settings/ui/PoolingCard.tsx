@@ -1,13 +1,14 @@
-import { useState } from 'react';
 import { Box, Card, NumberInput, Radio, Stack } from '@mantine/core';
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, readBody } from '~/api/client';
 import type { Cluster, Operation, PoolMode, SetPooling } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { trackOperation } from '~/features/operations';
+import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
 import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Message } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -37,7 +38,7 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
   const client = useQueryClient();
   const admin = useMay('admin');
   // Holds only the edited fields; the others follow the saved state. A request without a mode turns pooling off.
-  const [draft, setDraft] = useState<{ mode?: Mode; size?: number | string }>({});
+  const [draft, setDraft] = useDraft<{ mode?: Mode; size?: number | string }>('pooling', {});
   const set = useMutation({
     mutationFn: (body: SetPooling) =>
       readBody(
@@ -84,6 +85,7 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
             hideControls
             disabled={!admin}
             value={size}
+            error={errorAt(set.error, 'size')}
             onChange={(value) => setDraft({ ...draft, size: value })}
           />
         )}

@@ -1,8 +1,10 @@
 import { useState } from 'react';
 import { Group, NativeSelect, Text, TextInput } from '@mantine/core';
 import type { Role, SsoMapping } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
+import { errorAt } from '~/shared/ui/FieldError';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { useMapGroup, useUnmapGroup } from '../queries';
 import { Section } from './Section';
@@ -53,9 +55,9 @@ export function Mappings({ mappings, projects }: { mappings: SsoMapping[]; proje
 }
 
 function MapDialog({ projects, onClose }: { projects: string[]; onClose: () => void }) {
-  const [group, setGroup] = useState('');
-  const [grant, setGrant] = useState<Grant>('viewer');
-  const [project, setProject] = useState(projects[0] ?? 'default');
+  const [group, setGroup] = useDraft('mapping-group', '');
+  const [grant, setGrant] = useDraft<Grant>('mapping-grant', 'viewer');
+  const [project, setProject] = useDraft('mapping-project', projects[0] ?? 'default');
   const act = useMapGroup();
   const save = () =>
     act.mutate(
@@ -78,6 +80,7 @@ function MapDialog({ projects, onClose }: { projects: string[]; onClose: () => v
         label="Group"
         description="As the provider sends it; dba also matches /dba"
         value={group}
+        error={errorAt(act.error, 'group')}
         onChange={(e) => setGroup(e.currentTarget.value)}
         required
         withAsterisk={false}

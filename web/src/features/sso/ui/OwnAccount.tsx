@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { CodeInput } from '~/features/auth';
 import { secondFactorQuery } from '~/features/profile';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { linkQuery, offerQuery, useStartLink } from '../queries';
@@ -58,13 +59,14 @@ function LinkDialog({ name, onClose }: { name: string; onClose: () => void }) {
       <PasswordInput
         label="Current password"
         value={password}
+        error={errorAt(act.error, 'password')}
         onChange={(e) => setPassword(e.currentTarget.value)}
         autoComplete="current-password"
         visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
         data-autofocus
       />
       {factor.data?.enabled === false || factor.isPending ? null : (
-        <CodeInput value={code} onChange={setCode} />
+        <CodeInput value={code} error={errorAt(act.error, 'code')} onChange={setCode} />
       )}
     </ConfirmDialog>
   );

@@ -1,8 +1,9 @@
 import { PasswordInput, Text, Textarea, TextInput } from '@mantine/core';
-import { useForm } from '@mantine/form';
-import { isProblem } from '~/api/problem';
+import { useState } from 'react';
 import type { SsoProvider } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { useSetProvider } from '../queries';
 
 export function ProviderDialog({
@@ -13,31 +14,32 @@ export function ProviderDialog({
   onClose: () => void;
 }) {
   const act = useSetProvider();
-  const form = useForm({
-    initialValues: {
-      name: provider?.name ?? 'SSO',
-      issuer: provider?.issuer ?? '',
-      client_id: provider?.client_id ?? '',
-      client_secret: '',
-      groups_claim: provider?.groups_claim ?? 'groups',
-      scopes: provider?.scopes.join(' ') ?? '',
-      ca: provider?.ca ?? '',
-    },
+  const [initial] = useState({
+    name: provider?.name ?? 'SSO',
+    issuer: provider?.issuer ?? '',
+    client_id: provider?.client_id ?? '',
+    client_secret: '',
+    groups_claim: provider?.groups_claim ?? 'groups',
+    scopes: provider?.scopes.join(' ') ?? '',
+    ca: provider?.ca ?? '',
   });
-  const fieldOf = (error: unknown) =>
-    isProblem(error, 422) && error.field && error.field in form.values ? error.field : undefined;
+  const [draft, setDraft] = useDraft('sso-provider', initial, ['client_secret']);
+  type Field = keyof typeof initial;
+  const field = (name: Field) => ({
+    value: draft[name],
+    error: errorAt(act.error, name),
+    onChange: (event: { currentTarget: { value: string } }) =>
+      setDraft({ ...draft, [name]: event.currentTarget.value }),
+  });
+  const isEdited = (name: string) => draft[name as Field] !== initial[name as Field];
   const save = () => {
-    const all = { ...form.values, scopes: form.values.scopes.split(/[\s,]+/).filter(Boolean) };
+    const all = { ...draft, scopes: draft.scopes.split(/[\s,]+/).filter(Boolean) };
     // A field that was not edited is left out, so that it cannot revert another user's change.
     const body = provider
-      ? Object.fromEntries(Object.entries(all).filter(([field]) => form.isDirty(field)))
+      ? Object.fromEntries(Object.entries(all).filter(([name]) => isEdited(name)))
       : all;
-    const onError = (error: Error) => {
-      const field = fieldOf(error);
-      if (field) form.setFieldError(field, error.message);
-    };
-    form.clearErrors();
-    act.mutate(body, { onSuccess: onClose, onError });
+
+    act.mutate(body, { onSuccess: onClose });
   };
   return (
     <ConfirmDialog
@@ -46,44 +48,40 @@ export function ProviderDialog({
       title="Identity provider"
       action="Save"
       busy={act.isPending}
-      error={fieldOf(act.error) ? undefined : act.error}
+      error={act.error}
       onConfirm={save}
     >
       <TextInput
         label="Name"
         description="Shown on the sign-in button"
-        {...form.getInputProps('name')}
+        {...field('name')}
         data-autofocus
       />
       <TextInput
         label="Issuer URL"
         placeholder="https://login.example.com/realms/staff"
         autoComplete="off"
-        {...form.getInputProps('issuer')}
+        {...field('issuer')}
       />
-      <TextInput label="Client ID" autoComplete="off" {...form.getInputProps('client_id')} />
+      <TextInput label="Client ID" autoComplete="off" {...field('client_id')} />
       <PasswordInput
         label="Client secret"
         description={provider ? 'Leave empty to keep the stored secret' : 'Stored encrypted'}
         autoComplete="new-password"
         visibilityToggleButtonProps={{ 'aria-label': 'Show the secret', tabIndex: 0 }}
-        {...form.getInputProps('client_secret')}
+        {...field('client_secret')}
       />
       <TextInput
         label="Groups claim"
         description="A name, or a path such as realm_access.roles"
-        {...form.getInputProps('groups_claim')}
+        {...field('groups_claim')}
       />
-      <TextInput
-        label="Scopes"
-        description="Leave empty to detect"
-        {...form.getInputProps('scopes')}
-      />
+      <TextInput label="Scopes" description="Leave empty to detect" {...field('scopes')} />
       <Textarea
         label="CA certificate (optional)"
         description="In PEM format, if this host does not trust the provider's certificate"
         rows={2}
-        {...form.getInputProps('ca')}
+        {...field('ca')}
       />
       {provider ? (
         <Text size="sm">Another issuer or client ID signs out all linked users.</Text>

@@ -2,15 +2,20 @@ import type { Storage } from '~/api/schema';
 import { useState } from 'react';
 import { Stack, Text, TextInput, UnstyledButton } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
+import { useDraft } from '~/shared/lib/draft';
 import { Advanced } from '~/shared/ui/Advanced';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { Draft, Field } from '../model';
 import { providerBody, providerFaults, providers, type Provider } from '../providers';
 import { useAddStorage } from '../queries';
 import { FieldInput } from './FieldInput';
 import classes from './Storages.module.css';
+
+const SECRETS = providers.flatMap(({ fields }) =>
+  fields.filter((field) => field.secret).map((field) => field.name),
+);
 
 /** Asks for the provider, and then for what that provider needs. The server checks the storage before it adds it. */
 export function AddStorageDialog({
@@ -22,27 +27,23 @@ export function AddStorageDialog({
   onClose: () => void;
   onAdded: (storage: Storage) => void;
 }) {
-  const [chosen, setChosen] = useState(providers[0]);
-  const [draft, setDraft] = useState<Draft>({});
+  const [providerTitle, setProviderTitle] = useDraft('storage-provider', providers[0].title);
+  const chosen = providers.find((provider) => provider.title === providerTitle) ?? providers[0];
+  const [draft, setDraft] = useDraft<Draft>('storage', {}, SECRETS);
   const [tried, setTried] = useState(false);
   const [key, setKey] = useState(newIdempotencyKey);
   const add = useAddStorage(project);
   const wrong = tried ? providerFaults(chosen, draft) : {};
-  const problem = isProblem(add.error) ? add.error : undefined;
-  const named =
-    problem?.field && ['name', ...chosen.fields.map((f) => f.name)].includes(problem.field)
-      ? problem.field
-      : undefined;
-  const faultOf = (name: string) => wrong[name] ?? (named === name ? problem?.detail : undefined);
+  const faultOf = (name: string) => wrong[name] ?? errorAt(add.error, name);
   const change = (name: string, value: string) => {
     setDraft((before) => ({ ...before, [name]: value }));
     if (add.error) add.reset();
-    // What is sent next is another order.
+    // A changed draft is another request, so it needs a new idempotency key.
     setKey(newIdempotencyKey());
   };
   const choose = (provider: Provider) => {
     if (provider === chosen) return;
-    setChosen(provider);
+    setProviderTitle(provider.title);
     setTried(false);
     // Each provider asks for its address in another form.
     change('endpoint', '');
@@ -69,7 +70,7 @@ export function AddStorageDialog({
       action="Check and add storage"
       size={640}
       busy={add.isPending}
-      error={named ? undefined : add.error}
+      error={add.error}
       focus="action"
       onConfirm={send}
     >

@@ -1,10 +1,11 @@
+import type { ReactNode } from 'react';
 import { NativeSelect, PasswordInput, Textarea, TextInput } from '@mantine/core';
 import type { Field } from '../model';
 
 interface Props {
   field: Field;
   value: string;
-  fault?: string;
+  fault?: ReactNode;
   onChange: (value: string) => void;
 }
 

@@ -1,10 +1,10 @@
-import { useState } from 'react';
 import { NumberInput } from '@mantine/core';
-import { isProblem } from '~/api/problem';
 import type { Storage } from '~/api/schema';
 import { megabytesPerSecondOf } from '~/shared/lib/amounts';
+import { useDraft } from '~/shared/lib/draft';
 import { AmountInput } from '~/shared/ui/AmountInput';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { limitsBody, limitsDraft, limitsFaults, READ_BUDGET_HELP, takesBandwidth } from '../limits';
 import { useSetStorage } from '../queries';
 
@@ -18,11 +18,10 @@ export function LimitsDialog({
   storage: Storage;
   onClose: () => void;
 }) {
-  const [draft, setDraft] = useState(() => limitsDraft(storage));
+  const [draft, setDraft] = useDraft(`limits-${storage.name}`, () => limitsDraft(storage));
   const act = useSetStorage(project, storage.name);
   const fieldErrors = limitsFaults(draft);
-  const problem = isProblem(act.error, 422) ? act.error : undefined;
-  const serverError = (field: string) => (problem?.field === field ? problem.detail : undefined);
+
   return (
     <ConfirmDialog
       opened
@@ -30,7 +29,7 @@ export function LimitsDialog({
       title={`Limits of ${storage.name}`}
       action="Set limits"
       busy={act.isPending}
-      error={problem?.field && problem.field in draft ? undefined : act.error}
+      error={act.error}
       blocked={Object.keys(fieldErrors).length > 0 ? 'Correct the marked field.' : undefined}
       focus="action"
       onConfirm={() =>
@@ -45,7 +44,7 @@ export function LimitsDialog({
           format={(rate) => `${Number(rate.toFixed(3))} MB/s`}
           value={draft.bandwidth}
           onChange={(bandwidth) => setDraft({ ...draft, bandwidth })}
-          error={fieldErrors.bandwidth ?? serverError('bandwidth')}
+          error={fieldErrors.bandwidth ?? errorAt(act.error, 'bandwidth')}
         />
       ) : null}
       <NumberInput
@@ -55,7 +54,7 @@ export function LimitsDialog({
         allowDecimal={false}
         value={draft.parallel}
         onChange={(parallel) => setDraft({ ...draft, parallel })}
-        error={fieldErrors.parallel ?? serverError('parallel')}
+        error={fieldErrors.parallel ?? errorAt(act.error, 'parallel')}
       />
       <NumberInput
         label="Read budget"
@@ -64,7 +63,7 @@ export function LimitsDialog({
         allowDecimal={false}
         value={draft.read_budget}
         onChange={(read_budget) => setDraft({ ...draft, read_budget })}
-        error={fieldErrors.read_budget ?? serverError('read_budget')}
+        error={fieldErrors.read_budget ?? errorAt(act.error, 'read_budget')}
       />
     </ConfirmDialog>
   );

@@ -1,15 +1,15 @@
 import { useState } from 'react';
 import { Stack } from '@mantine/core';
-import { isProblem } from '~/api/problem';
 import type { Storage } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { loginBody, loginFaults, loginFields } from '../login';
 import type { Draft } from '../model';
 import { useSetStorage } from '../queries';
 import { FieldInput } from './FieldInput';
 
-/** Another login for the same place. What is typed goes in and never comes out. */
+/** Changes the credentials of a storage. The server never returns them. */
 export function LoginDialog({
   project,
   storage,
@@ -26,8 +26,7 @@ export function LoginDialog({
   const body = loginBody(fields, draft);
   const faults = loginFaults(draft);
   const wrong = tried ? faults : {};
-  const problem = isProblem(act.error) ? act.error : undefined;
-  const named = fields.find((f) => f.name === problem?.field)?.name;
+
   const change = (name: string, value: string) => {
     setDraft((before) => ({ ...before, [name]: value }));
     if (act.error) act.reset();
@@ -44,7 +43,7 @@ export function LoginDialog({
       action="Check and change"
       size={640}
       busy={act.isPending}
-      error={named ? undefined : act.error}
+      error={act.error}
       blocked={Object.keys(body).length === 0 ? 'Enter the new credentials.' : undefined}
       focus="action"
       onConfirm={send}
@@ -59,7 +58,7 @@ export function LoginDialog({
             key={f.name}
             field={f}
             value={draft[f.name] ?? ''}
-            fault={wrong[f.name] ?? (named === f.name ? problem?.detail : undefined)}
+            fault={wrong[f.name] ?? errorAt(act.error, f.name)}
             onChange={(value) => change(f.name, value)}
           />
         ))}

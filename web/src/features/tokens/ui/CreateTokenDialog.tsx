@@ -2,9 +2,11 @@ import { useState } from 'react';
 import { Select, TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
 import type { CopyLimits, Role } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { limitFaults, roleSays } from '../model';
 import { useCreateToken } from '../queries';
@@ -17,10 +19,10 @@ const choices = [
 ];
 
 export function CreateTokenDialog({ project, onClose }: { project: string; onClose: () => void }) {
-  const [name, setName] = useState('');
-  const [role, setRole] = useState<Role | 'copies'>('viewer');
-  const [copies, setCopies] = useState<CopyLimits>({ cluster: '', script: '' });
-  const [days, setDays] = useState<number | string>(90);
+  const [name, setName] = useDraft('token-name', '');
+  const [role, setRole] = useDraft<Role | 'copies'>('token-role', 'viewer');
+  const [copies, setCopies] = useDraft<CopyLimits>('token-copies', { cluster: '', script: '' });
+  const [days, setDays] = useDraft<number | string>('token-days', 90);
   const [tried, setTried] = useState(false);
   const [key] = useState(newIdempotencyKey);
   const act = useCreateToken(project);
@@ -82,7 +84,7 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
         placeholder="nightly-report"
         value={name}
         onChange={(e) => setName(e.currentTarget.value)}
-        error={tried ? fault : undefined}
+        error={(tried && fault) || errorAt(act.error, 'name')}
         autoComplete="off"
       />
       <Select
@@ -93,14 +95,20 @@ export function CreateTokenDialog({ project, onClose }: { project: string; onClo
         allowDeselect={false}
       />
       {role === 'copies' ? (
-        <LimitFields project={project} value={copies} showFaults={tried} onChange={setCopies} />
+        <LimitFields
+          project={project}
+          value={copies}
+          showFaults={tried}
+          error={act.error}
+          onChange={setCopies}
+        />
       ) : null}
       <DaysInput
         label="Token expires after"
         description="In days. Leave empty for a token that never expires"
         value={days}
         onChange={setDays}
-        error={late}
+        error={late ?? errorAt(act.error, 'expires')}
       />
     </ConfirmDialog>
   );

@@ -10,17 +10,19 @@ import { useQuery } from '@tanstack/react-query';
 import type { CopyLimits } from '~/api/schema';
 import { clustersQuery, enginesQuery } from '~/features/clusters';
 import { PlanSelect } from '~/features/maintenance';
+import { errorAt } from '~/shared/ui/FieldError';
 import { limitFaults } from '../model';
 
 interface Props {
   project: string;
   value: CopyLimits;
   showFaults: boolean;
+  error: unknown;
   onChange: (value: CopyLimits) => void;
 }
 
 /** The limits of a token for masked copies. An empty field gets the server's default. */
-export function LimitFields({ project, value, showFaults, onChange }: Props) {
+export function LimitFields({ project, value, showFaults, error, onChange }: Props) {
   const engines = useQuery(enginesQuery(project)).data?.items ?? [];
   const clusters = useQuery(clustersQuery(project)).data?.items ?? [];
   const maskable = clusters.filter((c) =>
@@ -31,11 +33,13 @@ export function LimitFields({ project, value, showFaults, onChange }: Props) {
     label: maskable.length > 0 ? 'Choose a cluster' : 'No cluster here supports masking',
   };
   const faults = showFaults ? limitFaults(value) : {};
+  const refused = (name: string) => errorAt(error, name, `copies.${name}`);
   const field = (
     name: 'cluster' | 'script' | 'prefix' | 'plan' | 'max_expires',
     empty?: string,
   ) => ({
     value: value[name] ?? '',
+    error: refused(name),
     onChange: (event: { currentTarget: { value: string } }) =>
       onChange({ ...value, [name]: event.currentTarget.value || empty }),
   });
@@ -46,14 +50,14 @@ export function LimitFields({ project, value, showFaults, onChange }: Props) {
         description="The token cannot read or change this cluster itself."
         data={[none, ...maskable.map((c) => c.name)]}
         {...field('cluster', '')}
-        error={faults.cluster}
+        error={faults.cluster ?? refused('cluster')}
       />
       <Textarea
         label="Masking script"
         description="This SQL runs on each copy before anybody can connect. The token can read all data that the script does not mask."
         placeholder="UPDATE users SET email = NULL;"
         {...field('script', '')}
-        error={faults.script}
+        error={faults.script ?? refused('script')}
         autosize
         minRows={3}
         maxRows={10}
@@ -85,6 +89,7 @@ export function LimitFields({ project, value, showFaults, onChange }: Props) {
           allowNegative={false}
           allowDecimal={false}
           value={value.max_copies ?? ''}
+          error={refused('max_copies')}
           onChange={(next) =>
             onChange({ ...value, max_copies: next === '' ? undefined : Number(next) })
           }

@@ -1,7 +1,9 @@
 import { useState } from 'react';
 import { TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { errorAt } from '~/shared/ui/FieldError';
 import { emptyForm, formFault, requestOf, type UserForm } from '../model';
 import { useCreateUser, type Place } from '../queries';
 import type { Scope } from '../scopes';
@@ -14,8 +16,9 @@ export function CreateUserDialog({
   scope,
   onClose,
 }: Place & { scope: Scope; onClose: () => void }) {
-  const [name, setName] = useState('');
-  const [form, setForm] = useState<UserForm>(
+  const [name, setName] = useDraft('db-user-name', '');
+  const [form, setForm] = useDraft<UserForm>(
+    'db-user-form',
     scope.levels.consume ? { ...emptyForm, access: 'consume' } : emptyForm,
   );
   const [key] = useState(newIdempotencyKey);
@@ -45,6 +48,7 @@ export function CreateUserDialog({
         label="Name"
         data-autofocus
         value={name}
+        error={errorAt(act.error, 'name')}
         onChange={(event) => setName(event.currentTarget.value)}
         {...plain}
       />
@@ -53,6 +57,7 @@ export function CreateUserDialog({
         cluster={cluster}
         scope={scope}
         form={form}
+        error={act.error}
         onChange={setForm}
       />
     </ConfirmDialog>

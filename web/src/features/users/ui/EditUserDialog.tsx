@@ -1,5 +1,6 @@
 import { useState } from 'react';
 import type { DbUser } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { formFault, formOf, patchOf } from '../model';
 import type { Place } from '../queries';
@@ -15,7 +16,7 @@ export function EditUserDialog({
   user,
   onClose,
 }: Place & { scope: Scope; user: DbUser; onClose: () => void }) {
-  const [form, setForm] = useState(() => formOf(user));
+  const [form, setForm] = useDraft(`db-user-edit-${user.name}`, () => formOf(user));
   const [isReviewed, setReviewed] = useState(false);
   const patch = patchOf(user, form);
   if (isReviewed)

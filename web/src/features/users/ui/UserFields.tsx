@@ -5,6 +5,7 @@ import type { DbAccess } from '~/api/schema';
 import { clusterQuery, useEngine } from '~/features/clusters';
 import { secondsOf } from '~/shared/lib/amounts';
 import { AmountInput } from '~/shared/ui/AmountInput';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { accessTitle, INCOMPLETE_TIME, type UserForm } from '../model';
 import { databasesQuery, type Place } from '../queries';
@@ -16,6 +17,7 @@ export const plain = { autoComplete: 'off', autoCapitalize: 'off', spellCheck: f
 interface Props extends Place {
   scope: Scope;
   form: UserForm;
+  error?: unknown;
   onChange: (form: UserForm) => void;
 }
 
@@ -23,7 +25,7 @@ interface Props extends Place {
  * The fields for a database user's rights and limits. Depending on the engine's `scope`, the user is limited by key patterns, by checkboxes
  * for the databases, or by typed names. A replication user cannot be limited in this way.
  */
-export function UserFields({ project, cluster, scope, form, onChange }: Props) {
+export function UserFields({ project, cluster, scope, form, error, onChange }: Props) {
   const engine = useQuery(clusterQuery(project, cluster)).data?.engine ?? '';
   const listsDatabases =
     useEngine(project, { engine })?.capabilities.includes('databases') ?? false;
@@ -78,6 +80,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
           {...scope.input}
           description={`Separated by spaces or commas. Leave empty for all ${scope.things}.`}
           value={form.patterns}
+          error={errorAt(error, 'keys')}
           onChange={(event) => set({ patterns: event.currentTarget.value })}
           {...plain}
         />
@@ -101,6 +104,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
           autosize
           minRows={2}
           value={form.databases.join('\n')}
+          error={errorAt(error, 'databases')}
           onChange={(event) => set({ databases: event.currentTarget.value.split('\n') })}
           {...plain}
         />
@@ -115,6 +119,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
             allowNegative={false}
             hideControls
             value={form.connections}
+            error={errorAt(error, 'connection_limit')}
             onChange={(connections) => set({ connections })}
           />
           <AmountInput
@@ -126,6 +131,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
             }
             read={secondsOf}
             value={form.timeoutSeconds}
+            error={errorAt(error, 'statement_timeout_ms')}
             onChange={(timeoutSeconds) => set({ timeoutSeconds })}
           />
         </>
@@ -135,6 +141,7 @@ export function UserFields({ project, cluster, scope, form, onChange }: Props) {
         label="Expires"
         description="The user is disabled at this time, in your time zone. Leave empty for never."
         defaultValue={firstExpiry}
+        error={errorAt(error, 'expires')}
         onChange={readExpiry}
         onKeyUp={readExpiry}
         onBlur={readExpiry}

@@ -2,8 +2,10 @@ import { useState } from 'react';
 import { NativeSelect, Text, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { overlaps } from '../model';
@@ -83,7 +85,7 @@ export function ChangeDialog({
 }
 
 export function CreateDatabaseDialog({ project, cluster, onClose }: Props) {
-  const [name, setName] = useState('');
+  const [name, setName] = useDraft('database', '');
   const [key] = useState(newIdempotencyKey);
   const act = useCreateDatabase(project, cluster, key);
   return (
@@ -101,6 +103,7 @@ export function CreateDatabaseDialog({ project, cluster, onClose }: Props) {
         label="Name"
         data-autofocus
         value={name}
+        error={errorAt(act.error, 'name')}
         onChange={(event) => setName(event.currentTarget.value)}
         autoComplete="off"
         autoCapitalize="off"
