@@ -20,7 +20,7 @@ use mainstay_engine_support::{
     require_backup_not_newer, stderr_summary, sync_file_system,
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     backup::{BackupMetadata, Check},
     text::pluralize,
 };
@@ -199,7 +199,10 @@ pub(super) async fn restore_snapshot(node: &Node, metadata: &BackupMetadata) -> 
     if output.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("{RESTORE_TOOL} could not restore the snapshot: {}", stderr_summary(&output)),
+            format!(
+                "{RESTORE_TOOL} could not restore the snapshot: {}",
+                Sensitive(stderr_summary(&output))
+            ),
         ));
     }
     unblocked::rename(staging_dir.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;

@@ -15,7 +15,7 @@ use mainstay_engine_support::{
     stderr_summary,
 };
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     engine::{Parameter, ParameterKind, TextForm},
 };
 use std::{
@@ -353,7 +353,7 @@ pub(super) async fn format_storage(node: &Node, cluster_to_join: Option<&str>) -
             format!(
                 "Kafka could not create the files of {}: {}",
                 node.plan.name,
-                stderr_summary(&output)
+                Sensitive(stderr_summary(&output))
             ),
         ));
     }

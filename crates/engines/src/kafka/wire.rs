@@ -14,7 +14,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::netns;
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Sensitive};
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -248,7 +248,7 @@ pub(super) fn check_error(action: &str, code: i16, message: Option<&str>) -> Res
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
     let reason = message
         .filter(|message| !message.is_empty())
-        .map_or_else(|| error.to_string(), |message| format!("{message} ({error})"));
+        .map_or_else(|| error.to_string(), |message| format!("{} ({error})", Sensitive(message)));
     let message = format!("Kafka refused while Mainstay was {action}: {reason}");
     Err(if error.is_retriable() {
         Error::unavailable(ErrorCode::EngineBusy, message)

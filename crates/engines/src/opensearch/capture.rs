@@ -25,7 +25,9 @@ use mainstay_engine_support::{
     remove_dir,
     staged::{SERVER_STALL_TIMEOUT, StagingDirectory, run_while_dir_grows},
 };
-use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize, node::NodeRole};
+use mainstay_model::{
+    Error, ErrorCode, Sensitive, backup::BackupMetadata, error::sanitize, node::NodeRole,
+};
 use parking_lot::{Mutex, MutexGuard};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -447,7 +449,7 @@ async fn take_snapshot(
     };
     let state = text(&snapshot["state"]);
     let failed = |failure: &Value| {
-        let reason = text(&failure["reason"]);
+        let reason = Sensitive(text(&failure["reason"]));
         let message = format!("the snapshot of {} is {state}: {reason}", api.name);
         Error::failed(ErrorCode::SnapshotFailed, message)
     };

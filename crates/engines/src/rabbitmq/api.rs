@@ -14,7 +14,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{observe_without_server, served_instance, start_parameters};
 use mainstay_model::{
-    ActionKind, Error, ErrorCode, Message, Time,
+    ActionKind, Error, ErrorCode, Message, Sensitive, Time,
     node::{EngineState, NodeObservation, NodeRole},
 };
 use reqwest::Method;
@@ -171,9 +171,10 @@ pub(super) async fn cli_output(
     Err(Error::unavailable(
         ErrorCode::ToolFailed,
         format!(
-            "{tool} {} failed for {}: {stderr_start}",
+            "{tool} {} failed for {}: {}",
             args.first().unwrap_or(&""),
-            node.plan.name
+            node.plan.name,
+            Sensitive(stderr_start)
         ),
     ))
 }

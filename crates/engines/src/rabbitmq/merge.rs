@@ -18,7 +18,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{checksummed_source, chown_to_node_user, private_file, remove_dir};
 use mainstay_model::{
-    Error, ErrorCode,
+    Error, ErrorCode, Sensitive,
     backup::{Check, ensure_checks_passed},
     text::pluralize,
 };
@@ -159,7 +159,7 @@ async fn run_merge(node: &Node, parts: &[(&Path, Origin)]) -> Result<Vec<Value>>
         let message = format!(
             "the messages of the backup's {} could not be restored: {}",
             pluralize(parts.len(), "node"),
-            describe_failure(&output.stderr, &String::from_utf8_lossy(&output.stdout))
+            Sensitive(describe_failure(&output.stderr, &String::from_utf8_lossy(&output.stdout)))
         );
         return Err(Error::failed(ErrorCode::ToolFailed, message));
     }

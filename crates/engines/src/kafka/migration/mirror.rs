@@ -285,7 +285,7 @@ pub(super) fn describe_exit(output: &ToolOutput) -> String {
     format!(
         "ended with status {} ({})",
         output.status,
-        sanitize_server_message(&stderr_summary(output))
+        Sensitive(sanitize_server_message(&stderr_summary(output)))
     )
 }
 

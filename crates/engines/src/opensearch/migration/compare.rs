@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
 use mainstay_engine_support::staged::SERVER_STALL_TIMEOUT;
-use mainstay_model::{Error, error::sanitize};
+use mainstay_model::{Error, Sensitive, error::sanitize};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,7 +176,7 @@ async fn compare_page(node: &Node, hits: &[&Value], copy: &Index) -> Result<()> 
             || document["_routing"] != hit["_routing"]
             || !is_same_json(&document["_source"], &hit["_source"])
         {
-            let id = sanitize(text(&hit["_id"]));
+            let id = Sensitive(sanitize(text(&hit["_id"])));
             return Err(mismatch_error(format!(
                 "the document {id} of {} differs",
                 sanitize(&copy.name)

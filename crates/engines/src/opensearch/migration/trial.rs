@@ -13,7 +13,7 @@ use crate::{
 };
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::{PREFLIGHT_TIMEOUT, sanitize_server_message};
-use mainstay_model::{error::sanitize, migration::MigrationCheck};
+use mainstay_model::{Sensitive, error::sanitize, migration::MigrationCheck};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{
@@ -77,7 +77,7 @@ pub(super) fn refusal_reason(response: &JsonResponse) -> String {
         [.., outer, inner] if !outer.contains(inner) => format!("{outer}: {inner}"),
         [.., inner] => inner.to_string(),
     };
-    sanitize_server_message(&reason)
+    Sensitive(sanitize_server_message(&reason)).to_string()
 }
 
 /// Returns a failed check for each reason for which the cluster refuses something, and a warning
@@ -250,6 +250,7 @@ fn merge_mappings(merged: &mut Value, later: &Value) {
 mod tests {
     use super::*;
     use crate::fake_server::serve;
+    use mainstay_model::sensitive::reveal;
 
     fn definition(kind: Kind, name: &str, body: Value) -> Definition {
         Definition { kind, name: name.into(), body }
@@ -312,7 +313,7 @@ mod tests {
         ];
         let checks = try_definitions(&api, &inventory, 0).await.unwrap();
         assert_eq!(
-            Vec::from_iter(checks.iter().map(|check| check.detail.as_str())),
+            Vec::from_iter(checks.iter().map(|check| reveal(&check.detail))),
             [
                 "the cluster refuses the index day-1, index day-2: No handler for type [flattened]",
                 "the cluster refuses the ingest pipeline geo: No processor type exists with name [enrich]",

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{Error, ErrorCode, error::sanitize};
+use mainstay_model::{Error, ErrorCode, Sensitive, error::sanitize};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ pub(super) async fn find_all(api: &Api, wanted: &Value) -> Result<Option<Error>>
         {
             let Some(reason) = import_part(api, kind, part).await? else { continue };
             if let [entry] = part {
-                refusals.push(format!("{} ({kind}): {reason}", describe(entry)));
+                refusals.push(format!("{} ({kind}): {}", describe(entry), Sensitive(reason)));
             } else {
                 let (first, second) = part.split_at(part.len() / 2);
                 parts.extend([second, first]);
@@ -71,6 +71,7 @@ fn describe(entry: &Value) -> String {
 mod tests {
     use super::*;
     use crate::fake_server::serve;
+    use mainstay_model::sensitive::{hide, reveal};
 
     #[tokio::test]
     async fn every_refused_definition_is_listed_with_the_reason_of_the_server() {
@@ -98,6 +99,7 @@ mod tests {
         let error = find_all(&api, &wanted).await.unwrap().unwrap();
         let expected = "images (policies): invalid shards-per-node; q2 in shop (queues): invalid \
                         x-max-priority; q7 in shop (queues): invalid x-max-priority. No message";
-        assert!(error.message.contains(expected), "{error}");
+        assert!(reveal(&error.message).contains(expected), "{error}");
+        assert!(!hide(&error.message).contains("invalid"), "{error}");
     }
 }

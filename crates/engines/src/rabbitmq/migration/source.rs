@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, egress::EgressPolicy, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::migrating::sanitize_server_message;
-use mainstay_model::{Error, ErrorCode, migration::SourceTls};
+use mainstay_model::{Error, ErrorCode, Sensitive, migration::SourceTls};
 use reqwest::{Certificate, Client, Method, header::AUTHORIZATION, redirect::Policy};
 use serde_json::Value;
 use std::{
@@ -102,7 +102,7 @@ impl<'a> Source<'a> {
             true => format!("the login of {}", sanitize_server_message(&self.login.user)),
             false => format!("/api/{path}"),
         };
-        let reason = sanitize_server_message(&parsed.reason());
+        let reason = Sensitive(sanitize_server_message(&parsed.reason()));
         let message = format!("the source at {} refused {subject}: {reason}", self.url);
         Err(match status.is_server_error() {
             true => Error::unavailable(ErrorCode::SourceRefused, message),
