@@ -8,6 +8,7 @@ mod extra_endpoints;
 mod imports;
 mod kafka_nodes;
 mod keycloak;
+mod marked_values;
 mod minor_upgrades;
 mod objects;
 mod primary_data_loss;

@@ -1,6 +1,7 @@
 //! Test helpers: a separate Mainstay installation for each test, the CLI, database clients and
 //! write loads.
 
+pub mod audience;
 pub mod behaviour;
 pub mod clients;
 pub mod cloud;

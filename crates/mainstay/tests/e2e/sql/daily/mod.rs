@@ -38,7 +38,9 @@ struct Shop {
 impl Shop {
     fn create(engine: &'static str, flags: &[&str]) -> Option<Shop> {
         let (m, engine_flags): (_, &[&str]) = match engine {
-            "postgres" => (crate::storage::pitr::start_with_postgres17()?, &["--version", "17"]),
+            "postgres" | "timescaledb" => {
+                (crate::storage::pitr::start_with_postgres17()?, &["--version", "17"])
+            }
             "mariadb" => {
                 (clients::start_with_engine(engine)?, &["--set", "innodb_log_file_size=32MB"])
             }
@@ -49,7 +51,7 @@ impl Shop {
     }
 
     fn is_postgres(&self) -> bool {
-        self.engine == "postgres"
+        matches!(self.engine, "postgres" | "timescaledb")
     }
 
     fn client(&self, login: &Credentials) -> Command {
