@@ -2,6 +2,7 @@
 
 pub mod channel;
 mod debian;
+mod etcd;
 mod maintenance;
 mod rolling;
 mod sources;
