@@ -146,7 +146,8 @@ pub fn cluster_status(
     }
     if cluster.desired_state == DesiredState::Stopped {
         let start = ActionKind::StartCluster.on(&cluster.name).short();
-        let reason = Message::new(format!("stopped by a user; start it with {start}"), [start]);
+        let reason =
+            Message::new(format!("stopped by a user; when you need it again: {start}"), [start]);
         return (ClusterStatus::Stopped, Some(reason));
     }
     let nodes: Vec<NodeSummary> = nodes

@@ -75,7 +75,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
         disabled_note = user.disabled.then(|| {
             let enable = ActionKind::EnableDbUser.on(&cluster.name).target(name);
             Message::new(
-                format!("this user is disabled; to enable it: {}", enable.command),
+                format!("this user is disabled; to let it log in again: {}", enable.command),
                 [enable],
             )
         });

@@ -74,7 +74,7 @@ fn refusal_condition(cluster: &Cluster) -> Option<AlertCondition> {
     let problem = planned.problem.as_ref()?;
     let cancel = cancel.on(name);
     let message = format!(
-        "the planned {verb} of cluster {name} could not start: {problem}. To cancel it: {cancel}"
+        "the planned {verb} of cluster {name} could not start: {problem}. If it is no longer wanted: {cancel}"
     );
     let message = Message::new(message, [cancel]);
     Some(AlertCondition::for_cluster(cluster, AlertKind::MaintenanceRefused, message))
