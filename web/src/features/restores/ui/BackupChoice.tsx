@@ -8,29 +8,37 @@ import { RestoreTimeline } from './RestoreTimeline';
 interface Props {
   backups: readonly Backup[];
   chosen?: Backup;
-  onChoose: (b: Backup) => void;
+  onChoose: (backup: Backup) => void;
   storage?: string;
   setStorage: (storage?: string) => void;
 }
 
-/** One of the backups, from a list or from the line. */
+const detailsOf = (backup?: Backup) =>
+  [backup?.contents, backup?.description].filter(Boolean).join(', ');
+
+/** Chooses a backup from a list or on the timeline. A field cannot wrap, so the details of the chosen backup are below it. */
 export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }: Props) {
   const clock = useClock();
-  const able = backups.filter(restorable);
+  const choices = backups.filter(restorable);
+  const byId = (id: string | null) => choices.find((backup) => backup.id === id);
   return (
     <>
       <Group grow align="flex-start" preventGrowOverflow={false}>
         <Select
           label="Backup"
-          data={able.map((b) => ({
-            value: b.id,
-            label: [nameOf(b, serverNow(), clock), b.contents, b.description]
-              .filter(Boolean)
-              .join(', '),
+          data={choices.map((backup) => ({
+            value: backup.id,
+            label: nameOf(backup, serverNow(), clock),
           }))}
+          renderOption={({ option }) => (
+            <span>{[option.label, detailsOf(byId(option.value))].filter(Boolean).join(', ')}</span>
+          )}
+          description={detailsOf(chosen)}
+          inputWrapperOrder={['label', 'input', 'description']}
+          miw={260}
           value={chosen?.id ?? null}
           onChange={(id) => {
-            const found = able.find((b) => b.id === id);
+            const found = byId(id);
             if (found) onChoose(found);
           }}
           allowDeselect={false}
@@ -40,8 +48,8 @@ export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }:
           data={[
             { value: '', label: 'Automatic' },
             ...(chosen?.copies ?? [])
-              .filter((c) => c.status === 'completed')
-              .map((c) => ({ value: c.storage, label: c.storage })),
+              .filter((copy) => copy.status === 'completed')
+              .map((copy) => ({ value: copy.storage, label: copy.storage })),
           ]}
           value={storage ?? ''}
           onChange={(next) => setStorage(next || undefined)}

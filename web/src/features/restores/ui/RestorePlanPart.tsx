@@ -121,7 +121,7 @@ function PlanOf({ plan, backup }: { plan: RestorePlan; backup?: Backup }) {
           <Message {...line} cluster={backup?.cluster} />
         </Sentence>
       ))}
-      <details open={plan.steps.length <= 9}>
+      <details>
         <summary>Steps ({plan.steps.length})</summary>
         <ol className={classes.lost}>
           {plan.steps.map((step, n) => (
