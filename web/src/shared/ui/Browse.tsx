@@ -1,13 +1,12 @@
 import type { ReactNode } from 'react';
 import { Anchor, Text } from '@mantine/core';
+import { count } from '~/shared/lib/bytes';
 import { ariaSort, SortButton } from './SortButton';
 import type { Sort } from './table';
 import classes from './Browse.module.css';
 
 export const aboutRows = (rows: number | null | undefined): string =>
-  rows === null || rows === undefined
-    ? 'number of rows unknown'
-    : `about ${rows.toLocaleString('en')} rows`;
+  rows === null || rows === undefined ? 'number of rows unknown' : `about ${count(rows, 'row')}`;
 
 interface ListProps<T> {
   label: string;

@@ -8,6 +8,7 @@ import { clustersQuery } from '~/features/clusters';
 import { useDraft } from '~/shared/lib/draft';
 import { isSharded } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
+import { aboutRows } from '~/shared/ui/Browse';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { errorAt } from '~/shared/ui/FieldError';
@@ -114,9 +115,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
         onChange={(event) => setReplace(event.currentTarget.checked)}
       />
       {plan?.numbers?.rows ? (
-        <p style={{ margin: 0 }}>
-          The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.
-        </p>
+        <p style={{ margin: 0 }}>The table has {aboutRows(plan.numbers.rows)} in this backup.</p>
       ) : null}
       {plan?.numbers?.seconds ? (
         <p style={{ margin: 0 }}>The last restore test took {duration(plan.numbers.seconds)}.</p>
