@@ -44,140 +44,155 @@ interface Props {
  * The banners above a cluster's tabs, of which only the first is shown until the user expands them, and the next steps for an unhealthy
  * cluster.
  */
-export function Banners({ project, cluster: c }: Props) {
+export function Banners({ project, cluster }: Props) {
   // The API finds a deleted cluster only by its ID.
-  const id = c.status === 'deleted' ? c.id : undefined;
-  const { data: operations } = useQuery(clusterOperationsQuery(project, c.name, id));
-  const button = (b: ProblemButton) => (
-    <BannerButton key={b.label} project={project} cluster={c} button={b} />
+  const deletedId = cluster.status === 'deleted' ? cluster.id : undefined;
+  const { data: operations } = useQuery(clusterOperationsQuery(project, cluster.name, deletedId));
+  const renderButton = (button: ProblemButton) => (
+    <BannerButton key={button.label} project={project} cluster={cluster} button={button} />
   );
-  const banner = (p: Problem): Banner => ({
-    key: p.key,
-    urgent: p.tone === 'bad' || p.tone === 'unknown',
+  const toBanner = (problem: Problem): Banner => ({
+    key: problem.key,
+    urgent: problem.tone === 'bad' || problem.tone === 'unknown',
     render: (more) => (
       <Sentence
-        tone={p.tone}
+        tone={problem.tone}
         banner
         action={
-          p.buttons.length > 0 || more ? (
+          problem.buttons.length > 0 || more ? (
             <Group gap="xs">
-              {p.buttons.map(button)}
+              {problem.buttons.map(renderButton)}
               {more}
             </Group>
           ) : undefined
         }
       >
-        {p.title ? <strong style={{ display: 'block' }}>{p.title}</strong> : null}
+        {problem.title ? <strong style={{ display: 'block' }}>{problem.title}</strong> : null}
         <span>
-          {p.title && p.tone === 'warn' ? (
-            <BriefMessage text={p.text} actions={p.actions} />
+          {problem.title && problem.tone === 'warn' ? (
+            <BriefMessage text={problem.text} actions={problem.actions} />
           ) : (
-            <Message text={p.text} actions={p.actions} />
+            <Message text={problem.text} actions={problem.actions} />
           )}{' '}
-          <ManualLink path={p.manualPath} />
+          <ManualLink path={problem.manualPath} />
         </span>
       </Sentence>
     ),
   });
   // Until the operations are loaded, a busy status is assumed to come from one of them.
-  const others = problemsOf(c, operations?.items.some(active) ?? true).map(banner);
-  if (id)
-    others.unshift({
+  const banners = problemsOf(cluster, operations?.items.some(active) ?? true).map(toBanner);
+  if (deletedId)
+    banners.unshift({
       key: 'deleted',
       urgent: true,
-      render: (more) => <Deleted project={project} cluster={c} more={more} />,
+      render: (more) => <Deleted project={project} cluster={cluster} more={more} />,
     });
-  const action = (o: Operation) => {
-    if (o.kind === 'migrate' && o.status === 'running')
-      return button({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
-    return awaitsRestart(o)
-      ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'operator' })
+  const renderAction = (operation: Operation) => {
+    if (operation.kind === 'migrate' && operation.status === 'running')
+      return renderButton({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
+    return awaitsRestart(operation)
+      ? renderButton({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'operator' })
       : null;
   };
   return (
     <>
       <ObjectBar
         project={project}
-        cluster={c.name}
-        id={id}
-        result={(o) => resultOf(project, c.name, o)}
-        action={action}
-        others={others}
+        cluster={cluster.name}
+        id={deletedId}
+        result={(operation) => resultOf(project, cluster.name, operation)}
+        action={renderAction}
+        others={banners}
       />
-      {mayNeedRepair(c, operations?.items.some((o) => o.status === 'stuck') ?? false) ? (
-        <NextSteps project={project} cluster={c} />
+      {mayNeedRepair(
+        cluster,
+        operations?.items.some((operation) => operation.status === 'stuck') ?? false,
+      ) ? (
+        <NextSteps project={project} cluster={cluster} />
       ) : null}
     </>
   );
 }
 
 /** Loads and shows the remedies that the server proposes for the cluster. */
-function NextSteps({ project, cluster: c }: Props) {
-  const { data = [], error, isPending } = useQuery(clusterRemediesQuery(project, c.name));
+function NextSteps({ project, cluster }: Props) {
+  const { data = [], error, isPending } = useQuery(clusterRemediesQuery(project, cluster.name));
   // The server probes the nodes, which takes seconds if they do not answer.
-  if (isPending && c.status === 'unreachable')
+  if (isPending && cluster.status === 'unreachable')
     return <Sentence tone="idle">Checking the nodes for the next steps…</Sentence>;
   if (error && data.length === 0) return <ErrorCard error={error} things="the next steps" />;
   return (
     <Remedies
       project={project}
-      cluster={c.name}
+      cluster={cluster.name}
       remedies={onlyWaitsForOperation(data) ? [] : data.map(withoutStatus)}
     />
   );
 }
 
-function BannerButton({ project, cluster, button: r }: Props & { button: ProblemButton }) {
+function BannerButton({ project, cluster, button }: Props & { button: ProblemButton }) {
   const open = useDialog();
-  if ('dialog' in r) {
+  if ('dialog' in button) {
     return (
-      <ActButton needs={r.needs} size="compact-sm" variant="default" onClick={() => open(r.dialog)}>
-        {r.label}
+      <ActButton
+        needs={button.needs}
+        size="compact-sm"
+        variant="default"
+        onClick={() => open(button.dialog)}
+      >
+        {button.label}
       </ActButton>
     );
   }
   return (
     <LinkButton
       size="compact-sm"
-      to={`/p/${project}${r.page.startsWith('/') ? '' : `/clusters/${cluster.name}/`}${r.page}`}
-      search={r.search}
+      to={`/p/${project}${button.page.startsWith('/') ? '' : `/clusters/${cluster.name}/`}${button.page}`}
+      search={button.search}
     >
-      {r.label}
+      {button.label}
     </LinkButton>
   );
 }
 
-const awaitsRestart = (o: Operation) =>
-  o.kind === 'set_extension' &&
-  o.status === 'succeeded' &&
-  (o.output as { restart_needed?: boolean } | null)?.restart_needed === true;
+const awaitsRestart = (operation: Operation) =>
+  operation.kind === 'set_extension' &&
+  operation.status === 'succeeded' &&
+  (operation.output as { restart_needed?: boolean } | null)?.restart_needed === true;
 
 /**
  * Returns the result text of a new extension that needs a restart, or of a restore in place. Other operations get `undefined`, and so the
  * default text.
  */
-function resultOf(project: string, cluster: string, o: Operation) {
-  if (awaitsRestart(o)) return `${doneText(o)} The change takes effect after a restart.`;
-  const id = (o.output as { restore?: string } | null)?.restore;
-  if (!['restore_in_place', 'restore_delta'].includes(o.kind) || o.status !== 'succeeded' || !id)
+function resultOf(project: string, cluster: string, operation: Operation) {
+  if (awaitsRestart(operation))
+    return `${doneText(operation)} The change takes effect after a restart.`;
+  const id = (operation.output as { restore?: string } | null)?.restore;
+  if (
+    !['restore_in_place', 'restore_delta'].includes(operation.kind) ||
+    operation.status !== 'succeeded' ||
+    !id
+  )
     return undefined;
   return (
-    <Suspense fallback={doneText(o)}>
+    <Suspense fallback={doneText(operation)}>
       <RestoreResult project={project} cluster={cluster} id={id} />
     </Suspense>
   );
 }
 
 /** The banner of a deleted cluster, with the button that restores it. `more` is the button that shows the other banners. */
-function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
+function Deleted({ project, cluster, more }: Props & { more: ReactNode }) {
   const [isRestoring, setIsRestoring] = useState(false);
-  const { data: backups } = useQuery(clusterBackupsQuery(project, c.id));
-  const restoreBlocked = c.recoverability.to ? undefined : `No good backup of ${c.name} is left.`;
-  if (c.attached) {
+  const { data: backups } = useQuery(clusterBackupsQuery(project, cluster.id));
+  const restoreBlocked = cluster.recoverability.to
+    ? undefined
+    : `No good backup of ${cluster.name} is left.`;
+  if (cluster.attached) {
     return (
       <Sentence tone="idle" banner action={more}>
-        {c.name} was deleted from Mainstay at <Time at={c.deleted_at} /> and is no longer backed up.
-        To restore a backup, choose “Restore…” in the backup’s menu.
+        {cluster.name} was deleted from Mainstay at <Time at={cluster.deleted_at} /> and is no
+        longer backed up. To restore a backup, choose “Restore…” in the backup’s menu.
       </Sentence>
     );
   }
@@ -200,17 +215,17 @@ function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
           </Group>
         }
       >
-        {c.name} was deleted at <Time at={c.deleted_at} />.{' '}
-        {c.deleted_until ? (
+        {cluster.name} was deleted at <Time at={cluster.deleted_at} />.{' '}
+        {cluster.deleted_until ? (
           <>
-            You can restore it until <Time at={c.deleted_until} />.
+            You can restore it until <Time at={cluster.deleted_until} />.
           </>
         ) : null}
       </Sentence>
       {isRestoring ? (
         <UndeleteDialog
           project={project}
-          cluster={c}
+          cluster={cluster}
           backups={backups?.next === null ? backups.items.filter(isKept) : []}
           onClose={() => setIsRestoring(false)}
         />
