@@ -49,9 +49,14 @@ export function AlertsMark({ project }: { project: string }) {
   return open > 0 ? <Mark number={open} trouble={count(open, 'alert')} /> : null;
 }
 
-/** Only administrators can save the recovery kit. Its page polls the same query. */
+/** Only administrators can save the recovery kit. Its page polls the same query more often. */
 export function RecoveryMark() {
   const { administrator } = useStanding();
-  const { data } = useQuery({ ...ownBackupsQuery, enabled: administrator, refetchInterval: false });
-  return data && !data.key_saved_at ? <Mark trouble="not saved" /> : null;
+  const { data } = useQuery({
+    ...ownBackupsQuery,
+    enabled: administrator,
+    refetchInterval: 60_000,
+  });
+  if (data && !data.key_saved_at) return <Mark trouble="not saved" />;
+  return data?.kit_missing_storages?.length ? <Mark trouble="out of date" /> : null;
 }

@@ -1,17 +1,16 @@
 import { Button, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
-import { projectQuery } from '~/features/projects';
 import { storagesQuery } from '~/features/storages';
 import { useOpened } from '~/shared/lib/opened';
-import { useStanding } from '~/shared/lib/role';
+import { useMay, useStanding } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
-import { ownBackupsQuery } from '../queries';
+import { ownBackupsQuery, recoveryKeysQuery } from '../queries';
 import { ExportDialog } from './ExportDialog';
 import { KeysCard } from './KeysCard';
 import { LostMachineCard } from './LostMachineCard';
@@ -30,6 +29,7 @@ export function RecoveryPage() {
   const { project } = useParams({ from: '/shell/p/$project/recovery' });
   useTitle('Recovery kit', project);
   const { administrator } = useStanding();
+  const mayReadKeys = useMay('admin');
   const [exporting, setExporting] = useOpened();
   const [saving, setSaving] = useOpened('kit');
   const exportButton = (
@@ -79,7 +79,7 @@ export function RecoveryPage() {
         </Stack>
       ) : (
         <Stack gap="md">
-          <ProjectKitState project={project} />
+          {mayReadKeys ? <ProjectKitState project={project} /> : null}
           <ProjectKeys project={project} />
           <LostMachineCard />
         </Stack>
@@ -90,13 +90,35 @@ export function RecoveryPage() {
   );
 }
 
-/** Says whether the recovery kit was saved. `OwnBackups` shows the error of the same query. */
+/** Warns that a saved kit lacks the address and the login of some storages. */
+function OutdatedKit({
+  kit,
+  savedAt,
+  storages,
+}: {
+  kit: string;
+  savedAt: string;
+  storages: string[];
+}) {
+  return (
+    <Sentence tone="warn" banner>
+      The {kit} from <Time at={savedAt} /> is out of date: it does not have the current address and
+      login of the {storages.length === 1 ? 'storage' : 'storages'} {storages.join(', ')}. Save a
+      new kit.
+    </Sentence>
+  );
+}
+
+/** Says whether the recovery kit was saved, and is up to date. `OwnBackups` shows the error of the same query. */
 function KitState() {
   const { data } = useQuery(ownBackupsQuery);
   if (!data) return null;
-  return data.key_saved_at ? (
+  const { key_saved_at: savedAt, kit_missing_storages: missing } = data;
+  if (savedAt && missing?.length)
+    return <OutdatedKit kit="recovery kit" savedAt={savedAt} storages={missing} />;
+  return savedAt ? (
     <Sentence tone="good" banner>
-      The recovery kit was saved at <Time at={data.key_saved_at} />. Keep it on another machine.
+      The recovery kit was saved at <Time at={savedAt} />. Keep it on another machine.
     </Sentence>
   ) : (
     <Sentence tone="bad" banner>
@@ -106,18 +128,22 @@ function KitState() {
   );
 }
 
-/** Says whether the project's key was exported. Only administrators can see whether the recovery kit was saved. */
+/** Says whether the project's kit was exported, and is up to date. Only administrators can see that of the recovery kit. */
 function ProjectKitState({ project }: { project: string }) {
-  const query = useQuery(projectQuery(project));
+  const query = useQuery(recoveryKeysQuery(project));
   return (
-    <Loaded query={query} things="the project">
-      {({ recovery_key_exported: isExported }) => (
-        <Sentence tone={isExported ? 'good' : 'warn'} banner>
-          {isExported
-            ? 'The key of this project was exported. Keep it on another machine.'
-            : 'No project kit exported. If this machine is lost, only an administrator’s recovery kit opens the backups.'}
-        </Sentence>
-      )}
+    <Loaded query={query} things="the state of the project kit">
+      {({ kit_saved_at: savedAt, kit_missing_storages: missing }) =>
+        savedAt && missing?.length ? (
+          <OutdatedKit kit="project kit" savedAt={savedAt} storages={missing} />
+        ) : (
+          <Sentence tone={savedAt ? 'good' : 'warn'} banner>
+            {savedAt
+              ? 'The key of this project was exported. Keep it on another machine.'
+              : 'No project kit exported. If this machine is lost, only an administrator’s recovery kit opens the backups.'}
+          </Sentence>
+        )
+      }
     </Loaded>
   );
 }
