@@ -70,7 +70,7 @@ export function BackupTable({
 }: Props) {
   const rows = useMemo(() => filteredBackups(backups, search), [backups, search]);
   const show = (b: Backup) => change({ backup: b.id }, false);
-  const { menu, dialogs, ask } = useBackupMenu({ project, show, restore: onRestore });
+  const { menu, dialogs, ask } = useBackupMenu({ project, show, restore: onRestore, backups });
   const hasClusterColumn = clusters !== undefined;
   const columns = useMemo(() => {
     const cluster = (b: Backup) => (

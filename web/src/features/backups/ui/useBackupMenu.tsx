@@ -2,6 +2,7 @@ import { useState, type ReactNode } from 'react';
 import { notifications } from '@mantine/notifications';
 import type { Backup } from '~/api/schema';
 import { asSentence } from '~/shared/lib/messages';
+import { currentOf } from '~/shared/lib/current';
 import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
@@ -14,10 +15,12 @@ interface Of {
   project: string;
   show: (b: Backup) => void;
   restore: (b: Backup) => void;
+  /** The listed backups, which have the current state of a dialog's backup. */
+  backups: readonly Backup[];
 }
 
 /** What can be done with a backup, from a row and from its drawer. */
-export function useBackupMenu({ project, show, restore }: Of): {
+export function useBackupMenu({ project, show, restore, backups }: Of): {
   menu: (b: Backup) => MenuItem[];
   dialogs: ReactNode;
   ask: (ask: BackupAsk) => void;
@@ -112,7 +115,11 @@ export function useBackupMenu({ project, show, restore }: Of): {
     return items.filter((i) => i !== false);
   };
   const dialogs = asked ? (
-    <BackupDialog project={project} asked={asked} onClose={() => setAsked(undefined)} />
+    <BackupDialog
+      project={project}
+      asked={{ ...asked, backup: currentOf(asked.backup, backups) }}
+      onClose={() => setAsked(undefined)}
+    />
   ) : null;
   return { menu, dialogs, ask: setAsked };
 }

@@ -5,6 +5,7 @@ import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
 import { kindOf, recentBackupsQuery } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
+import { currentOf } from '~/shared/lib/current';
 import { localTimes } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
@@ -41,7 +42,8 @@ export function BinPage() {
   });
   const loadedBackups = backups?.items ?? [];
   const hasAllBackups = backups?.next === null;
-  const [dialog, setDialog] = useState<OpenDialog>();
+  const [chosen, setDialog] = useState<OpenDialog>();
+  const dialog = chosen && { ...chosen, cluster: currentOf(chosen.cluster, query.data?.items) };
   const keepable = (deletingBackups.data?.items ?? []).filter((b) => b.deleting_until);
   const acts = (c: Cluster) => (
     <Group gap="sm" wrap="nowrap" justify="flex-end">

@@ -15,6 +15,7 @@ import { useNavigate } from '@tanstack/react-router';
 import { api, readBody, newIdempotencyKey } from '~/api/client';
 import type { Cluster, Operation } from '~/api/schema';
 import { trackOperation } from '~/features/operations';
+import { currentOf } from '~/shared/lib/current';
 import { say } from '~/shared/lib/announce';
 import { asSentence, plainText } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
@@ -22,7 +23,7 @@ import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
 import type { RestoreSearch } from '~/search';
 import { backupBlocked, protection } from '../model';
-import { enginesQuery } from '../queries';
+import { clustersQuery, enginesQuery } from '../queries';
 import { ClusterDialogs, ClusterRestore, ClusterSchedules } from './lazyDialogs';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
@@ -162,10 +163,11 @@ export function useClusterMenu(project: string): {
 
 function RowDialog({
   project,
-  cluster,
+  cluster: chosen,
   what,
   onClose,
 }: Open & { project: string; onClose: () => void }) {
+  const cluster = currentOf(chosen, useQuery(clustersQuery(project)).data?.items);
   const [asked, setAsked] = useState<RestoreSearch>({ restore: 'newest' });
   if (what === 'restore')
     return (

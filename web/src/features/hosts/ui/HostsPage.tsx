@@ -5,6 +5,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Host } from '~/api/schema';
 import { ProvidersSection } from '~/features/providers/ui/ProvidersSection';
+import { currentOf } from '~/shared/lib/current';
 import { useStanding } from '~/shared/lib/role';
 import { lookOf } from '~/shared/lib/statuses';
 import { useTitle } from '~/shared/lib/title';
@@ -52,7 +53,7 @@ export function HostsPage() {
   // A dialog gets the current state of its host. After the host is removed, it keeps the state from when it was opened.
   const dialog = asked && {
     project,
-    host: hosts?.find((h) => h.id === asked.host.id) ?? asked.host,
+    host: currentOf(asked.host, hosts),
     onClose: () => setAsked(undefined),
   };
   return (

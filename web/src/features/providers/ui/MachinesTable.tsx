@@ -2,6 +2,7 @@ import { useState } from 'react';
 import { Group, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Machine } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
@@ -102,7 +103,7 @@ export function MachinesTable({ project }: { project: string }) {
       {asked ? (
         <DestroyMachineDialog
           project={project}
-          machine={asked}
+          machine={currentOf(asked, query.data?.items)}
           onClose={() => setAsked(undefined)}
         />
       ) : null}

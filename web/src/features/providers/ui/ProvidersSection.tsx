@@ -2,6 +2,7 @@ import { useState } from 'react';
 import { Group, Stack, Text, Title } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Provider } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { RowsSkeleton } from '~/shared/ui/Skeletons';
@@ -51,7 +52,11 @@ export function ProvidersSection({ project }: { project: string }) {
         <ProviderDialog project={project} provider={asked.provider} onClose={onClose} />
       ) : null}
       {asked?.what === 'remove' && asked.provider ? (
-        <RemoveProviderDialog project={project} provider={asked.provider} onClose={onClose} />
+        <RemoveProviderDialog
+          project={project}
+          provider={currentOf(asked.provider, query.data)}
+          onClose={onClose}
+        />
       ) : null}
     </Stack>
   );

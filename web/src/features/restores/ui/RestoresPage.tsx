@@ -5,6 +5,7 @@ import { useParams } from '@tanstack/react-router';
 import type { Backup, Restore } from '~/api/schema';
 import { asOf, BackupDialog, backupsOfQuery } from '~/features/backups';
 import { clusterQuery, useDialog } from '~/features/clusters';
+import { currentOf } from '~/shared/lib/current';
 import { useClock } from '~/shared/lib/clock';
 import { errorOf, statusOf } from '~/shared/lib/failure';
 import { localTimes } from '~/shared/lib/messages';
@@ -116,7 +117,10 @@ export function RestoresPage() {
             {undoing ? (
               <UndoDialog
                 project={project}
-                restore={undoing}
+                restore={currentOf(
+                  undoing,
+                  query.data?.pages.flatMap((page) => page.items),
+                )}
                 onClose={() => setUndoing(undefined)}
               />
             ) : null}

@@ -4,6 +4,7 @@ import { IconCalendarRepeat, IconPlayerPause, IconPlus } from '@tabler/icons-rea
 import { useQuery } from '@tanstack/react-query';
 import { valueName } from '~/api/enums';
 import type { Group as Grouped, Schedule } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { useMay } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
@@ -113,7 +114,7 @@ function List({
         <RemoveDialog
           project={project}
           of={of}
-          schedule={removing}
+          schedule={currentOf(removing, query.data?.items)}
           onClose={() => setRemoving(undefined)}
         />
       ) : null}

@@ -4,6 +4,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams } from '@tanstack/react-router';
 import type { Storage } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { count } from '~/shared/lib/bytes';
 import { useOpened } from '~/shared/lib/opened';
 import { useTitle } from '~/shared/lib/title';
@@ -43,7 +44,8 @@ export function StoragesPage() {
   useTitle('Backup storage', project);
   const query = useQuery(storagesQuery(project));
   const [adding, setAdding] = useOpened();
-  const [dialog, setDialog] = useState<{ what: StorageAsk; storage: Storage }>();
+  const [chosen, setDialog] = useState<{ what: StorageAsk; storage: Storage }>();
+  const dialog = chosen && { ...chosen, storage: currentOf(chosen.storage, query.data?.items) };
   /** The storage that is offered to schedules. */
   const [offered, setOffered] = useState<string>();
   /** The off-site storage that was just added. Its card may be below the fold. */
