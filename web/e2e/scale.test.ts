@@ -38,6 +38,9 @@ async function patient(): Promise<Page> {
 const rowsOf = (page: Page, table: string) =>
   page.getByRole('region', { name: table, exact: true }).getByRole('row');
 
+/** Returns a version that is higher than those of all responses so far. */
+const versionNow = () => (Date.now() + 1) * 1000;
+
 /** How many rows a table says it has, its head among them. */
 const length = async (page: Page, table: string) =>
   Number(await page.getByRole('table', { name: table, exact: true }).getAttribute('aria-rowcount'));
@@ -176,14 +179,14 @@ it('goes through 10,000 backups of 500 clusters', async () => {
     .nth(1)
     .evaluate((row) => [row.dataset['row'] ?? '', Number(row.dataset['row']?.slice(3))] as const);
   const near = await onEvent(page, {
-    seq: 1,
+    version: versionNow(),
     noun: 'backup',
     id: shown,
     action: 'put',
     object: { ...backup(at), status: 'partial', proof: 'suspicious' },
   });
   const far = await onEvent(page, {
-    seq: 2,
+    version: versionNow(),
     noun: 'backup',
     id: 'bk_5003',
     action: 'put',
@@ -283,11 +286,11 @@ it('holds no more after an hour of live updates than before', async () => {
   const cluster = await one<Thing & { id: string; nodes: Thing[] }>('/api/v1/clusters/kept', page);
   const made = await one<{ items: (Thing & { id: string })[] }>('/api/v1/backups?limit=1', page);
   const [operation] = (await one<{ items: Thing[] }>('/api/v1/operations?limit=1', page)).items;
-  let seq = 1_000_000;
+  let version = versionNow();
   const hour = async (round: number) => {
     const changes: Thing[] = [];
     const put = (noun: string, id: string, object: Thing) =>
-      changes.push({ seq: (seq += 1), noun, id, action: 'put', object });
+      changes.push({ version: (version += 1), noun, id, action: 'put', object });
     for (let n = 0; n < HOUR.observations; n += 1) {
       put('cluster', cluster.id, {
         ...cluster,
@@ -316,7 +319,12 @@ it('holds no more after an hour of live updates than before', async () => {
       const [first] = made.items;
       if (!first) continue;
       put('backup', `bk_${round}_${n}`, { ...first, id: `bk_${round}_${n}` });
-      changes.push({ seq: (seq += 1), noun: 'backup', id: `bk_${round}_${n}`, action: 'remove' });
+      changes.push({
+        version: (version += 1),
+        noun: 'backup',
+        id: `bk_${round}_${n}`,
+        action: 'remove',
+      });
     }
     for (let at = 0; at < changes.length; at += 20) {
       await bring(page, changes.slice(at, at + 20));

@@ -31,16 +31,17 @@ export const respond =
 export const refuse = (url: RegExp, problem: Pick<Problem, 'status' | 'code' | 'choices'>): Step =>
   respond(url, problem, problem.status);
 
-/** Runs in the browser. An event would put the real cluster back into the cache, so the stream brings only comments. */
+/** Runs in the browser. An event would put the real cluster back into the cache, so the stream brings only `hello`. */
 function muteEvents() {
   const original = window.fetch.bind(window);
   window.fetch = async (input, init) => {
     const response = await original(input, init);
     if (!response.url.includes('/api/v1/events')) return response;
-    const comments = new TransformStream({
-      transform: (_, stream) => stream.enqueue(new TextEncoder().encode(':\n\n')),
+    const hello = 'event: hello\ndata: {"version":0}\n\n';
+    const muted = new TransformStream({
+      transform: (_, stream) => stream.enqueue(new TextEncoder().encode(hello)),
     });
-    return new Response(response.body?.pipeThrough(comments), { status: response.status });
+    return new Response(response.body?.pipeThrough(muted), { status: response.status });
   };
 }
 

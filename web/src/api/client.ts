@@ -1,8 +1,9 @@
 import createClient, { type Middleware } from 'openapi-fetch';
-import { heard, lost, setConnection } from './connection';
+import { recordContact, recordOutage, setConnection } from './connection';
 import { noteLossRefusal, withLossConsent } from './dataLoss';
-import { ApiProblem, problemOf, Unreachable } from './problem';
+import { ApiProblem, readProblem, Unreachable } from './problem';
 import type { paths, Plan } from './schema';
+import { withVersion } from './version';
 
 /** The requests of a user who is not signed in yet. A 401 from them does not mean that the session has ended. */
 const SIGN_IN_PATHS = /\/api\/v1\/(session|welcome)/;
@@ -20,26 +21,26 @@ const middleware: Middleware = {
       [502, 503, 504].includes(response.status) &&
       !response.headers.get('content-type')?.includes('problem+json')
     ) {
-      lost();
+      recordOutage();
       throw new Unreachable();
     }
-    heard();
+    recordContact();
     if (response.ok) return undefined;
     if (response.status === 401 && !SIGN_IN_PATHS.test(request.url))
       setConnection({ signedOut: true });
-    const problem = await problemOf(response);
+    const problem = await readProblem(response);
     noteLossRefusal(request, problem);
     throw problem;
   },
   onError({ error }) {
     if (error instanceof DOMException && error.name === 'AbortError') return error;
     if (error instanceof ApiProblem || error instanceof Unreachable) return error;
-    lost();
+    recordOutage();
     return new Unreachable();
   },
 };
 
-// `fetch` is looked up at each call, so that a test can stand in for it.
+// `fetch` is looked up at each call, so that a test can replace it.
 export const api = createClient<paths>({
   baseUrl: '/',
   fetch: (request) => globalThis.fetch(request),
@@ -47,38 +48,44 @@ export const api = createClient<paths>({
 });
 api.use(middleware);
 
-interface Answer<T> {
+interface ApiResponse<T> {
   data?: T;
   response: Response;
 }
 
+async function readResponse<T>(pending: Promise<ApiResponse<T>>) {
+  const { data, response } = await pending;
+  const version = Number(response.headers.get('x-mainstay-state-version'));
+  return { data: withVersion(data as T, version), response };
+}
+
 /** Returns the body of a response. The middleware has already thrown if the request failed. */
-export async function readBody<T>(answer: Promise<Answer<T>>): Promise<T> {
-  return (await answer).data as T;
+export async function readBody<T>(pending: Promise<ApiResponse<T>>): Promise<T> {
+  return (await readResponse(pending)).data;
 }
 
 /** Like `readBody`, for a request that is not a dry run: the type of the result excludes `Plan`. */
-export const readResult = <T>(answer: Promise<Answer<T>>) =>
-  readBody(answer) as Promise<Exclude<T, Plan>>;
+export const readResult = <T>(pending: Promise<ApiResponse<T>>) =>
+  readBody(pending) as Promise<Exclude<T, Plan>>;
 
 /** Returns the body and its ETag. A later change sends the tag as `If-Match`, so that it fails if the object has changed since. */
 export async function readWithEtag<T>(
-  answer: Promise<Answer<T>>,
+  pending: Promise<ApiResponse<T>>,
 ): Promise<{ data: T; tag?: string }> {
-  const { data, response } = await answer;
-  return { data: data as T, tag: response.headers.get('etag') ?? undefined };
+  const { data, response } = await readResponse(pending);
+  return { data, tag: response.headers.get('etag') ?? undefined };
 }
 
 /** Returns the body and the server's warning header. The browser reads headers as Latin-1, so the warning is decoded again as UTF-8. */
 export async function readWithWarning<T>(
-  answer: Promise<Answer<T>>,
+  pending: Promise<ApiResponse<T>>,
 ): Promise<{ data: T; warning?: string }> {
-  const { data, response } = await answer;
+  const { data, response } = await readResponse(pending);
   const warning = response.headers.get('x-mainstay-warning');
   return {
-    data: data as T,
+    data,
     warning: warning
-      ? new TextDecoder().decode(Uint8Array.from(warning, (c) => c.charCodeAt(0)))
+      ? new TextDecoder().decode(Uint8Array.from(warning, (character) => character.charCodeAt(0)))
       : undefined,
   };
 }

@@ -1,15 +1,13 @@
 import { useSyncExternalStore } from 'react';
 
 /**
- * The state of the connection to the server. `live`: changes arrive as events. `polling`: the server has no event stream, so lists
- * are fetched again every few seconds. `reconnecting` and `offline`: the server has not answered for 3 or for 10 seconds.
+ * The state of the connection to the server. `live`: changes arrive as events. `polling`: the server answers but its event stream does not,
+ * so lists are fetched again every few seconds. `reconnecting` and `offline`: the server has not answered for 3 or for 10 seconds.
  */
 export type Link = 'connecting' | 'live' | 'polling' | 'reconnecting' | 'offline';
 
 export interface Connection {
   link: Link;
-  /** When the server last answered, in milliseconds since 1970. */
-  heardAt: number;
   /** When the server stopped answering. It is undefined while the server answers. */
   lostAt?: number;
   /** When the event stream will next try to connect. */
@@ -17,7 +15,7 @@ export interface Connection {
   signedOut: boolean;
 }
 
-let current: Connection = { link: 'connecting', heardAt: Date.now(), signedOut: false };
+let current: Connection = { link: 'connecting', signedOut: false };
 const listeners = new Set<() => void>();
 
 export function connection(): Connection {
@@ -26,9 +24,10 @@ export function connection(): Connection {
 
 export function setConnection(change: Partial<Connection>) {
   const next = { ...current, ...change };
-  const same = (Object.keys(next) as (keyof Connection)[]).every((k) => next[k] === current[k]);
+  const fields = Object.keys(next) as (keyof Connection)[];
+  if (fields.every((field) => next[field] === current[field])) return;
   current = next;
-  if (!same) for (const tell of listeners) tell();
+  for (const listener of listeners) listener();
 }
 
 export function subscribeConnection(listener: () => void) {
@@ -40,42 +39,36 @@ export function useConnection(): Connection {
   return useSyncExternalStore(subscribeConnection, connection);
 }
 
-/** Whether the user can send commands, which is the case unless the link is `offline`. */
-export function useConnected(): boolean {
-  return useConnection().link !== 'offline';
-}
-
 const RECONNECTING_MS = 3000;
 const OFFLINE_MS = 10_000;
-let timers: ReturnType<typeof setTimeout>[] = [];
-/** The link to return to when the server answers again. */
-let mode: 'connecting' | 'live' | 'polling' = 'connecting';
+let outageTimers: ReturnType<typeof setTimeout>[] = [];
+/** The link while the server answers. */
+let linkWhenReachable: Link = 'connecting';
+/** It is no part of `Connection`, because each heartbeat would then render every listener again. */
+let lastContactAt = Date.now();
 
-/** Records that the server answers, and whether the page gets events or has to poll. */
-export function setMode(to: 'live' | 'polling') {
-  mode = to;
-  heard();
-  setConnection({ link: mode });
+/** Returns when the server last answered, in milliseconds since 1970. */
+export const lastContact = () => lastContactAt;
+
+/** Records the state of the event stream. With `lost`, it is unknown whether the server still answers. */
+export function recordStreamState(state: 'live' | 'polling' | 'lost') {
+  linkWhenReachable = state === 'live' ? 'live' : 'polling';
+  if (state === 'lost') recordOutage();
+  else recordContact();
 }
 
 /** Records that the server has answered, even if with an error. This ends an outage. */
-export function heard() {
-  const at = Date.now();
-  if (current.lostAt !== undefined) {
-    for (const timer of timers) clearTimeout(timer);
-    timers = [];
-    setConnection({ heardAt: at, lostAt: undefined, retryAt: undefined, link: mode });
-  } else if (at - current.heardAt > 1000) {
-    // The time is updated at most once a second, because each update notifies every listener.
-    setConnection({ heardAt: at });
-  }
+export function recordContact() {
+  lastContactAt = Date.now();
+  for (const timer of outageTimers.splice(0)) clearTimeout(timer);
+  setConnection({ lostAt: undefined, retryAt: undefined, link: linkWhenReachable });
 }
 
 /** Records that the server has not answered. The link changes only after a delay, because most interruptions are very short. */
-export function lost() {
+export function recordOutage() {
   if (current.lostAt !== undefined) return;
   setConnection({ lostAt: Date.now() });
-  timers = [
+  outageTimers = [
     setTimeout(() => setConnection({ link: 'reconnecting' }), RECONNECTING_MS),
     setTimeout(() => setConnection({ link: 'offline' }), OFFLINE_MS),
   ];

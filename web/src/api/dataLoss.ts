@@ -14,7 +14,7 @@ const listeners = new Set<() => void>();
 
 const routeOf = (request: Request) => `${request.method} ${new URL(request.url).pathname}`;
 
-function set(next: Refusal | undefined) {
+function setRefusal(next: Refusal | undefined) {
   current = next;
   for (const listener of listeners) listener();
 }
@@ -29,15 +29,15 @@ export function subscribeLossRefusal(listener: () => void) {
 /** Remembers the request if its problem advises to accept a loss. */
 export function noteLossRefusal(request: Request, problem: ApiProblem) {
   if (problem.actions?.some((action) => action.kind === 'option_allow_data_loss'))
-    set({ route: routeOf(request), allowed: false });
+    setRefusal({ route: routeOf(request), allowed: false });
 }
 
 export function allowLoss(allowed: boolean) {
-  if (current) set({ ...current, allowed });
+  if (current) setRefusal({ ...current, allowed });
 }
 
 export function forgetLossRefusal() {
-  set(undefined);
+  setRefusal(undefined);
 }
 
 /** Returns the request with the user's consent, if it is the one whose loss the user has accepted. */

@@ -1,33 +1,38 @@
 import type { QueryClient } from '@tanstack/react-query';
-import { connection, heard, lost, setConnection, setMode } from './connection';
-import { apply, type Change } from './merge';
-import { read } from './sse';
+import { api } from './client';
+import {
+  connection,
+  recordContact,
+  recordStreamState,
+  setConnection,
+  subscribeConnection,
+} from './connection';
+import {
+  mergeChanges,
+  refetchOlderThan,
+  refetchStreamed,
+  resetProject,
+  type Change,
+} from './merge';
+import { readEvents } from './sse';
 
 /** The wait after each failure in a row. The last one repeats. */
 const BACK_OFF_SECONDS = [1, 2, 4, 8, 15];
-const GATHER_MS = 100;
-/** A stream that is silent for this long is dropped. The server sends something at least every 15 s. */
-const SILENCE_MS = 35_000;
+const BATCH_MS = 100;
+/** A stream that is silent for this long is dropped. The server sends something at least every 5 s. */
+const SILENCE_MS = 12_000;
+const PROBE_TIMEOUT_MS = 5000;
 
-/** What the tab that reads the stream passes on to itself and the other tabs. After `reset`, all data must be fetched again. */
+/**
+ * What the tab that reads the stream passes on to itself and the other tabs. With `live`, the
+ * receiver gets every change after `version`. After `reset`, all data must be fetched again.
+ */
 type TabMessage =
   | { kind: 'changes'; changes: Change[] }
-  | { kind: 'reset' }
-  | { kind: 'link'; link: 'live' | 'polling' | 'lost' | 'signed_out' };
+  | { kind: 'live'; version: number }
+  | { kind: 'reset' | 'polling' | 'lost' | 'signed_out' };
 
-export interface Measurement {
-  cluster?: string;
-  node?: string;
-  [name: string]: unknown;
-}
-
-const watchers = new Set<(m: Measurement) => void>();
-
-/** Calls `watch` with each measurement, and returns a function that unsubscribes. Measurements do not go into the query cache. */
-export function onMeasurement(watch: (m: Measurement) => void) {
-  watchers.add(watch);
-  return () => watchers.delete(watch);
-}
+type Broadcast = (message: TabMessage) => void;
 
 /** Ends the current wait between two attempts to connect, if there is one. */
 let endPause: (() => void) | undefined;
@@ -40,138 +45,138 @@ export function reconnect() {
 /**
  * Keeps the project's cached queries up to date from the server's event stream, and returns a function that stops this. All tabs
  * share one stream, because HTTP/1.1 allows only six connections to a server: the tab that holds the lock reads it, and broadcasts
- * each message to the others. A new tab sends `who` to learn the state of the link.
+ * each message to the others. A new tab sends `joined` to learn the state of the stream.
  */
 export function follow(client: QueryClient, project: string): () => void {
   const stop = new AbortController();
-  const channel = new BroadcastChannel(`mainstay-events-${project}`);
-  const gatherer = new Gatherer(client, project);
-  const hear = (told: TabMessage) => {
-    if (told.kind === 'changes') gatherer.add(told.changes);
-    else if (told.kind === 'reset') void client.invalidateQueries({ queryKey: [project] });
-    else updateLink(client, project, told.link);
-  };
-  // Only the tab that reads the stream has one. It is never `signed_out`, as the tab that asks may just have signed in.
-  let lastLink: TabMessage | undefined;
-  const tell = (told: TabMessage) => {
-    if (told.kind === 'link') lastLink = told.link === 'signed_out' ? undefined : told;
-    hear(told);
-    channel.postMessage(told);
-  };
-  channel.addEventListener('message', (event: MessageEvent<TabMessage | { kind: 'who' }>) => {
-    if (event.data.kind === 'who') {
-      if (lastLink) channel.postMessage(lastLink);
-      return;
+  const name = `mainstay-events-${project}`;
+  const channel = new BroadcastChannel(name);
+  const batch = new ChangeBatch(client, project);
+  // This tab has received every change up to this version, or has fetched its data again.
+  let completeUntil = 0;
+  const receive = (message: TabMessage) => {
+    switch (message.kind) {
+      case 'changes':
+        batch.add(message.changes);
+        if (completeUntil > 0) completeUntil = message.changes.at(-1)?.version ?? completeUntil;
+        return;
+      case 'live':
+        if (message.version !== completeUntil) refetchOlderThan(client, project, message.version);
+        completeUntil = message.version;
+        return recordStreamState('live');
+      case 'reset':
+        return resetProject(client, project);
+      case 'signed_out':
+        return setConnection({ signedOut: true });
+      default:
+        return recordStreamState(message.kind);
     }
-    hear(event.data);
+  };
+  // Only the tab that reads the stream has a state. It is never `signed_out`, as the new tab may just have signed in.
+  let streamState: 'live' | 'polling' | 'lost' | undefined;
+  const broadcast = (message: TabMessage) => {
+    if (message.kind === 'signed_out') streamState = undefined;
+    else if (message.kind !== 'changes' && message.kind !== 'reset') streamState = message.kind;
+    receive(message);
+    channel.postMessage(message);
+  };
+  channel.addEventListener('message', ({ data }: MessageEvent<TabMessage | { kind: 'joined' }>) => {
+    if (data.kind !== 'joined') receive(data);
+    else if (streamState) channel.postMessage({ kind: streamState, version: completeUntil });
   });
-  channel.postMessage({ kind: 'who' });
-  const lead = () => listen(project, tell, stop.signal);
+  channel.postMessage({ kind: 'joined' });
+  const stopWatchingLink = refetchWhenPollingStarts(client, project);
+  const read = () => readUntilStopped(project, broadcast, stop.signal);
   // A browser without locks has a stream for each tab.
-  const led = navigator.locks
-    ? navigator.locks.request(`mainstay-events-${project}`, { signal: stop.signal }, lead)
-    : lead();
-  led.catch(() => undefined);
+  const reading = navigator.locks?.request(name, { signal: stop.signal }, read) ?? read();
+  reading.catch(() => undefined);
   return () => {
     stop.abort();
     channel.close();
-    gatherer.stop();
+    batch.stop();
+    stopWatchingLink();
   };
 }
 
-function updateLink(
-  client: QueryClient,
-  project: string,
-  link: 'live' | 'polling' | 'lost' | 'signed_out',
-) {
-  if (link === 'signed_out') setConnection({ signedOut: true });
-  else if (link === 'lost') lost();
-  else {
-    const was = connection();
-    setMode(link);
-    // Changes may have been missed while the link was in another state, so everything is fetched again.
-    if (was.link !== link && was.link !== 'connecting')
-      void client.invalidateQueries({ queryKey: [project] });
-  }
+/** A query chooses its polling interval after each response, so it needs one request to start polling. */
+function refetchWhenPollingStarts(client: QueryClient, project: string) {
+  let previous = connection().link;
+  return subscribeConnection(() => {
+    const { link } = connection();
+    const hasStarted = link === 'polling' && previous !== 'polling';
+    previous = link;
+    if (hasStarted) refetchStreamed(client, [project]);
+  });
 }
 
-/** Reads the stream until `signal` aborts, and connects again after each failure. If the server has no stream, it retries every minute. */
-async function listen(project: string, tell: (told: TabMessage) => void, signal: AbortSignal) {
-  let lastEventId: string | undefined;
-  for (let failures = 0; !signal.aborted;) {
-    const end = await readStream(project, lastEventId, tell, signal, (id) => {
-      lastEventId = id;
-      failures = 0;
-    });
+/** Reads the stream until `signal` aborts, and connects again after each failure. */
+async function readUntilStopped(project: string, broadcast: Broadcast, signal: AbortSignal) {
+  const position: StreamPosition = { failures: 0 };
+  while (!signal.aborted) {
+    const end = await readStream(project, position, broadcast, signal);
+    // Most interruptions end with the next attempt. If not, a proxy may block only the stream.
+    const canPoll = end === 'lost' && position.failures > 0 && (await doesServerAnswer(signal));
     if (signal.aborted) return;
-    if (end === 'absent') {
-      tell({ kind: 'link', link: 'polling' });
-      await pause(60_000, signal);
-      continue;
-    }
-    tell({ kind: 'link', link: end === 'signed_out' ? 'signed_out' : 'lost' });
-    const wait =
-      (BACK_OFF_SECONDS[Math.min(failures, BACK_OFF_SECONDS.length - 1)] ?? 15) *
-      1000 *
-      (0.8 + Math.random() * 0.4);
-    failures += 1;
-    setConnection({ retryAt: Date.now() + wait });
-    await pause(wait, signal);
+    broadcast({ kind: canPoll ? 'polling' : end });
+    const seconds = BACK_OFF_SECONDS[position.failures] ?? Math.max(...BACK_OFF_SECONDS);
+    const waitMs = seconds * 1000 * (0.8 + Math.random() * 0.4);
+    position.failures += 1;
+    setConnection({ retryAt: Date.now() + waitMs });
+    await pause(waitMs, signal);
   }
 }
 
-type End = 'closed' | 'absent' | 'signed_out' | 'failed';
+function doesServerAnswer(stop: AbortSignal): Promise<boolean> {
+  const signal = AbortSignal.any([stop, AbortSignal.timeout(PROBE_TIMEOUT_MS)]);
+  return api.GET('/api/v1/me', { params: { query: {} }, signal }).then(
+    () => true,
+    () => false,
+  );
+}
 
-/**
- * Reads one connection of the stream, starting after `lastEventId`, and returns why it ended. It calls `onReceived` with the newest
- * event ID when the stream opens and for each event.
- */
+/** What one connection of the stream passes on to the next. */
+interface StreamPosition {
+  lastEventId?: string;
+  /** How many connections have ended since the last event. */
+  failures: number;
+}
+
+/** Reads one connection of the stream, advances `position`, and returns why the connection ended. */
 async function readStream(
   project: string,
-  lastEventId: string | undefined,
-  tell: (told: TabMessage) => void,
-  signal: AbortSignal,
-  onReceived: (id?: string) => void,
-): Promise<End> {
+  position: StreamPosition,
+  broadcast: Broadcast,
+  stop: AbortSignal,
+): Promise<'lost' | 'signed_out'> {
   const silence = new AbortController();
-  const both = AbortSignal.any([signal, silence.signal]);
   let timer = setTimeout(() => silence.abort(), SILENCE_MS);
-  const onActivity = () => {
+  const onChunk = () => {
     clearTimeout(timer);
     timer = setTimeout(() => silence.abort(), SILENCE_MS);
-    heard();
   };
   try {
     const headers: Record<string, string> = { accept: 'text/event-stream' };
-    if (lastEventId) headers['last-event-id'] = lastEventId;
-    const response = await fetch(`/api/v1/events?project=${encodeURIComponent(project)}`, {
-      headers,
-      signal: both,
-    });
+    if (position.lastEventId) headers['last-event-id'] = position.lastEventId;
+    const url = `/api/v1/events?project=${encodeURIComponent(project)}`;
+    const response = await fetch(url, { headers, signal: AbortSignal.any([stop, silence.signal]) });
     if (response.status === 401) return 'signed_out';
-    if (response.status === 404) return 'absent';
-    if (!response.ok || !response.body) return 'failed';
-    onActivity();
-    onReceived(lastEventId);
-    tell({ kind: 'link', link: 'live' });
-    for await (const message of read(response.body, onActivity)) {
-      onReceived(message.id ?? lastEventId);
-      dispatch(message.event, message.data, tell);
+    if (!response.ok || !response.body) return 'lost';
+    for await (const { id, event, data } of readEvents(response.body, onChunk)) {
+      position.lastEventId = id ?? position.lastEventId;
+      position.failures = 0;
+      if (event === 'message')
+        broadcast({ kind: 'changes', changes: [JSON.parse(data) as Change] });
+      else if (event === 'reset') broadcast({ kind: 'reset' });
+      else if (event === 'hello')
+        broadcast({ kind: 'live', version: (JSON.parse(data) as { version: number }).version });
+      recordContact();
     }
-    return 'closed';
+    return 'lost';
   } catch {
-    return 'failed';
+    return 'lost';
   } finally {
     clearTimeout(timer);
   }
-}
-
-function dispatch(event: string, data: string, tell: (told: TabMessage) => void) {
-  if (event === 'reset') return tell({ kind: 'reset' });
-  if (!data) return;
-  const change = JSON.parse(data) as Change;
-  if (event !== 'message' || typeof change.noun !== 'string') return;
-  tell({ kind: 'changes', changes: [change] });
 }
 
 function pause(ms: number, signal: AbortSignal): Promise<void> {
@@ -188,9 +193,9 @@ function pause(ms: number, signal: AbortSignal): Promise<void> {
   });
 }
 
-/** Collects changes for `GATHER_MS`, and writes them to the cache together. A hidden tab keeps them until it is visible again. */
-class Gatherer {
-  private waiting: Change[] = [];
+/** Collects changes for `BATCH_MS`, and merges the last one of each object. A hidden tab keeps them until it is visible again. */
+class ChangeBatch {
+  private readonly waiting = new Map<string, Change>();
   private timer: ReturnType<typeof setTimeout> | undefined;
   private readonly client: QueryClient;
   private readonly project: string;
@@ -202,20 +207,15 @@ class Gatherer {
   }
 
   add(changes: Change[]) {
-    for (const change of changes) {
-      if (change.noun === 'measurements')
-        for (const tell of watchers) tell(change.object as Measurement);
-      else this.waiting.push(change);
-    }
-    this.timer ??= setTimeout(this.flush, GATHER_MS);
+    for (const change of changes) this.waiting.set(`${change.noun} ${change.id}`, change);
+    this.timer ??= setTimeout(this.flush, BATCH_MS);
   }
 
   flush = () => {
     this.timer = undefined;
-    if (document.hidden || this.waiting.length === 0) return;
-    const changes = this.waiting;
-    this.waiting = [];
-    apply(this.client, this.project, changes);
+    if (document.hidden) return;
+    mergeChanges(this.client, this.project, this.waiting.values());
+    this.waiting.clear();
   };
 
   stop() {

@@ -1,40 +1,59 @@
-/**
- * Query keys: `[project, noun, 'list', filters]` and `[project, noun, 'one', name or id]`. The stream of
- * events finds what it changes by them.
- */
+/** The query keys. `merge.ts` finds the queries that an event changes by their `noun`, in the plural. */
 export const keys = {
   all: (project: string, noun: string) => [project, noun] as const,
   lists: (project: string, noun: string) => [project, noun, 'list'] as const,
   list: (project: string, noun: string, filters: Record<string, unknown> = {}) =>
     [project, noun, 'list', filters] as const,
-  detail: (project: string, noun: string, id: string) => [project, noun, 'one', id] as const,
+  detail: (project: string, noun: string, id: string) => [project, noun, 'detail', id] as const,
   /**
-   * What an act would do. It is no part of its noun: when the act has begun, what is shown of the noun is asked for anew, and a plan
-   * that is asked for anew then is refused.
+   * The dry run of an action. Its key is not below its noun, because the noun's queries are fetched
+   * again after the action has started, and the server would then refuse the dry run.
    */
   plan: (
     project: string,
     noun: string,
     id: string,
-    act: string,
-    more: Record<string, unknown> = {},
-  ) => [project, 'planned', noun, id, act, more] as const,
-  /** What hangs on an object and has no events of its own: its settings, a node's log. */
+    action: string,
+    options: Record<string, unknown> = {},
+  ) => [project, 'planned', noun, id, action, options] as const,
+  /** Data that belongs to an object and has no events, such as its settings or a node's log. */
   part: (
     project: string,
     noun: string,
     id: string,
     part: string,
-    more: Record<string, unknown> = {},
-  ) => [project, noun, 'part', id, part, more] as const,
+    options: Record<string, unknown> = {},
+  ) => [project, noun, 'part', id, part, options] as const,
 };
+
+/** The nouns of the event stream. */
+const STREAMED_NOUNS: readonly unknown[] = [
+  'alerts',
+  'backups',
+  'clusters',
+  'groups',
+  'members',
+  'notifiers',
+  'operations',
+  'restores',
+  'schedules',
+  'storages',
+];
+
+/** Whether events keep the query with this key up to date. */
+export function isStreamed([, noun, shape]: readonly unknown[]): boolean {
+  return STREAMED_NOUNS.includes(noun) && (shape === 'list' || shape === 'detail');
+}
+
+/** Whether the query with this key is a dry run. */
+export const isPlan = (key: readonly unknown[]) => key[1] === 'planned';
 
 declare module '@tanstack/react-query' {
   interface Register {
     queryMeta: {
-      /** Whether an object that the stream brings belongs into this list; without it the list is asked for again. */
+      /** Whether an object matches the list's filters. A filtered list without it is fetched again after each event. */
       belongs?: (object: never) => boolean;
-      /** Of a list of the newest: so many are kept, however many the stream brings. */
+      /** The list keeps at most this many of the newest objects. */
       most?: number;
     };
   }

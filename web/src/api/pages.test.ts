@@ -1,12 +1,12 @@
 import { QueryClient } from '@tanstack/react-query';
 import { expect, it } from 'vitest';
 import { keys } from './keys';
-import { apply } from './merge';
+import { mergeChanges } from './merge';
 import { newestPages } from './pages';
 
-const thing = (at: number) => ({ id: `b${at}`, created_at: new Date(at).toISOString() });
+const backup = (at: number) => ({ id: `b${at}`, created_at: new Date(at).toISOString() });
 /** Created at the times 450 down to 1. */
-const all = Array.from({ length: 450 }, (_, n) => thing(450 - n));
+const all = Array.from({ length: 450 }, (_, n) => backup(450 - n));
 
 async function page({ limit, cursor = '0' }: { limit: string; cursor?: string }) {
   const end = Number(cursor) + Number(limit);
@@ -28,9 +28,11 @@ it('stops at the bound, and keeps how far it read when an event brings an older 
   const client = new QueryClient();
   const key = keys.list('p', 'backups');
   client.setQueryData(key, await newestPages(page, 0, 200));
-  apply(client, 'p', [{ seq: 1, noun: 'backup', id: 'b1', action: 'put', object: thing(1) }]);
+  mergeChanges(client, 'p', [
+    { version: 1, noun: 'backup', id: 'b1', action: 'put', object: backup(1) },
+  ]);
   expect(client.getQueryData(key)).toEqual({
-    items: [thing(1), ...all.slice(0, 200)],
+    items: [backup(1), ...all.slice(0, 200)],
     next: '200',
     loadedAfter: 251,
   });

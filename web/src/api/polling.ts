@@ -1,10 +1,10 @@
 import { connection } from './connection';
 
-/** How often a list is asked for again: never while the stream says what changes. */
+/** Returns a `refetchInterval` of `ms` while no events arrive, and of `liveMs` while they do. */
 export const pollUnlessLive =
-  (ms = 5000) =>
+  (ms = 5000, liveMs: number | false = false) =>
   () =>
-    connection().link === 'live' ? (false as const) : ms;
+    connection().link === 'live' ? liveMs : ms;
 
-/** Options for a query whose objects are not in the event stream. */
+/** Returns the options for a query whose objects are not in the event stream. */
 export const polled = (ms: number) => ({ refetchInterval: ms, staleTime: 0 });

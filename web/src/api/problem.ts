@@ -51,8 +51,8 @@ export class Unreachable extends Error {
   }
 }
 
-export async function problemOf(response: Response): Promise<ApiProblem> {
-  const wait = Number(response.headers.get('retry-after'));
+export async function readProblem(response: Response): Promise<ApiProblem> {
+  const retryAfter = Number(response.headers.get('retry-after'));
   let body: Partial<Problem> = {};
   try {
     body = (await response.json()) as Partial<Problem>;
@@ -62,7 +62,7 @@ export async function problemOf(response: Response): Promise<ApiProblem> {
   return new ApiProblem(
     response.status,
     body,
-    Number.isFinite(wait) && wait > 0 ? wait : undefined,
+    Number.isFinite(retryAfter) && retryAfter > 0 ? retryAfter : undefined,
   );
 }
 

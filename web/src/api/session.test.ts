@@ -1,18 +1,20 @@
 import { expect, it, vi } from 'vitest';
-import { onSessionChange, broadcastSession } from './session';
+import { broadcastSession, onSessionChange } from './session';
 
-it('is heard by the other tabs until they stop listening; neither nonsense nor the own voice is', async () => {
-  const [one, other] = [vi.fn(), vi.fn()];
-  const [deaf, stop] = [onSessionChange(one), onSessionChange(other)];
+it('notifies other tabs until they unsubscribe, and ignores its own and unknown messages', async () => {
+  const first = vi.fn();
+  const second = vi.fn();
+  const unsubscribeFirst = onSessionChange(first);
+  const unsubscribeSecond = onSessionChange(second);
   broadcastSession('in');
   broadcastSession('out', 'another tab');
   await vi.waitFor(() =>
-    expect([one.mock.calls, other.mock.calls]).toEqual([[['out']], [['out']]]),
+    expect([first.mock.calls, second.mock.calls]).toEqual([[['out']], [['out']]]),
   );
-  deaf();
-  broadcastSession('sideways' as 'in', 'another tab');
+  unsubscribeFirst();
+  broadcastSession('unknown' as 'in', 'another tab');
   broadcastSession('in', 'another tab');
-  await vi.waitFor(() => expect(other.mock.calls).toEqual([['out'], ['in']]));
-  expect(one).toHaveBeenCalledTimes(1);
-  stop();
+  await vi.waitFor(() => expect(second.mock.calls).toEqual([['out'], ['in']]));
+  expect(first).toHaveBeenCalledTimes(1);
+  unsubscribeSecond();
 });

@@ -1,26 +1,27 @@
 /**
- * The tabs of a browser share one session. Who signs in or out in one tells the others, so that none goes on
- * showing what the server would refuse, and none waits for the next question to find out.
+ * The tabs of a browser share one session. A tab that signs in or out notifies the others, so that
+ * they need not wait for their next request to find out.
  */
-export type Told = 'in' | 'out';
+export type SessionEvent = 'in' | 'out';
 
-const NAME = 'mainstay-session';
-/** A channel brings what this tab says to its own ears too. */
-const here: string = crypto.randomUUID();
+const CHANNEL = 'mainstay-session';
+/** Identifies this tab, so that it ignores its own messages. */
+const thisTab: string = crypto.randomUUID();
 
-export function broadcastSession(what: Told, from = here) {
-  const channel = new BroadcastChannel(NAME);
-  channel.postMessage({ what, from });
+export function broadcastSession(event: SessionEvent, sender = thisTab) {
+  const channel = new BroadcastChannel(CHANNEL);
+  channel.postMessage({ event, sender });
   channel.close();
 }
 
-export function onSessionChange(hear: (what: Told) => void): () => void {
-  const channel = new BroadcastChannel(NAME);
+/** Calls `listener` when another tab signs in or out, and returns a function that unsubscribes. */
+export function onSessionChange(listener: (event: SessionEvent) => void): () => void {
+  const channel = new BroadcastChannel(CHANNEL);
   channel.addEventListener(
     'message',
-    (event: MessageEvent<{ what?: unknown; from?: unknown } | undefined>) => {
-      const { what, from } = event.data ?? {};
-      if (from !== here && (what === 'in' || what === 'out')) hear(what);
+    ({ data }: MessageEvent<{ event?: unknown; sender?: unknown } | undefined>) => {
+      const { event, sender } = data ?? {};
+      if (sender !== thisTab && (event === 'in' || event === 'out')) listener(event);
     },
   );
   return () => channel.close();

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Parser } from './sse';
 
-it('reads events whatever they are cut into', () => {
+it('reads events that are split across chunks', () => {
   const parser = new Parser();
   expect(parser.push('id: 7\nevent: change\nda')).toEqual([]);
   expect(parser.push('ta: {"a":1}\ndata: 2\n\n: heartbeat\n\nevent: reset\n\n')).toEqual([

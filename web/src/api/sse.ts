@@ -1,39 +1,41 @@
-/** Server-sent events over `fetch`: unlike EventSource it tells what the server answered. */
-export interface Message {
+// Reads server-sent events from `fetch`. `EventSource` would hide the status of the response.
+
+export interface ServerEvent {
   id?: string;
   event: string;
   data: string;
 }
 
 export class Parser {
-  private rest = '';
+  private incomplete = '';
 
-  /** What is complete by now; the rest waits for more. */
-  push(chunk: string): Message[] {
-    this.rest += chunk;
-    const blocks = this.rest.split(/\r?\n\r?\n/);
-    this.rest = blocks.pop() ?? '';
-    return blocks.map(message).filter((m) => m !== undefined);
+  /** Returns the events that this chunk completes. */
+  push(chunk: string): ServerEvent[] {
+    this.incomplete += chunk;
+    const blocks = this.incomplete.split(/\r?\n\r?\n/);
+    this.incomplete = blocks.pop() ?? '';
+    return blocks.map(parseEvent).filter((event) => event !== undefined);
   }
 }
 
-function message(block: string): Message | undefined {
-  const out: Message = { event: 'message', data: '' };
+function parseEvent(block: string): ServerEvent | undefined {
+  const parsed: ServerEvent = { event: 'message', data: '' };
   const data: string[] = [];
   for (const line of block.split(/\r?\n/)) {
     const [, field, value] = /^([^:]*):? ?(.*)$/.exec(line) ?? [];
     if (field === 'data') data.push(value ?? '');
-    else if (field === 'event') out.event = value ?? '';
-    else if (field === 'id') out.id = value;
+    else if (field === 'event') parsed.event = value ?? '';
+    else if (field === 'id') parsed.id = value;
   }
-  if (data.length === 0 && out.event === 'message') return undefined;
-  return { ...out, data: data.join('\n') };
+  if (data.length === 0 && parsed.event === 'message') return undefined;
+  return { ...parsed, data: data.join('\n') };
 }
 
-export async function* read(
+/** Yields the events of a response body. `onChunk` is called for all data, including comments. */
+export async function* readEvents(
   body: ReadableStream<Uint8Array>,
   onChunk: () => void,
-): AsyncGenerator<Message> {
+): AsyncGenerator<ServerEvent> {
   const parser = new Parser();
   const reader = body
     .pipeThrough(new TextDecoderStream() as ReadableWritablePair<string, Uint8Array>)

@@ -1,15 +1,25 @@
 import { Button, Popover, Stack, Text, UnstyledButton } from '@mantine/core';
 import { useQueryClient } from '@tanstack/react-query';
 import { reconnect } from '~/api/events';
-import { useConnection } from '~/api/connection';
+import { lastContact, useConnection } from '~/api/connection';
+import { useNow } from '~/shared/lib/now';
 import { wall } from '~/shared/lib/time';
 import { usePreference } from '~/shared/lib/preferences';
 import { Time } from '~/shared/ui/Time';
 import classes from './LiveIndicator.module.css';
 
-/** Whether what is seen is what is. */
+function LastContact() {
+  useNow(1000);
+  return (
+    <Text size="sm">
+      Last contact with the server at <Time at={lastContact()} as="seconds" />.
+    </Text>
+  );
+}
+
+/** Shows whether the page gets live updates. */
 export function LiveIndicator() {
-  const { link, heardAt, lostAt } = useConnection();
+  const { link, lostAt } = useConnection();
   const hour12 = usePreference('hour12');
   const client = useQueryClient();
   const words = {
@@ -19,7 +29,7 @@ export function LiveIndicator() {
     reconnecting: 'Reconnecting…',
     offline: `Offline since ${lostAt ? wall(lostAt, { hour12 }, true) : ''}`,
   };
-  const now = () => {
+  const reconnectNow = () => {
     reconnect();
     void client.invalidateQueries();
   };
@@ -37,13 +47,11 @@ export function LiveIndicator() {
       </Popover.Target>
       <Popover.Dropdown>
         <Stack gap="sm">
-          <Text size="sm">
-            Last contact with the server at <Time at={heardAt} as="seconds" />.
-          </Text>
+          <LastContact />
           {link === 'polling' ? (
             <Text size="sm">No live updates: the page refreshes every few seconds.</Text>
           ) : null}
-          <Button variant="default" onClick={now}>
+          <Button variant="default" onClick={reconnectNow}>
             Reconnect now
           </Button>
         </Stack>

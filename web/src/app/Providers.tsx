@@ -1,24 +1,12 @@
 import type { ReactNode } from 'react';
 import { MantineProvider } from '@mantine/core';
 import { Notifications } from '@mantine/notifications';
-import { QueryClient, QueryClientProvider } from '@tanstack/react-query';
-import { connection } from '~/api/connection';
-import { ApiProblem } from '~/api/problem';
+import { QueryClientProvider } from '@tanstack/react-query';
+import { createQueryClient } from '~/api/queryClient';
 import { resolver } from './theme/resolver';
 import { theme } from './theme/theme';
 
-export const queryClient = new QueryClient({
-  defaultOptions: {
-    queries: {
-      // A machine without internet still reaches its own server.
-      networkMode: 'always',
-      staleTime: () => (connection().link === 'live' ? Number.POSITIVE_INFINITY : 10_000),
-      retry: (failures, error) => !(error instanceof ApiProblem) && failures < 3,
-      retryDelay: (failures) => 1000 * 2 ** failures,
-    },
-    mutations: { networkMode: 'always', retry: false },
-  },
-});
+export const queryClient = createQueryClient();
 
 export function Providers({ children }: { children: ReactNode }) {
   return (

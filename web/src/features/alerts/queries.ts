@@ -6,7 +6,7 @@ import {
 } from '@tanstack/react-query';
 import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
-import { pollUnlessLive } from '~/api/polling';
+import { polled, pollUnlessLive } from '~/api/polling';
 import { wholeList } from '~/api/pages';
 import type { AddNotifier, Alert, PatchNotifier } from '~/api/schema';
 
@@ -61,6 +61,7 @@ export const thresholdsQuery = (project: string) =>
     queryKey: keys.part(project, 'alerts', project, 'thresholds'),
     queryFn: () =>
       readBody(api.GET('/api/v1/alerts/thresholds', { params: { query: { project } } })),
+    ...polled(10_000),
   });
 
 export function usePatchThresholds(project: string) {
@@ -73,7 +74,7 @@ export function usePatchThresholds(project: string) {
           body: { thresholds },
         }),
       ),
-    onSuccess: (now) => client.setQueryData(thresholdsQuery(project).queryKey, now),
+    onSuccess: () => client.invalidateQueries({ queryKey: thresholdsQuery(project).queryKey }),
   });
 }
 

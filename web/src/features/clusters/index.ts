@@ -5,7 +5,6 @@ export {
   deletePlanQuery,
   enginesQuery,
   plansQuery,
-  loadCredentials,
   offsiteStoragesQuery,
   schedulesQuery,
   snapshotStoragesQuery,

@@ -1,8 +1,9 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, readBody, readWithEtag, readWithWarning } from '~/api/client';
-import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
+import { mergeResponse } from '~/api/merge';
 import { newestPages, wholeList } from '~/api/pages';
+import { pollUnlessLive } from '~/api/polling';
 import type {
   AttachCluster,
   Backup,
@@ -23,8 +24,6 @@ import { serverNow } from '~/shared/lib/now';
 import { offsiteNames } from '~/shared/lib/storageList';
 
 const NOUN = 'clusters';
-/** The refetch interval: none while events arrive, and 3 s otherwise. */
-const pace = () => (connection().link === 'live' ? (false as const) : 3000);
 
 export const clustersQuery = (project: string) =>
   queryOptions({
@@ -33,7 +32,8 @@ export const clustersQuery = (project: string) =>
       wholeList((paging) =>
         readBody(api.GET('/api/v1/clusters', { params: { query: { project, ...paging } } })),
       ),
-    refetchInterval: pace,
+    // A state that lasted only a moment may be in a response, and in no event.
+    refetchInterval: pollUnlessLive(3000, 60_000),
     meta: { belongs: (c: Cluster) => c.status !== 'deleted' },
   });
 
@@ -46,7 +46,7 @@ export const clusterQuery = (project: string, name: string) =>
       ),
     // `host_failover` depends on hosts and etcd, which are not in the event stream. Nor are the keys and memory of shards.
     refetchInterval: ({ state: { data } }) =>
-      data?.host_failover || data?.shards?.length ? 3000 : pace(),
+      data?.host_failover || data?.shards?.length ? 3000 : pollUnlessLive(3000, 10_000)(),
   });
 
 export const enginesQuery = (project: string) =>
@@ -160,7 +160,7 @@ export function usePatchCluster(project: string, name: string) {
           body,
         }),
       ),
-    onSuccess: (cluster) => client.setQueryData(clusterQuery(project, name).queryKey, cluster),
+    onSuccess: (cluster) => mergeResponse(client, project, 'cluster', cluster),
   });
 }
 
@@ -396,14 +396,23 @@ export function useUndoUpgrade(project: string, name: string) {
   });
 }
 
-/** Fetches the cluster's credentials. It is not a query, so that the password never gets into the cache. */
-export function loadCredentials(project: string, name: string) {
-  return readBody(
-    api.GET('/api/v1/clusters/{id}/credentials', {
-      params: { path: { id: name }, query: { project } },
-    }),
-  );
-}
+/**
+ * The cluster's credentials. Each request is audited, so they are read again only after an operation of the cluster, which may have
+ * changed them. They leave the cache as soon as nothing shows them.
+ */
+export const credentialsQuery = (project: string, name: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'credentials', name, 'cluster'),
+    queryFn: () =>
+      readBody(
+        api.GET('/api/v1/clusters/{id}/credentials', {
+          params: { path: { id: name }, query: { project } },
+        }),
+      ),
+    staleTime: Infinity,
+    gcTime: 0,
+    retry: false,
+  });
 
 /** A dry run of a backup that stops all nodes. */
 export const stopPlanQuery = (project: string, name: string) =>
@@ -567,7 +576,7 @@ export const clusterBackupsQuery = (project: string, cluster: string) =>
         serverNow() - 7 * 86_400_000,
         500,
       ),
-    refetchInterval: () => (connection().link === 'live' ? false : 10_000),
+    refetchInterval: pollUnlessLive(10_000),
     meta: { belongs: (b: Backup) => b.cluster === cluster || b.cluster_id === cluster },
   });
 

@@ -146,7 +146,8 @@ export function useSetHighAvailability(project: string) {
           body: { enabled },
         }),
       ),
-    onSuccess: ({ data }) => client.setQueryData(highAvailabilityQuery(project).queryKey, data),
+    onSuccess: () =>
+      client.invalidateQueries({ queryKey: highAvailabilityQuery(project).queryKey }),
   });
 }
 
@@ -166,7 +167,7 @@ export function useRebuildCoordination(project: string) {
           params: { query: { project }, header: { 'Idempotency-Key': key } },
         }),
       ),
-    onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
+    onSuccess: () => client.invalidateQueries({ queryKey: coordinationQuery(project).queryKey }),
   });
 }
 
@@ -180,7 +181,7 @@ export function useSetLease(project: string) {
           body: { lease_seconds: seconds },
         }),
       ),
-    onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
+    onSuccess: () => client.invalidateQueries({ queryKey: coordinationQuery(project).queryKey }),
   });
 }
 

@@ -1,6 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
+import { mergeResponse } from '~/api/merge';
 import type { NodeSize, Operation, Plan, SetMaintenanceWindow } from '~/api/schema';
 import { clusterQuery, type Planned } from '~/features/clusters';
 import { trackOperation } from '~/features/operations';
@@ -89,6 +90,6 @@ export function useSetWindow(project: string, id: string) {
           body,
         }),
       ),
-    onSuccess: (cluster) => client.setQueryData(clusterQuery(project, id).queryKey, cluster),
+    onSuccess: (cluster) => mergeResponse(client, project, 'cluster', cluster),
   });
 }

@@ -4,7 +4,7 @@ export {
   clusterOperationsQuery,
   clusterRemediesQuery,
   hasBar,
-  isMine,
+  useMyOperations,
   operationQuery,
   recentOperationsQuery,
   useChoose,

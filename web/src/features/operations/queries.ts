@@ -1,3 +1,4 @@
+import { useSyncExternalStore } from 'react';
 import {
   infiniteQueryOptions,
   queryOptions,
@@ -5,18 +6,18 @@ import {
   useQueryClient,
 } from '@tanstack/react-query';
 import { api, readBody } from '~/api/client';
-import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
+import { mergeResponse } from '~/api/merge';
 import { wholeList } from '~/api/pages';
+import { pollUnlessLive } from '~/api/polling';
 import type { Operation, Remedy } from '~/api/schema';
 import { active } from '~/shared/ui/OperationBar';
 
 const NOUN = 'operations';
 
-/** Returns the polling interval in ms: none while the event stream is live, and a shorter one while an operation is active. */
-function pace(items: readonly Operation[] | undefined): number | false {
-  if (connection().link === 'live') return false;
-  return items?.some(active) ? 1000 : 4000;
+/** Returns the polling interval in ms. Somebody waits for an active operation, so it is polled even beside the event stream. */
+function pollInterval(operations: readonly Operation[] = []): number | false {
+  return operations.some(active) ? pollUnlessLive(1000, 5000)() : pollUnlessLive(4000)();
 }
 
 /** The newest operations of a project. `meta` says which operations from the event stream join a list, and how many it keeps. */
@@ -25,7 +26,7 @@ export const recentOperationsQuery = (project: string) =>
     queryKey: keys.list(project, NOUN, { recent: true }),
     queryFn: () =>
       readBody(api.GET('/api/v1/operations', { params: { query: { project, limit: '50' } } })),
-    refetchInterval: (query) => pace(query.state.data?.items),
+    refetchInterval: (query) => pollInterval(query.state.data?.items),
     meta: { belongs: () => true, most: 100 },
   });
 
@@ -41,7 +42,7 @@ export const allOperationsQuery = (project: string) =>
       ),
     initialPageParam: '',
     getNextPageParam: (page) => page.next ?? undefined,
-    refetchInterval: (query) => pace(query.state.data?.pages.flatMap((p) => p.items)),
+    refetchInterval: pollUnlessLive(4000),
     meta: { belongs: () => true },
   });
 
@@ -57,7 +58,7 @@ export const activeOperationsQuery = (project: string) =>
           }),
         ),
       ),
-    refetchInterval: (query) => pace(query.state.data?.items),
+    refetchInterval: (query) => pollInterval(query.state.data?.items),
     meta: { belongs: active },
   });
 
@@ -69,7 +70,7 @@ export const clusterOperationsQuery = (project: string, cluster: string, id = cl
       readBody(
         api.GET('/api/v1/operations', { params: { query: { project, cluster: id, limit: '10' } } }),
       ),
-    refetchInterval: (query) => pace(query.state.data?.items),
+    refetchInterval: (query) => pollInterval(query.state.data?.items),
     meta: { belongs: (o: Operation) => o.cluster === cluster, most: 20 },
   });
 
@@ -80,7 +81,7 @@ export const operationQuery = (project: string, id: string) =>
       readBody(
         api.GET('/api/v1/operations/{id}', { params: { path: { id }, query: { project } } }),
       ),
-    refetchInterval: (query) => pace(query.state.data ? [query.state.data] : undefined),
+    refetchInterval: (query) => pollInterval(query.state.data ? [query.state.data] : undefined),
   });
 
 export type Choice = 'cancel' | 'force-cancel' | 'retry' | 'skip' | 'abandon';
@@ -154,9 +155,16 @@ export function usePerformRemedy(project: string, cluster: string) {
 }
 
 /** The IDs of the operations that were started in this browser tab. The user is told when they end, on whichever page. */
-const mine = new Set<string>();
+let mine: ReadonlySet<string> = new Set();
+const mineListeners = new Set<() => void>();
 
-export const isMine = (id: string) => mine.has(id);
+function subscribeMine(listener: () => void) {
+  mineListeners.add(listener);
+  return () => mineListeners.delete(listener);
+}
+
+/** Returns those IDs. An operation's events may arrive before the response that names it as the user's own. */
+export const useMyOperations = () => useSyncExternalStore(subscribeMine, () => mine);
 
 /** How many operation bars are mounted, by cluster name. */
 const mountedBars = new Map<string, number>();
@@ -174,22 +182,9 @@ export const hasBar = (o: Operation): boolean => Boolean(o.cluster && mountedBar
 
 type Client = ReturnType<typeof useQueryClient>;
 
-/**
- * Records an operation that a request has just started: marks it as the user's own, and puts it into its own cache entry and at the top of
- * the cached lists. The objects that it changes are updated by events.
- */
+/** Marks an operation that a request has just started as the user's own, and merges it into the cache. */
 export function trackOperation(client: Client, project: string, operation: Operation) {
-  mine.add(operation.id);
-  client.setQueryData(keys.detail(project, NOUN, operation.id), operation);
-  for (const [key, data] of client.getQueriesData<{ items: Operation[]; next?: string | null }>({
-    queryKey: keys.lists(project, NOUN),
-  })) {
-    // The key of a list is `[project, noun, 'list', filters]`.
-    const filters = key[3] as { cluster?: string } | undefined;
-    if (!data?.items || (filters?.cluster && filters.cluster !== operation.cluster)) continue;
-    client.setQueryData(key, {
-      ...data,
-      items: [operation, ...data.items.filter((o) => o.id !== operation.id)],
-    });
-  }
+  mine = new Set(mine).add(operation.id);
+  for (const listener of mineListeners) listener();
+  mergeResponse(client, project, 'operation', operation);
 }

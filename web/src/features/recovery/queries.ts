@@ -120,7 +120,7 @@ export function useTryKey(project: string) {
 export const ownBackupsQuery = queryOptions({
   queryKey: ['system', 'backups'],
   queryFn: () => readBody(api.GET('/api/v1/system/backups', { params: { query: {} } })),
-  ...polled(30_000),
+  ...polled(10_000),
   retry: false,
 });
 
@@ -128,7 +128,7 @@ export function useBackUpOwn() {
   const client = useQueryClient();
   return useMutation({
     mutationFn: () => readBody(api.POST('/api/v1/system/backups', { params: { query: {} } })),
-    onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
+    onSuccess: () => client.invalidateQueries({ queryKey: ownBackupsQuery.queryKey }),
   });
 }
 
@@ -161,7 +161,7 @@ export function useConfirmControlPlaneKit() {
       readBody(
         api.POST('/api/v1/system/recovery-kit/confirm', { params: { query: {} }, body: { key } }),
       ),
-    onSuccess: (now) => client.setQueryData(ownBackupsQuery.queryKey, now),
+    onSuccess: () => client.invalidateQueries({ queryKey: ownBackupsQuery.queryKey }),
   });
 }
 

@@ -1,6 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, readBody, readWithEtag } from '~/api/client';
 import { keys } from '~/api/keys';
+import { polled } from '~/api/polling';
 import type { Assertion, Operation, Plan, SetBackupPolicy, SetPointInTime } from '~/api/schema';
 import { trackOperation } from '~/features/operations';
 
@@ -88,7 +89,7 @@ export const policyQuery = (project: string, cluster: string) =>
       );
       return { ...data, tag };
     },
-    staleTime: 0,
+    ...polled(10_000),
   });
 
 /** The plan for a change of the backup rules. The cast is needed because the API schema has only the type of the real answer. */
@@ -142,7 +143,7 @@ export const assertionsQuery = (project: string, cluster: string) =>
       return { ...data, tag };
     },
     retry: false,
-    staleTime: 0,
+    ...polled(10_000),
   });
 
 /** Runs checks on the live data, without saving them. */

@@ -1,11 +1,9 @@
-import { useEffect } from 'react';
-import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, readBody, readResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { allPages } from '~/api/pages';
 import type { CreateDbUser, Operation, PatchDbUser, Plan } from '~/api/schema';
-import { trackOperation, clusterOperationsQuery } from '~/features/operations';
-import { active } from '~/shared/ui/OperationBar';
+import { trackOperation } from '~/features/operations';
 
 const NOUN = 'clusters';
 
@@ -58,32 +56,20 @@ export const slotsQuery = (project: string, id: string) =>
     staleTime: 0,
   });
 
-/** Users and databases have no events: they are asked for again when an operation of the cluster ends. */
-export function useRefreshAfterOperations(project: string, cluster: string) {
-  const client = useQueryClient();
-  const { data } = useQuery(clusterOperationsQuery(project, cluster));
-  // The IDs of the ended operations as one string, which changes, and so runs the effect, whenever another one ends.
-  const ended = data?.items.flatMap((o) => (active(o) ? [] : o.id)).join();
-  useEffect(() => {
-    for (const list of [usersQuery, databasesQuery])
-      void client.invalidateQueries({ queryKey: list(project, cluster).queryKey });
-  }, [client, project, cluster, ended]);
-}
-
 /**
- * Loads a user's password. Each request is recorded in the audit log, so it is not refetched. The password leaves the cache when its dialog
+ * Loads a user's password. Each request is recorded in the audit log, so it is read again only after an operation of the cluster. The password leaves the cache when its dialog
  * closes.
  */
 export const credentialsQuery = (project: string, id: string, user: string) =>
   queryOptions({
-    queryKey: keys.part(project, NOUN, id, 'user-credentials', { user }),
+    queryKey: keys.part(project, 'credentials', id, 'user', { user }),
     queryFn: () =>
       readBody(
         api.GET('/api/v1/clusters/{id}/users/{user}/credentials', {
           params: { path: { id, user }, query: { project } },
         }),
       ),
-    staleTime: 'static',
+    staleTime: Infinity,
     gcTime: 0,
   });
 

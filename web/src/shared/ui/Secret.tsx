@@ -1,62 +1,70 @@
 import { useEffect, useState } from 'react';
 import { Button, Group, Text } from '@mantine/core';
 import { IconEye, IconEyeOff } from '@tabler/icons-react';
+import { useQuery, type QueryKey, type UseQueryOptions } from '@tanstack/react-query';
 import { CopyField } from './CopyField';
 import { ActButton } from './RoleGate';
+
+const SHOWN_MS = 60_000;
+
+interface Controls {
+  isLoading: boolean;
+  error: Error | null;
+  show: () => void;
+  hide: () => void;
+}
+
+/** Reads a secret once the user asks for it, and hides it again after a minute. Its query must have a `gcTime` of 0. */
+export function useSecret<T, Key extends QueryKey>(
+  options: UseQueryOptions<T, Error, T, Key>,
+): Controls & { data?: T } {
+  const [isShown, setShown] = useState(false);
+  // Under another key, the query has no observer left, and leaves the cache.
+  const query = useQuery(
+    isShown ? options : { ...options, queryKey: HIDDEN as Key, enabled: false },
+  );
+  const { data, error, isSuccess } = query;
+  useEffect(() => {
+    if (!isSuccess) return;
+    const timer = setTimeout(() => setShown(false), SHOWN_MS);
+    return () => clearTimeout(timer);
+  }, [isSuccess]);
+  return {
+    // A secret that could not be read again may have changed.
+    data: isSuccess ? data : undefined,
+    isLoading: query.isFetching,
+    error,
+    show: () => (isShown ? void query.refetch() : setShown(true)),
+    hide: () => setShown(false),
+  };
+}
+
+const HIDDEN: QueryKey = ['hidden secret'];
 
 interface Props {
   /** Names the secret in the labels, such as "password". */
   what: string;
-  /** Fetches the secret. The server records that in the audit log. */
-  load: () => Promise<string>;
-  /** Gets the secret when it is revealed, and `undefined` when it is hidden again. */
-  onShown?: (value: string | undefined) => void;
+  /** The secret, while it is revealed. */
+  value: string | undefined;
+  controls: Controls;
 }
 
-const SHOWN_MS = 60_000;
-
-/** A button that loads and reveals a secret, and hides it again after a minute. The secret is not cached. */
-export function Secret({ what, load, onShown }: Props) {
-  const [value, setValue] = useState<string>();
-  const [busy, setBusy] = useState(false);
-  const [failed, setFailed] = useState<string>();
-  const change = (to: string | undefined) => {
-    setValue(to);
-    onShown?.(to);
-  };
-  useEffect(() => {
-    if (value === undefined) return;
-    const timer = setTimeout(() => {
-      setValue(undefined);
-      onShown?.(undefined);
-    }, SHOWN_MS);
-    return () => clearTimeout(timer);
-  }, [value, onShown]);
-  const show = async () => {
-    setBusy(true);
-    setFailed(undefined);
-    try {
-      change(await load());
-    } catch (error) {
-      setFailed(error instanceof Error ? error.message : 'Could not load the value.');
-    } finally {
-      setBusy(false);
-    }
-  };
+/** A button that reveals a secret, or the secret with a button that hides it. */
+export function Secret({ what, value, controls: { isLoading, error, show, hide } }: Props) {
   if (value === undefined) {
     return (
       <Group gap="sm">
         <ActButton
           variant="default"
-          loading={busy}
+          loading={isLoading}
           leftSection={<IconEye size={16} stroke={1.75} />}
-          onClick={() => void show()}
+          onClick={show}
         >
           Show {what}
         </ActButton>
-        {failed ? (
+        {error ? (
           <Text size="sm" c="var(--ms-bad-text-ink)" role="alert">
-            {failed}
+            {error.message}
           </Text>
         ) : null}
       </Group>
@@ -71,7 +79,7 @@ export function Secret({ what, load, onShown }: Props) {
         <Button
           variant="default"
           leftSection={<IconEyeOff size={16} stroke={1.75} />}
-          onClick={() => change(undefined)}
+          onClick={hide}
         >
           Hide {what}
         </Button>

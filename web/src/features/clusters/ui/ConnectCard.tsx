@@ -1,15 +1,15 @@
-import { useCallback, useState } from 'react';
+import { useState } from 'react';
 import { Button, Checkbox, Group, Stack, Text } from '@mantine/core';
-import type { Cluster, Credentials } from '~/api/schema';
+import type { Cluster } from '~/api/schema';
 import { isSharded } from '~/shared/lib/nodes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { PageLink } from '~/shared/ui/PageLink';
 import { RoleGate } from '~/shared/ui/RoleGate';
-import { Secret } from '~/shared/ui/Secret';
+import { Secret, useSecret } from '~/shared/ui/Secret';
 import { Sentence } from '~/shared/ui/Sentence';
 import { ViewTabs } from '~/shared/ui/Tabs';
-import { loadCredentials } from '../queries';
+import { credentialsQuery } from '../queries';
 import { isLocal, reachOf } from '../reach';
 import { guessed, HIDDEN, snippets, type Kind } from '../snippets';
 import { CaCertificateLink } from './CaCertificateLink';
@@ -54,8 +54,8 @@ function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
  */
 export function ConnectCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const [kind, setKind] = useState<Kind>('url');
-  // Set only while the password is revealed.
-  const [login, setLogin] = useState<Credentials>();
+  const secret = useSecret(credentialsQuery(project, c.name));
+  const login = secret.data;
   const [wantsTls, setWantsTls] = useState<boolean>();
   const open = useDialog();
   const { read_write: rw, read_only: ro, nodes = [], extra } = c.endpoints;
@@ -70,14 +70,6 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
       })
     : [];
   const snippet = allSnippets.find((s) => s.kind === kind) ?? allSnippets[0];
-  const load = useCallback(async () => {
-    const found = await loadCredentials(project, c.name);
-    setLogin(found);
-    return found.password;
-  }, [project, c.name]);
-  const forgetLoginWhenHidden = useCallback((value?: string) => {
-    if (value === undefined) setLogin(undefined);
-  }, []);
   if (!rw.host) {
     return (
       <Section title="Connect" order={2}>
@@ -191,7 +183,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
         ) : null}
         <RoleGate needs="admin">
           <Group gap="sm" align="flex-start">
-            <Secret what="password" load={load} onShown={forgetLoginWhenHidden} />
+            <Secret what="password" value={login?.password} controls={secret} />
             <Button variant="default" onClick={() => open({ what: 'rotate' })}>
               Rotate…
             </Button>

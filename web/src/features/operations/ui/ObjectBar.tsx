@@ -7,7 +7,7 @@ import { Drawer } from '~/shared/ui/Drawer';
 import { active, OperationBar } from '~/shared/ui/OperationBar';
 import { doingText, doneText } from '../done';
 import { barsOf, title } from '../model';
-import { clusterOperationsQuery, isMine, withBar } from '../queries';
+import { clusterOperationsQuery, useMyOperations, withBar } from '../queries';
 import { OperationSteps } from './OperationSteps';
 
 /** The IDs of the operations whose results the user has closed. The set outlives the component, so they stay closed on other pages. */
@@ -44,6 +44,8 @@ export function ObjectBar({ project, cluster, id, result, action, others }: Prop
   useEffect(() => {
     return withBar(cluster);
   }, [cluster]);
+  const mine = useMyOperations();
+  const isMine = (operationId: string) => mine.has(operationId);
   const operations = data?.items ?? [];
   const inDrawer = operations.find((o) => o.id === opened);
   const close = (o: Operation) => {

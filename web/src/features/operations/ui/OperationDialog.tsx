@@ -17,11 +17,7 @@ interface Props {
 
 /** Follows an operation that a dialog has started. Closing does not cancel it. */
 export function OperationDialog({ project, operation, onEnd, onClose, children }: Props) {
-  // Polled as well, as an event can arrive before the response that started the operation.
-  const { data = operation, error } = useQuery({
-    ...operationQuery(project, operation.id),
-    refetchInterval: ({ state }) => (!state.data || active(state.data) ? 2000 : false),
-  });
+  const { data = operation, error } = useQuery(operationQuery(project, operation.id));
   const running = active(data);
   const ended = useEffectEvent(() => onEnd?.());
   useEffect(() => {

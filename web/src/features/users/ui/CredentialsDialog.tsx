@@ -20,11 +20,9 @@ interface Props extends Place {
 /** Shows the connection URLs and the password of a database user. */
 export function CredentialsDialog({ project, cluster, user, after, onClose }: Props) {
   const open = useDialog();
-  // A short operation can end before its first state is in the cache, and then no event follows.
   const { data: operation } = useQuery({
     ...operationQuery(project, after ?? ''),
     enabled: after !== undefined,
-    refetchInterval: ({ state }) => (state.data && !active(state.data) ? false : 1000),
   });
   const isReady = after === undefined || operation?.status === 'succeeded';
   const restart = () => {

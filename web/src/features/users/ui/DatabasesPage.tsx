@@ -8,13 +8,7 @@ import { Bytes } from '~/shared/ui/Bytes';
 import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { retainedText, slotDatabase, slotState } from '../model';
-import {
-  databasesQuery,
-  slotsQuery,
-  useRefreshAfterOperations,
-  type Change,
-  type Place,
-} from '../queries';
+import { databasesQuery, slotsQuery, type Change, type Place } from '../queries';
 import { ChangeDialog, CreateDatabaseDialog, DeleteSlotDialog } from './dialogs';
 import { card, nameOf, Part } from './parts';
 
@@ -25,7 +19,6 @@ export function DatabasesPage() {
 
 function Parts({ project, cluster, has }: TabProps) {
   const place = { project, cluster: cluster.name };
-  useRefreshAfterOperations(project, cluster.name);
   return (
     <Stack gap="xl">
       <Databases {...place} />

@@ -11,7 +11,7 @@ import { DataTable, type MenuItem } from '~/shared/ui/DataTable';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Time } from '~/shared/ui/Time';
 import { accessText, limitsText, scopeText, statusText } from '../model';
-import { useRefreshAfterOperations, usersQuery, type Change } from '../queries';
+import { usersQuery, type Change } from '../queries';
 import { scopeOf } from '../scopes';
 import { CreateUserDialog } from './CreateUserDialog';
 import { CredentialsDialog } from './CredentialsDialog';
@@ -59,7 +59,6 @@ function Users({ project, cluster }: TabProps) {
   const place = { project, cluster: cluster.name };
   const scope = scopeOf(useEngine(project, cluster));
   useNow(10_000);
-  useRefreshAfterOperations(project, cluster.name);
   const query = useQuery(usersQuery(place.project, place.cluster));
   const [dialog, setDialog] = useState<
     | Change
