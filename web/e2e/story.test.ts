@@ -7,7 +7,7 @@ import { Mouse } from './pages/mouse';
 import { PROTECTED } from './server';
 import { expectComplaints, ownWorld, PERSON, SHOTS } from './world';
 
-const world = ownWorld('nobody', [PROTECTED]);
+const world = ownWorld('nobody', [PROTECTED]).withDisorder();
 
 let page: Page;
 let clusters: Clusters;

@@ -8,8 +8,9 @@ import {
   type Page,
   type Request,
 } from 'playwright-core';
-import { afterAll, beforeAll } from 'vitest';
+import { afterAll, afterEach, beforeAll } from 'vitest';
 import { expectComplaints, listen } from './complaints';
+import { DisorderProxy, SEED } from './disorder';
 import { cli, Server, type Address, type Session } from './server';
 
 export { expectComplaints } from './complaints';
@@ -37,11 +38,20 @@ interface PageOptions {
   timeZone?: string;
 }
 
+let isDisordered = false;
+
+afterEach(({ task }) => {
+  const [error] = task.result?.errors ?? [];
+  if (error && isDisordered)
+    error.message = `[MAINSTAY_WEB_DISORDER=1 MAINSTAY_SEED=${SEED}] ${error.message}`;
+});
+
 /** A Mainstay and a browser. Whatever the browser complains of fails the test. */
 export class World {
   browser!: Browser;
   private readonly at: Address;
   private state?: Session;
+  private proxy = process.env.MAINSTAY_WEB_DISORDER ? new DisorderProxy() : undefined;
 
   constructor(at: Address) {
     this.at = at;
@@ -51,10 +61,18 @@ export class World {
     return this.at.base;
   }
 
+  /** Reorders responses and events in this file, even without `MAINSTAY_WEB_DISORDER`. */
+  withDisorder(): this {
+    this.proxy ??= new DisorderProxy();
+    return this;
+  }
+
   async open() {
     if (!existsSync(CHROMIUM)) throw new Error(`${CHROMIUM} is not there: scripts/setup.sh test`);
     mkdirSync(SHOTS, { recursive: true });
-    this.browser = await chromium.launch({ executablePath: CHROMIUM, args: ['--disable-gpu'] });
+    const args = ['--disable-gpu', ...((await this.proxy?.start()) ?? [])];
+    isDisordered ||= this.proxy !== undefined;
+    this.browser = await chromium.launch({ executablePath: CHROMIUM, args });
     this.state = this.at.session;
   }
 
@@ -62,6 +80,7 @@ export class World {
     for (const context of this.browser?.contexts() ?? [])
       await leave(context).catch(() => undefined);
     await this.browser?.close();
+    this.proxy?.stop();
   }
 
   /** What a page had asked for and somebody answers in the server's place may still be on its way: nobody waits for that. */
