@@ -13,7 +13,7 @@ import {
   resultOf,
   sorted,
   sourceHints,
-  withoutFlags,
+  secretsOf,
 } from './model';
 
 const draft = {
@@ -24,13 +24,25 @@ const draft = {
   password: ' p ',
 };
 
-it('leaves out the flags for which the form has fields', () => {
-  expect(withoutFlags('to keep them, include roles (--with-roles)')).toBe(
-    'to keep them, include roles',
-  );
-  expect(withoutFlags('keep the name crm (--into crm), or dump it without --databases')).toBe(
-    'keep the name crm, or dump it without --databases',
-  );
+it.each([
+  ['postgres://db/shop?sslmode=disable', 'off'],
+  ['postgres://db/shop?sslmode=prefer', 'verify'],
+  ['postgres://db/shop?sslmode=verify-full', 'verify'],
+
+  ['mysql://db/shop?ssl-mode=DISABLED', 'off'],
+  ['postgres://db/shop', undefined],
+])('reads the encryption of %s', (url, tls) => {
+  expect(pasted(url)?.tls).toBe(tls);
+});
+
+it('stores no field that may have a password', () => {
+  expect(secretsOf(draft)).toEqual(['password', 'trusted']);
+  expect(secretsOf({ ...draft, host: 'postgres://app:p', options: 'password=p' })).toEqual([
+    'password',
+    'trusted',
+    'host',
+    'options',
+  ]);
 });
 
 it('takes a whole address where a host is asked for', () => {
@@ -39,6 +51,7 @@ it('takes a whole address where a host is asked for', () => {
     port: '5433',
     database: 'shop',
     user: 'app@x',
+    tls: 'verify',
     password: 'p%w',
   });
   expect(pasted('postgresql://[::1]/shop')).toEqual({ host: '::1', database: 'shop' });

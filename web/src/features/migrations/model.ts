@@ -9,6 +9,7 @@ import type {
   Operation,
 } from '~/api/schema';
 import { bytes } from '~/shared/lib/bytes';
+import { MIGRATION_LABELS } from '~/shared/lib/migrationFlags';
 import { trouble, type Tone } from '~/shared/lib/statuses';
 
 /** The form for the source database of a migration, as the user typed it. */
@@ -24,6 +25,8 @@ export interface Draft {
   options: string;
   /** The user trusts the source, so dump and restore tools with known vulnerabilities may be used. */
   trusted: boolean;
+  /** The data is copied once, even if the source could be followed. */
+  once: boolean;
 }
 
 export const empty: Draft = {
@@ -36,7 +39,19 @@ export const empty: Draft = {
   ca: '',
   options: '',
   trusted: false,
+  once: false,
 };
+
+/**
+ * Returns the fields that a stored draft leaves out. A URL that is being typed may have a password, and so may its options. Trust in the
+ * source is given again.
+ */
+export const secretsOf = (draft: Draft): (keyof Draft)[] => [
+  'password',
+  'trusted',
+  ...(/[/@]/.test(draft.host) ? (['host'] as const) : []),
+  ...(/pass|pwd|secret|token|key|jaas/i.test(draft.options) ? (['options'] as const) : []),
+];
 
 /** What the user chose for a migration or an import, besides its source. */
 export interface Choices {
@@ -59,18 +74,25 @@ export function optionsFor(
   };
 }
 
-/** Removes the flags that a check gives in brackets for the command line. The form has a field for each. */
-export const withoutFlags = (text: string): string =>
-  text.replaceAll(/ \(--(with-roles|into)[^)]*\)/g, '');
-
 export const encryptions = [
   { value: 'verify', label: 'TLS with a valid certificate' },
-  { value: 'require', label: 'TLS with any certificate' },
-  { value: 'off', label: 'None' },
+  { value: 'require', label: MIGRATION_LABELS.tlsRequire },
+  { value: 'off', label: MIGRATION_LABELS.tlsOff },
 ] as const;
 
 /**
- * Reads a connection URL that was pasted into the host field, and returns the fields that it sets. Returns `undefined` if the text is not a
+ * Returns the encryption that a URL asks for with its scheme, PostgreSQL's `sslmode` or MySQL's `ssl-mode`, or else an empty string. Every
+ * mode with TLS verifies the certificate, until the user chooses otherwise.
+ */
+function encryptionOf(url: URL, isSchemeEncrypted?: boolean | null): Draft['tls'] | '' {
+  if (isSchemeEncrypted) return 'verify';
+  const mode = [...url.searchParams].find(([name]) => /^ssl[-_]?mode$/i.test(name))?.[1];
+  if (mode === undefined) return isSchemeEncrypted === false ? 'off' : '';
+  return /^disabled?$/i.test(mode) ? 'off' : 'verify';
+}
+
+/**
+ * Reads a connection URL in the host field, and returns the fields that it sets. Returns `undefined` if the text is not a
  * URL.
  */
 export function pasted(
@@ -89,7 +111,7 @@ export function pasted(
     database: percentDecoded(url.pathname.slice(1)),
     user: percentDecoded(url.username),
     password: percentDecoded(url.password),
-    tls: typeof scheme?.encrypted === 'boolean' ? (scheme.encrypted ? 'verify' : 'off') : '',
+    tls: encryptionOf(url, scheme?.encrypted),
     options: profile?.takes_options ? url.search.slice(1) : '',
   };
   return Object.fromEntries(Object.entries(parts).filter(([, value]) => value !== ''));
@@ -165,7 +187,26 @@ export function requestOf(cluster: string, d: Draft): MigrationRequest {
     ca: d.ca.trim() || null,
     options: Object.fromEntries(optionsOf(d)),
   };
-  return { cluster, source, trust_source: d.trusted };
+  return { cluster, source, trust_source: d.trusted, ...(d.once ? { method: 'once' } : {}) };
+}
+
+const ENCRYPTION_EFFECTS = {
+  verify: 'The connection uses TLS, and the certificate is verified.',
+  require: 'The connection uses TLS, but the certificate is not verified.',
+  off: 'The connection is not encrypted.',
+};
+
+/** Returns a sentence for each choice of a request that affects safety. */
+export function safetyLines(request: MigrationRequest, supportsRoles = false): string[] {
+  const { source, into } = request;
+  return [
+    source && `Source: ${source.host}${source.database ? `, ${source.database}` : ''}.`,
+    source?.tls && entryOf(ENCRYPTION_EFFECTS, source.tls),
+    request.trust_source && 'Tools with known vulnerabilities may be used.',
+    supportsRoles &&
+      `Roles and their privileges are ${request.with_roles ? 'included' : 'left out'}.`,
+    into && `The data goes into the database ${into}.`,
+  ].filter((line) => typeof line === 'string');
 }
 
 /**

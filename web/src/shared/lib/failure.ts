@@ -1,13 +1,18 @@
 import type { Action, Operation } from '~/api/schema';
 import { asSentence, type ServerText } from './messages';
+import { withFieldLabels } from './migrationFlags';
 
 /** What failed, why, and what to do. An operation that was cancelled has not failed. */
 export function failureOf(o: Operation): ServerText | undefined {
   if (o.status === 'cancelled') return undefined;
-  if (o.failure) return { text: o.failure, actions: o.failure_actions, cluster: o.cluster };
-  return o.error?.message
-    ? { text: o.error.message, actions: o.error.actions, cluster: o.cluster }
-    : undefined;
+  const text = o.failure || o.error?.message;
+  if (!text) return undefined;
+  const actions = o.failure ? o.failure_actions : o.error?.actions;
+  return {
+    text: o.kind === 'migrate' ? withFieldLabels(text, actions) : text,
+    actions,
+    cluster: o.cluster,
+  };
 }
 
 /** The same as plain text. */

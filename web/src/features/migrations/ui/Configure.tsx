@@ -9,9 +9,11 @@ import {
   Textarea,
   TextInput,
 } from '@mantine/core';
-import { isProblem } from '~/api/problem';
+
 import type { MigrationProfile } from '~/api/schema';
+import { MIGRATION_LABELS } from '~/shared/lib/migrationFlags';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { encryptions, faults, pasted, sourceHints, type Draft } from '../model';
 
@@ -20,6 +22,7 @@ interface Props {
   /** Missing until the catalogue has loaded. */
   profile?: MigrationProfile;
   draft: Draft;
+  onChange: (draft: Draft) => void;
   /** The fields that an import has too. */
   fields: ReactNode;
   error: unknown;
@@ -37,6 +40,7 @@ export function Configure({
   engine,
   profile,
   draft,
+  onChange,
   fields,
   error,
   busy,
@@ -47,22 +51,29 @@ export function Configure({
   const needsDatabase = profile?.needs_database ?? false;
   const hints = sourceHints[engine];
   const needsUser = needsDatabase || hints?.user !== undefined;
-  const [form, setDraft] = useState(draft);
+
   const [tried, setTried] = useState(false);
-  const fieldErrors = tried ? faults(form, needsDatabase, hints) : {};
-  const problem = isProblem(error) ? error : undefined;
-  const change = (more: Partial<Draft>) => setDraft((before) => ({ ...before, ...more }));
+  const fieldErrors = tried ? faults(draft, needsDatabase, hints) : {};
+  const change = (more: Partial<Draft>) => onChange({ ...draft, ...more });
+  const refused = (name: string) => errorAt(error, name, `source.${name}`);
+  const withUrlRead = { ...draft, ...pasted(draft.host, profile) };
+  // A pasted URL is read at once. One that is typed key by key is incomplete until the field is left or the form is sent.
+  const changeHost = (host: string) => {
+    const isPasted = Math.abs(host.length - draft.host.length) > 1;
+    change((isPasted && pasted(host, profile)) || { host });
+  };
   // The props that the text fields share. A field shows the form's own error, or else the server's.
   const fieldProps = (name: 'host' | 'port' | 'database' | 'user' | 'options') => ({
-    value: form[name],
-    error: fieldErrors[name] ?? (problem?.field === name ? problem.detail : undefined),
+    value: draft[name],
+    error: fieldErrors[name] ?? refused(name),
     autoComplete: 'off',
     spellCheck: false,
   });
   const submit = (event: FormEvent) => {
     event.preventDefault();
     setTried(true);
-    if (Object.keys(faults(form, needsDatabase, hints)).length === 0) onCheck(form);
+    onChange(withUrlRead);
+    if (Object.keys(faults(withUrlRead, needsDatabase, hints)).length === 0) onCheck(withUrlRead);
   };
   return (
     <form onSubmit={submit}>
@@ -78,9 +89,11 @@ export function Configure({
           description="You can also paste a connection URL."
           withAsterisk
           {...fieldProps('host')}
-          onChange={(e) =>
-            change(pasted(e.currentTarget.value, profile) ?? { host: e.currentTarget.value })
-          }
+          onChange={(e) => changeHost(e.currentTarget.value)}
+          onBlur={(e) => {
+            // Reading the URL changes the form's height, which would move a button away from the click.
+            if (!(e.relatedTarget instanceof HTMLButtonElement)) onChange(withUrlRead);
+          }}
         />
         <Group grow align="flex-start">
           <TextInput
@@ -108,8 +121,9 @@ export function Configure({
             onChange={(e) => change({ user: e.currentTarget.value })}
           />
           <PasswordInput
-            label="Password"
-            value={form.password}
+            label={MIGRATION_LABELS.password}
+            error={refused('password')}
+            value={draft.password}
             onChange={(e) => change({ password: e.currentTarget.value })}
             autoComplete="off"
             visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
@@ -125,16 +139,18 @@ export function Configure({
           />
         ) : null}
         <NativeSelect
-          label="Encryption"
+          label={MIGRATION_LABELS.tls}
+          error={refused('tls')}
           data={[...encryptions]}
-          value={form.tls}
+          value={draft.tls}
           onChange={(e) => change({ tls: e.currentTarget.value as Draft['tls'] })}
         />
-        {form.tls === 'verify' ? (
+        {draft.tls === 'verify' ? (
           <Textarea
-            label="CA certificate"
+            label={MIGRATION_LABELS.ca}
+            error={refused('ca')}
             description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary."
-            value={form.ca}
+            value={draft.ca}
             onChange={(e) => change({ ca: e.currentTarget.value })}
             autosize
             minRows={1}
@@ -143,11 +159,19 @@ export function Configure({
           />
         ) : null}
         {fields}
+        <Checkbox
+          label={MIGRATION_LABELS.once}
+          description="Applications must not write during the copy. Otherwise the migration is live if the source allows that."
+          checked={draft.once}
+          error={refused('method')}
+          onChange={(e) => change({ once: e.currentTarget.checked })}
+        />
         {/* Only the engines with named databases are copied with dump tools. */}
         {needsDatabase ? (
           <Checkbox
-            label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server."
-            checked={form.trusted}
+            label={MIGRATION_LABELS.trust}
+            description="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities."
+            checked={draft.trusted}
             onChange={(e) => change({ trusted: e.currentTarget.checked })}
           />
         ) : null}
@@ -163,14 +187,7 @@ export function Configure({
         >
           The checks change nothing. For a large schema, they can take minutes.
         </Sentence>
-        <DialogFooter
-          error={
-            problem?.field &&
-            ['host', 'port', 'database', 'user', 'options'].includes(problem.field)
-              ? undefined
-              : error
-          }
-        >
+        <DialogFooter error={error}>
           <Button variant="default" onClick={onClose}>
             Cancel
           </Button>

@@ -1,18 +1,37 @@
-import { useState } from 'react';
+import { useMemo, useState } from 'react';
 import { Modal, Stepper } from '@mantine/core';
 import { useMediaQuery } from '@mantine/hooks';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
+import { ApiProblem, isProblem } from '~/api/problem';
 import type { Cluster, MigrationPlan, MigrationProfile, Operation } from '~/api/schema';
 import { clusterOperationsQuery } from '~/features/operations';
-import { defaultChoices, empty, isUnderWay, optionsFor, requestOf, type Draft } from '../model';
+import { useDraft } from '~/shared/lib/draft';
+import { withFieldLabels } from '~/shared/lib/migrationFlags';
+import {
+  defaultChoices,
+  empty,
+  isUnderWay,
+  optionsFor,
+  requestOf,
+  safetyLines,
+  secretsOf,
+  type Draft,
+} from '../model';
 import { useCheckMigration, useStartMigration } from '../queries';
 import { ChoiceFields } from './ChoiceFields';
 import { Configure } from './Configure';
 import { Progress } from './Progress';
 import { Upload } from './Upload';
 import { Validation } from './Validation';
+
+/** Returns the error with the dialog's fields in place of the flags of the command line. */
+function inDialogWords(error: Error | null): Error | null {
+  if (!isProblem(error)) return error;
+  const { status, code, field, actions, install, requestId } = error;
+  const detail = withFieldLabels(error.text, actions);
+  return new ApiProblem(status, { code, field, actions, install, detail, request_id: requestId });
+}
 
 /** Migrates a database or imports a dump in three steps: the source, the server's checks, and the progress. */
 export function MigrateDialog({
@@ -30,8 +49,8 @@ export function MigrateDialog({
 }) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
   const [isDump, setIsDump] = useState(dump);
-  const [draft, setDraft] = useState<Draft>(empty);
-  const [choices, setChoices] = useState(defaultChoices);
+  const [draft, setDraft] = useDraft<Draft>(`migration-${cluster.name}`, empty, secretsOf);
+  const [choices, setChoices] = useDraft(`migration-choices-${cluster.name}`, defaultChoices);
   const [key, setKey] = useState(newIdempotencyKey);
   // The plan is kept in state, so that it stays on the screen while the checks run again.
   const [plan, setPlan] = useState<MigrationPlan>();
@@ -42,6 +61,7 @@ export function MigrateDialog({
   if (operation !== operationId) setOperationId(operation);
   const check = useCheckMigration(project);
   const start = useStartMigration(project);
+  const checkError = useMemo(() => inDialogWords(check.error), [check.error]);
   // Without a source, the server loads the uploaded dump.
   const request = (d: Draft) => ({
     ...(isDump ? { cluster: cluster.name } : requestOf(cluster.name, d)),
@@ -52,7 +72,6 @@ export function MigrateDialog({
     setIsDump(true);
   };
   const runChecks = (next: Draft) => {
-    setDraft(next);
     // A new check can give another plan, and starting that needs a new idempotency key.
     setKey(newIdempotencyKey());
     start.reset();
@@ -72,6 +91,7 @@ export function MigrateDialog({
     <ChoiceFields
       profile={profile}
       choices={choices}
+      error={checkError}
       onChange={check.isPending ? () => undefined : setChoices}
     />
   );
@@ -101,7 +121,7 @@ export function MigrateDialog({
               cluster={cluster.name}
               formats={profile?.dump_formats}
               fields={fields}
-              error={check.error}
+              error={checkError}
               busy={check.isPending}
               onUploaded={() => runChecks(draft)}
               onClose={onClose}
@@ -111,8 +131,9 @@ export function MigrateDialog({
               engine={cluster.engine}
               profile={profile}
               draft={draft}
+              onChange={check.isPending ? () => undefined : setDraft}
               fields={fields}
-              error={check.error}
+              error={checkError}
               busy={check.isPending}
               onCheck={runChecks}
               onDump={toDump}
@@ -126,7 +147,8 @@ export function MigrateDialog({
               plan={plan}
               isDump={isDump}
               into={request(draft).into}
-              error={start.error}
+              summary={safetyLines(request(draft), profile?.supports_roles)}
+              error={inDialogWords(start.error)}
               busy={check.isPending || start.isPending}
               onBack={() => setPlan(undefined)}
               onAgain={() => runChecks(draft)}
