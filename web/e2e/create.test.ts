@@ -5,10 +5,11 @@ import { expect, it } from 'vitest';
 import { expectComplaints } from './complaints';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
+import { PROTECTED } from './server';
 import { advanced } from './tour/guide';
 import { ownWorld, SHOTS } from './world';
 
-const world = ownWorld();
+const world = ownWorld('administrator', [PROTECTED]);
 
 it('creates a cluster with its backups as they were chosen, although their storage is away, and goes on when it is back', async () => {
   const far = join(mkdtempSync(join(tmpdir(), 'mainstay-web-place-')), 'far');

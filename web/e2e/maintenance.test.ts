@@ -1,9 +1,10 @@
 import { expect, it } from 'vitest';
 import type { Cluster } from '../src/api/schema';
+import { PROTECTED } from './server';
 import { advanced } from './tour/guide';
 import { expectComplaints, ownWorld } from './world';
 
-const world = ownWorld();
+const world = ownWorld('administrator', [PROTECTED]);
 
 const saved = () =>
   (JSON.parse(world.cli('cluster', 'show', 'shop', '--output', 'json')) as Cluster)

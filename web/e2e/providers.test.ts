@@ -107,7 +107,7 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
         await shot(page, 'wizard');
         await mouse.press('Continue');
         await page.getByRole('textbox', { name: 'Name' }).fill('shop');
-        await page.getByRole('textbox', { name: 'Replicas' }).fill('2');
+        await page.getByRole('combobox', { name: 'Replicas' }).selectOption('2');
         const summary = page.getByRole('region', { name: 'Summary' });
         await summary.getByText(/^3 new machines/).waitFor();
         const total = Number(

@@ -1,6 +1,6 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { afterAll, expect, it } from 'vitest';
-import type { Credentials, Host } from '../src/api/schema';
+import type { Credentials, Host, Plan } from '../src/api/schema';
 import { Asking } from './pages/clusters';
 import { advanced } from './tour/guide';
 import { ownWorld } from './world';
@@ -48,7 +48,7 @@ it('shows a client without TLS, names it before the switch, and logs its refusal
   await world.close(page);
 });
 
-it('preselects TLS in the wizard only if other machines can connect', async () => {
+it('preselects TLS in the wizard only if the server would require it', async () => {
   const page = await world.newPage();
   const requireTls = page.getByRole('switch', { name: 'Require TLS' });
   await page.goto('/p/default/clusters/new?engine=postgres&step=3');
@@ -62,6 +62,12 @@ it('preselects TLS in the wizard only if other machines can connect', async () =
         ...list,
         items: list.items.map((host) => ({ ...host, has_network_endpoints: true })),
       },
+    });
+  });
+  await page.route(/\/api\/v1\/clusters\?.*dry_run/, async (route) => {
+    const plan = (await (await route.fetch()).json()) as Plan;
+    await route.fulfill({
+      json: { ...plan, new_cluster: { ...plan.new_cluster, require_tls: true } },
     });
   });
   await page.reload();

@@ -24,6 +24,7 @@ import { OTHER_DIALOGS, OTHER_PAGES, otherStates } from './tour/other-states';
 import { SIGN_IN_PAGES } from './tour/sign-in';
 import { staged, STAGED_DIALOGS } from './tour/staged';
 import { CLUSTER_DIALOGS, LAST_DIALOGS, PAGES, PROJECT_DIALOGS } from './tour/stops';
+import { typeIntoFields } from './tour/typing';
 import { expectComplaints, seededWorld } from './world';
 
 const world = seededWorld();
@@ -101,8 +102,11 @@ function tour(
           (error: Error) => [error.message],
         );
         const faults = await inspect(page, `${kind}-${stop[0]}`, kind !== 'page');
-        if (missed.length > 0 || !(await leave(page))) await close();
-        expect([...missed, ...faults].join('\n')).toBe('');
+        const typing = await typeIntoFields(page);
+        // A page with edits may ask before it is left.
+        const isEdited = kind === 'page' && typing.hasTyped;
+        if (missed.length > 0 || isEdited || !(await leave(page))) await close();
+        expect([...missed, ...faults, ...typing.faults].join('\n')).toBe('');
       });
     }
   });

@@ -1,5 +1,6 @@
 // The validators for the query parameters of the routes in `router.tsx`. A URL is untrusted input, so each drops what is invalid.
 
+import type { WindowChoice } from './features/maintenance';
 import { MAX_SHARDS } from './shared/lib/shards';
 import type { Sort } from './shared/ui/DataTable';
 
@@ -86,12 +87,29 @@ export interface CreateSearch {
   shards?: number;
   replicas?: number;
   name?: string;
-  protect?: true;
+
   /** The hour of the daily backup, in the browser's time zone. */
   hour?: number;
   storages?: string[];
-  /** Turns off point-in-time recovery, which is on by default for engines that have it. */
-  pitr?: false;
+  /** Whether point-in-time recovery is on. Without it, the server decides. */
+  pitr?: boolean;
+  /** Turns off automatic failover. */
+  failover?: false;
+  /** Whether TLS is required. Without it, the server decides. */
+  tls?: boolean;
+  maintenance?: WindowChoice;
+}
+
+function windowChoice(value: unknown): WindowChoice | undefined {
+  if (typeof value !== 'object' || value === null) return undefined;
+  const raw = value as Raw;
+  return {
+    on: raw['on'] === true,
+    window: text(raw['window']) ?? '',
+    zone: text(raw['zone']) ?? '',
+    autoUpgrade: raw['autoUpgrade'] === true,
+    weeklyRestart: raw['weeklyRestart'] === true,
+  };
 }
 
 export function create(raw: Raw): CreateSearch {
@@ -111,12 +129,15 @@ export function create(raw: Raw): CreateSearch {
     machine: text(raw['machine']),
     mode: text(raw['mode'], 40),
     shards: integer(raw['shards'], 1, MAX_SHARDS),
-    replicas: integer(raw['replicas'], 0, 20),
+    replicas: integer(raw['replicas'], 0, 7),
     name: text(raw['name'], 60),
-    protect: raw['protect'] === true ? (true as const) : undefined,
+
     hour: integer(raw['hour'], 0, 23),
     storages,
-    pitr: raw['pitr'] === false ? (false as const) : undefined,
+    pitr: typeof raw['pitr'] === 'boolean' ? raw['pitr'] : undefined,
+    failover: raw['failover'] === false ? (false as const) : undefined,
+    tls: typeof raw['tls'] === 'boolean' ? raw['tls'] : undefined,
+    maintenance: windowChoice(raw['maintenance']),
   });
 }
 

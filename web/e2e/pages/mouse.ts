@@ -40,17 +40,10 @@ export class Mouse {
         .click();
   }
 
-  /** A service in the wizard, in a version that needs no download if there is one. */
+  /** A service in the wizard, in the recommended version. */
   async service(title: string) {
     await this.page.getByRole('radio', { name: title, exact: true }).click();
     await this.page.getByRole('radio', { name: title, exact: true, checked: true }).waitFor();
-    const versions = this.page.getByRole('combobox', { name: `Version of ${title}` });
-    if ((await versions.count()) === 0) return;
-    await versions.click();
-    const all = this.page.getByRole('option');
-    await all.first().waitFor();
-    const installed = all.filter({ hasNotText: 'download' });
-    await ((await installed.count()) > 0 ? installed : all).first().click();
   }
 
   async press(name: string | RegExp, within: Page | Locator = this.page) {

@@ -1,5 +1,5 @@
 import { plainText } from '~/shared/lib/messages';
-import type { Action, InstallOffer, Problem } from './schema';
+import type { Action, InstallOffer, Problem, Vulnerability } from './schema';
 
 /** An error response of the server. Its `message` is plain text, with the labels of its actions in place of their commands. */
 export class ApiProblem extends Error {
@@ -18,6 +18,8 @@ export class ApiProblem extends Error {
   readonly operation?: string;
   /** What to install before the request can succeed. */
   readonly install?: InstallOffer;
+  /** The known vulnerabilities that the request must accept before it can succeed. */
+  readonly vulnerabilities?: Vulnerability[];
   readonly requestId?: string;
   /** How many seconds to wait before the next attempt. */
   readonly retryAfter?: number;
@@ -38,6 +40,7 @@ export class ApiProblem extends Error {
     this.choices = body.choices;
     this.operation = body.operation ?? undefined;
     this.install = body.install ?? undefined;
+    this.vulnerabilities = body.vulnerabilities;
     this.requestId = body.request_id;
     this.retryAfter = retryAfter;
   }

@@ -37,25 +37,12 @@ export function versionsOf(engine: EngineEntry): string[] {
   return [...all].toSorted((a, b) => b.localeCompare(a, 'en', { numeric: true }));
 }
 
-/** Whether the version is installed as a package of the machine, which its distribution updates. */
-const isPackage = (engine: EngineEntry, version: string): boolean =>
-  engine.versions.includes(version) &&
-  !engine.builds?.some((b) => b.installed && b.version === version);
-
-/** Returns the version that the URL asks for, or else the newest one that gets fixes. For `15`, an installed 15.x is preferred to a download. */
-export function pickVersion(engine: EngineEntry, wanted: string | undefined): string {
-  const versions = versionsOf(engine);
-  const preferred = versions.find(
-    (v) => engine.builds?.some((b) => b.version === v && b.gets_fixes) || isPackage(engine, v),
-  );
-  return (
-    versions.find((v) => v === wanted) ??
-    [...engine.versions, ...versions].find((v) => v.startsWith(`${wanted}.`)) ??
-    preferred ??
-    versions[0] ??
-    ''
-  );
-}
+/** Returns the version or series that the URL asks for, if the engine has it. Otherwise the server chooses. */
+export const offeredVersion = (
+  engine: EngineEntry,
+  wanted: string | undefined,
+): string | undefined =>
+  versionsOf(engine).some((v) => v === wanted || v.startsWith(`${wanted}.`)) ? wanted : undefined;
 
 /** Returns the build to download for a version that is not installed. Of several, it takes the one with the fewest extensions. */
 export function missingBuild(engine: EngineEntry, version: string): EngineBuild | undefined {
@@ -82,6 +69,10 @@ export const POSTGIS = 'postgis';
 /** The build of a version that includes PostGIS, if there is one. */
 export const postgisBuild = (engine: EngineEntry, version: string): EngineBuild | undefined =>
   engine.builds?.findLast((b) => b.version === version && b.extensions.includes(POSTGIS));
+
+/** Returns the newest version that has a build with PostGIS. */
+export const newestPostgisVersion = (engine: EngineEntry): string | undefined =>
+  versionsOf(engine).find((version) => postgisBuild(engine, version));
 
 const COMMON = ['postgres', 'mysql', 'mariadb', 'valkey', 'redis'];
 

@@ -1,20 +1,21 @@
 import { expect, it } from 'vitest';
-import type { EngineEntry, Host, SizePlan } from '~/api/schema';
+import type { EngineEntry, Host, PlannedCluster, SizePlan } from '~/api/schema';
+import { timeZone } from '~/features/maintenance';
+import type { CreateSearch } from '~/search';
 import {
   attachmentOf,
-  bodyOf,
   chosen,
-  dailyText,
-  keptOf,
+  createBody,
+  dryRunBody,
   modeNotes,
   nameFault,
   nodesOf,
   nodesText,
-  planOf,
+  optionsOf,
   planText,
   priceText,
   rentBlocked,
-  scheduleOf,
+  safetyLines,
   togetherText,
 } from './create';
 
@@ -43,17 +44,14 @@ it('chooses an engine that Mainstay can install like any other, and asks for the
   const builds = ['9.1', '10.0'].map((version) => ({ version, extensions: [], download_bytes: 1 }));
   const installable = { ...engine('valkey', false), builds } as unknown as EngineEntry;
   expect(chosen({}, [installable, engine('postgres')])?.engine.name).toBe('postgres');
-  const wish = (engines: EngineEntry[]) => planOf(chosen({}, engines)!, true);
-  expect(wish([installable])).toMatchObject({ engine: 'valkey', version: '10.0', install: true });
-  const older = { ...installable, available: true, versions: ['9.0'] };
-  expect(wish([older])).toMatchObject({ version: '9.0' });
-  const withFixes = {
-    ...older,
-    builds: older.builds?.map((build) => ({ ...build, gets_fixes: build.version === '9.1' })),
-  };
-  expect(wish([withFixes])).toMatchObject({ version: '9.1', install: true });
-  expect(chosen({ version: '9' }, [older])?.version).toBe('9.0');
-  expect(wish([{ ...older, versions: ['10.0'] }])).not.toHaveProperty('install');
+  const body = (search: CreateSearch) => dryRunBody(chosen(search, [installable])!, search);
+  expect(body({})).toMatchObject({ engine: 'valkey', install: true });
+  expect([undefined, '9', '9.1', '8'].map((version) => body({ version }).version)).toEqual([
+    undefined,
+    '9',
+    '9.1',
+    undefined,
+  ]);
 });
 
 it('takes an experimental engine only when it is asked for', () => {
@@ -70,11 +68,11 @@ it('asks for PostGIS only with a version that has such a build', () => {
     ...engine('postgres'),
     builds: [{ version: '17', extensions: ['pgvector', 'postgis'] }],
   } as unknown as EngineEntry;
-  expect(planOf(chosen({ postgis: true }, [postgres])!, true)).toMatchObject({
+  expect(dryRunBody(chosen({ postgis: true, version: '17' }, [postgres])!, {})).toMatchObject({
     version: '17+postgis',
     install: true,
   });
-  expect(planOf(chosen({ postgis: true, version: '15' }, [postgres])!, true).version).toBe('15');
+  expect(dryRunBody(chosen({ postgis: true, version: '15' }, [postgres])!, {}).version).toBe('15');
 });
 
 it('never chooses what is not available, and forgives an address that does', () => {
@@ -82,7 +80,7 @@ it('never chooses what is not available, and forgives an address that does', () 
   const choice = chosen({ engine: 'mysql', version: '99', mode: 'sharded' }, engines)!;
   expect([choice.engine.name, choice.version, choice.mode, choice.replicas]).toEqual([
     'postgres',
-    '17',
+    undefined,
     'primary-replica',
     1,
   ]);
@@ -98,7 +96,7 @@ it('asks for a host only if it exists, and warns only if the nodes share one', (
       names.map((name) => ({ name }) as Host),
     )!;
   expect(
-    [on('b', 'a', 'b'), on('gone', 'a', 'b'), on('b')].map((c) => planOf(c, true).hosts),
+    [on('b', 'a', 'b'), on('gone', 'a', 'b'), on('b')].map((c) => dryRunBody(c, {}).hosts),
   ).toEqual([['b'], undefined, ['b']]);
   expect(togetherText(on(undefined, 'a'))).toMatch(/^Both nodes will run on this machine/);
   expect(togetherText(on('b', 'a', 'b'))).toMatch(/^Both nodes will run on host b/);
@@ -117,10 +115,10 @@ it('orders machines with a build, and without a plan or a host', () => {
   const choice = chosen({ plan: 'small', host: 'a', version: '15' }, [postgres], undefined, [], {
     order,
   })!;
-  expect(planOf(choice, true)).toEqual({
+  expect(dryRunBody(choice, {})).toEqual({
     engine: 'postgres',
-    version: '18',
     install: true,
+    schedule: { time_zone: timeZone() },
     mode: 'primary-replica',
     auto_failover: true,
     replicas: 1,
@@ -135,45 +133,68 @@ it('orders machines with a build, and without a plan or a host', () => {
 
 it('asks for no replicas of a single node', () => {
   const choice = chosen({ mode: 'single', replicas: 3 }, [engine('postgres')])!;
-  expect(bodyOf(choice, 'shop', false, keptOf({ pitr: false }, choice))).toMatchObject({
-    name: 'shop',
-    engine: 'postgres',
-    version: '17',
-    mode: 'single',
-    auto_failover: false,
-  });
-  expect(bodyOf(choice, 'shop', false, keptOf({}, choice))).not.toHaveProperty('replicas');
+  expect(dryRunBody(choice, {})).toMatchObject({ mode: 'single' });
+  expect(dryRunBody(choice, {})).not.toHaveProperty('replicas');
 });
 
-it('says when the daily backup runs, and asks for the same', () => {
-  const daily = { hour: 4, zone: 'Europe/Berlin', storages: ['local', 'far'], pitr: false };
-  expect(dailyText(daily)).toBe(
-    'Backed up every day at 04:00 (Europe/Berlin), kept 7 days in local, far.',
-  );
-  expect(scheduleOf(daily)).toEqual({
-    name: 'default',
-    times: ['04:00'],
-    time_zone: 'Europe/Berlin',
-  });
-});
+const planned: PlannedCluster = {
+  version: '17',
+  require_tls: true,
+  backup_times: ['02:00'],
+  backup_keep_days: 5,
+  backup_storages: ['local', 'far'],
+  pitr_keep_days: 3,
+  maintenance_window: {
+    window: 'mon 01:00-02:00',
+    time_zone: 'Etc/GMT+9',
+    auto_upgrade: false,
+    weekly_restart: false,
+  },
+  recommended_settings: [],
+};
 
-it('gives the cluster local and an off-site storage, unless others were chosen', () => {
+it('sends only the options that were chosen', () => {
   const choice = chosen({}, [engine('postgres')])!;
-  const sent = (storages?: string[], offsite?: string[]) =>
-    bodyOf(choice, 'shop', true, keptOf({ storages }, choice, offsite)).storages;
-  expect(sent(undefined, ['cloud', 'apac'])).toEqual(['local', 'cloud']);
-  expect(sent(undefined, [])).toEqual(['local']);
-  expect(sent(['nas'], ['cloud'])).toEqual(['nas']);
-  expect(sent(), 'the server chooses while the storages are not loaded').toBeUndefined();
+  const body = (search: CreateSearch) =>
+    createBody(choice, search, optionsOf(choice, search, planned));
+  for (const field of ['version', 'require_tls', 'storages', 'point_in_time', 'schedule.times'])
+    expect(body({})).not.toHaveProperty(field);
+  expect(body({}).maintenance_window).toMatchObject({
+    window: 'mon 01:00-02:00',
+    time_zone: timeZone(),
+  });
+  expect(
+    body({ tls: false, failover: false, pitr: false, hour: 4, storages: ['nas'] }),
+  ).toMatchObject({
+    require_tls: false,
+    auto_failover: false,
+    point_in_time: { on: false },
+    schedule: { times: ['04:00'] },
+    storages: ['nas'],
+  });
 });
 
-it('leaves point-in-time recovery to the server unless it is turned off', () => {
-  const ask = (name: string, pitr?: false) => {
-    const choice = chosen({ engine: name }, [engine(name)])!;
-    return bodyOf(choice, 'shop', true, keptOf({ storages: ['far'], pitr }, choice)).point_in_time;
-  };
-  expect(ask('postgres', false)).toEqual({ on: false });
-  expect([ask('postgres'), ask('valkey')]).toEqual([undefined, undefined]);
+it('names every option that affects safety, and guesses no default', () => {
+  const choice = chosen({}, [engine('postgres')])!;
+  const lines = (search: CreateSearch, plan?: PlannedCluster) =>
+    safetyLines(choice, optionsOf(choice, search, plan), plan);
+  expect(lines({})).toEqual(['Automatic failover is on.']);
+  expect(lines({}, planned)).toEqual([
+    'Automatic failover is on.',
+    'TLS is required.',
+    `Backed up every day at 02:00 (${timeZone()}), kept 5 days in local, far.`,
+    'Point-in-time recovery to any second of the last 3 days.',
+    `Maintenance mon 01:00-02:00 (${timeZone()}), without automatic upgrades.`,
+  ]);
+  expect(
+    lines({ failover: false, tls: false, pitr: false }, { ...planned, maintenance_window: null }),
+  ).toEqual([
+    'Automatic failover is off.',
+    'TLS is not required.',
+    expect.stringMatching(/^Backed up/),
+    'No point-in-time recovery.',
+    'No maintenance window, and no automatic upgrades.',
+  ]);
 });
 
 it('asks for three primaries without point-in-time recovery, and says what the mode promises', () => {
@@ -184,7 +205,7 @@ it('asks for three primaries without point-in-time recovery, and says what the m
   } as EngineEntry;
   const choice = chosen({ mode: 'multi-primary' }, [several])!;
   expect(nodesText(choice)).toBe('3 primaries');
-  const body = bodyOf(choice, 'shop', true, keptOf({}, choice));
+  const body = dryRunBody(choice, { pitr: true });
   expect([body.replicas, body.point_in_time]).toEqual([2, undefined]);
   expect(modeNotes(several, choice.mode)).toEqual(['All nodes accept writes.']);
 });
@@ -192,10 +213,16 @@ it('asks for three primaries without point-in-time recovery, and says what the m
 it('asks for shards without a mode, and never turns their failover off', () => {
   const valkey = { ...engine('valkey'), capabilities: ['shards'] } as unknown as EngineEntry;
   const usual = chosen({ mode: 'sharded' }, [valkey])!;
-  expect(planOf(usual, false)).toEqual({ engine: 'valkey', version: '17', shards: 3, replicas: 1 });
+  expect(dryRunBody(usual, { failover: false })).toEqual({
+    engine: 'valkey',
+    install: true,
+    shards: 3,
+    replicas: 1,
+    schedule: { time_zone: timeZone() },
+  });
   expect(nodesOf(usual)).toBe(6);
   expect(
-    planOf(chosen({ mode: 'sharded', shards: 5, replicas: 0 }, [valkey])!, true),
+    dryRunBody(chosen({ mode: 'sharded', shards: 5, replicas: 0 }, [valkey])!, {}),
   ).toMatchObject({ shards: 5, replicas: 0 });
   expect(chosen({ shards: 5, replicas: 0 }, [valkey])).toMatchObject({
     mode: 'primary-replica',
@@ -236,7 +263,7 @@ it('asks for a plan only where it is there and has room', () => {
   ];
   const asked = (name?: string, known?: SizePlan[]) => {
     const choice = chosen({ plan: name }, [engine('postgres')], known)!;
-    return bodyOf(choice, 'shop', true, keptOf({}, choice)).plan;
+    return dryRunBody(choice, {}).plan;
   };
   expect(
     ['small', 'large', 'gone', 'this-machine', undefined].map((name) => asked(name, plans)),

@@ -4,27 +4,28 @@ import type {
   EngineEntry,
   Host,
   Mode,
-  SetSchedule,
+  PlannedCluster,
   SizePlan,
 } from '~/api/schema';
+import { savedWindow, timeZone, windowBody, type WindowChoice } from '~/features/maintenance';
 import type { Rented } from '~/features/providers';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { MAX_SHARD_REPLICAS, USUAL_SHARDS } from '~/shared/lib/shards';
-import { defaultStorages } from '~/shared/lib/storageList';
-import type { CreateSearch } from '~/search';
+
+import { clean, type CreateSearch } from '~/search';
 import {
   canAddNodes,
   canChoose,
   isAttached,
   isCommon,
-  missingBuild,
   modeLabel,
   modesOf,
+  offeredVersion,
   ordered,
-  pickVersion,
   POSTGIS,
   postgisBuild,
+  versionsOf,
 } from './catalogue';
 
 /** Returns why a new cluster cannot have this name, or `undefined` if it can. */
@@ -41,7 +42,8 @@ export function nameFault(
 /** The options of the form that creates a cluster, with the defaults filled in. */
 export interface Choice {
   engine: EngineEntry;
-  version: string;
+  /** A version or a series. Without one, the server chooses. */
+  version?: string;
   postgis: boolean;
   mode: Mode;
   /** 1 unless the mode is `sharded`. */
@@ -72,7 +74,7 @@ export function chosen(
     candidates.find(canChoose);
   if (!entry) return undefined;
   const engine = rented ? withoutPackages(entry) : entry;
-  const version = pickVersion(engine, search.version);
+  const version = offeredVersion(engine, search.version);
   const defaultMode =
     engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
   const mode = modesOf(engine).find((m) => m === search.mode) ?? defaultMode;
@@ -82,7 +84,8 @@ export function chosen(
     : search.plan;
   const host =
     hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
-  const postgis = search.postgis === true && postgisBuild(engine, version) !== undefined;
+  const postgis =
+    search.postgis === true && version !== undefined && postgisBuild(engine, version) !== undefined;
   return {
     engine,
     version,
@@ -101,8 +104,8 @@ const withoutPackages = (e: EngineEntry): EngineEntry => ({
 });
 
 /** Why the new machines cannot be ordered yet, or nothing. */
-export function rentBlocked({ rented, engine, version }: Choice): string | undefined {
-  if (rented && !version)
+export function rentBlocked({ rented, engine }: Choice): string | undefined {
+  if (rented && versionsOf(engine).length === 0)
     return `Mainstay has no build of ${engine.title} to install on new machines. Add a host, install the packages there, and choose Existing hosts.`;
   return rented && !rented.order ? 'Choose a region and a plan for the new machines.' : undefined;
 }
@@ -117,35 +120,107 @@ function shapeOf(
   return { shards: 1, replicas: mode === 'single' ? 0 : replicas || defaultReplicas };
 }
 
-/** Returns the part of the request that a dry run needs: all but the name and the backup settings. */
-export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, 'name'> {
-  return {
+export const hasFailover = ({ mode }: Choice): boolean => mode === 'primary-replica';
+
+export const canPitr = ({ engine, mode }: Choice): boolean =>
+  mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
+
+export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
+
+/**
+ * Returns the request for the dry run. It leaves out what the user has not chosen, so that the plan has the server's defaults. The name and
+ * the maintenance window are typed, so they are checked only with the creation.
+ */
+export function dryRunBody(choice: Choice, search: CreateSearch): Omit<CreateCluster, 'name'> {
+  const isSharded = choice.mode === 'sharded';
+  return clean({
     engine: choice.engine.name,
     version: choice.postgis ? `${choice.version}+${POSTGIS}` : choice.version,
-    ...(choice.postgis || missingBuild(choice.engine, choice.version) ? { install: true } : {}),
-    ...(choice.mode === 'sharded'
-      ? { shards: choice.shards }
-      : { mode: choice.mode, auto_failover: failover }),
-    ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),
-    ...(choice.plan ? { plan: choice.plan } : {}),
-    ...(choice.host ? { hosts: [choice.host] } : {}),
-    ...(choice.rented ? { machines: choice.rented.order } : {}),
+    install: true,
+    mode: isSharded ? undefined : choice.mode,
+    shards: isSharded ? choice.shards : undefined,
+    replicas: choice.mode === 'single' ? undefined : choice.replicas,
+    auto_failover: hasFailover(choice) ? search.failover !== false : undefined,
+    plan: choice.plan,
+    hosts: choice.host ? [choice.host] : undefined,
+    machines: choice.rented?.order,
+    require_tls: search.tls,
+    storages: search.storages,
+    schedule: clean({
+      time_zone: timeZone(),
+      times: search.hour === undefined ? undefined : [hourText(search.hour)],
+    }),
+    point_in_time: canPitr(choice) && search.pitr !== undefined ? { on: search.pitr } : undefined,
+  });
+}
+
+/** The options that protect a new cluster. An option is `undefined` until the user has chosen it or the dry run has answered. */
+export interface Options {
+  failover: boolean;
+  requireTls?: boolean;
+  backupTime?: string;
+  storages?: readonly string[];
+  pitr?: boolean;
+  maintenance?: WindowChoice;
+}
+
+/** Combines the user's choices with the server's defaults from `planned`. The default window is moved to the browser's time zone. */
+export function optionsOf(choice: Choice, search: CreateSearch, planned?: PlannedCluster): Options {
+  const window = planned?.maintenance_window;
+  const maintenance =
+    search.maintenance ?? (window ? { ...savedWindow(window), zone: timeZone() } : undefined);
+  const canUpgrade = choice.engine.capabilities.includes('auto_upgrade');
+  return {
+    failover: search.failover !== false,
+    requireTls: search.tls ?? planned?.require_tls,
+    backupTime: search.hour === undefined ? planned?.backup_times[0] : hourText(search.hour),
+    storages: search.storages ?? planned?.backup_storages,
+    pitr:
+      canPitr(choice) && (search.pitr ?? (planned && typeof planned.pitr_keep_days === 'number')),
+    // The window may have been chosen for another engine.
+    maintenance: maintenance && {
+      ...maintenance,
+      autoUpgrade: maintenance.autoUpgrade && canUpgrade,
+    },
   };
 }
 
-/** Returns the whole request that creates the cluster. */
-export const bodyOf = (
+/** Returns the request that creates the cluster. */
+export const createBody = (
   choice: Choice,
-  name: string,
-  failover: boolean,
-  kept: Kept,
+  search: CreateSearch,
+  { maintenance }: Options,
 ): CreateCluster => ({
-  name,
-  ...planOf(choice, failover),
-  ...(kept.storages.length > 0 ? { storages: [...kept.storages] } : {}),
-  schedule: scheduleOf(kept),
-  ...(canPitr(choice) && !kept.pitr ? { point_in_time: { on: false } } : {}),
+  ...dryRunBody(choice, search),
+  name: search.name ?? '',
+  maintenance_window: maintenance && windowBody(maintenance),
 });
+
+/** Returns a sentence for each option that affects safety, whether it is on or off. An option that is not known yet has none. */
+export function safetyLines(choice: Choice, options: Options, planned?: PlannedCluster): string[] {
+  const { failover, requireTls, backupTime, storages, pitr, maintenance } = options;
+  const keepDays = planned?.backup_keep_days;
+  const kept = keepDays ? `, kept ${count(keepDays, 'day')}` : '';
+  const pitrDays = planned?.pitr_keep_days;
+  const upgrades = maintenance?.autoUpgrade ? 'with' : 'without';
+  const restart = maintenance?.weeklyRestart ? ', with a weekly restart' : '';
+  return [
+    hasFailover(choice) && `Automatic failover is ${failover ? 'on' : 'off'}.`,
+    requireTls !== undefined && `TLS is ${requireTls ? 'required' : 'not required'}.`,
+    backupTime &&
+      storages &&
+      `Backed up every day at ${backupTime} (${timeZone()})${kept} in ${storages.join(', ')}.`,
+    pitr &&
+      pitrDays &&
+      `Point-in-time recovery to any second of the last ${count(pitrDays, 'day')}.`,
+    pitr === false && 'No point-in-time recovery.',
+    maintenance?.on &&
+      `Maintenance ${maintenance.window} (${maintenance.zone}), ${upgrades} automatic upgrades${restart}.`,
+    !maintenance?.on &&
+      (maintenance ?? planned) &&
+      'No maintenance window, and no automatic upgrades.',
+  ].filter((line) => typeof line === 'string');
+}
 
 /** Returns the request that attaches an existing cluster. Empty fields are left out: the server reads an empty setting as one to remove. */
 export const attachmentOf = (
@@ -163,42 +238,6 @@ export const attachmentOf = (
   ...(user ? { user } : {}),
   ...(password ? { password } : {}),
 });
-
-/** The backup settings of a new cluster: the daily hour in the time zone `zone`, the storages, and point-in-time recovery. */
-export interface Kept {
-  hour: number;
-  zone: string;
-  /** Empty while the project's storages are not loaded. The server then chooses. */
-  storages: readonly string[];
-  pitr: boolean;
-}
-
-export const canPitr = ({ engine, mode }: Choice): boolean =>
-  mode !== 'multi-primary' && engine.capabilities.includes('point_in_time');
-
-/** Builds the backup settings from the URL's parameters. `offsite` are the project's off-site storages, oldest first, once loaded. */
-export const keptOf = (
-  search: CreateSearch,
-  choice: Choice,
-  offsite?: readonly string[],
-): Kept => ({
-  hour: search.hour ?? 3,
-  zone: Intl.DateTimeFormat().resolvedOptions().timeZone || 'UTC',
-  storages: search.storages ?? (offsite ? defaultStorages(offsite) : []),
-  pitr: search.pitr !== false && canPitr(choice),
-});
-
-export const hourText = (hour: number): string => `${String(hour).padStart(2, '0')}:00`;
-
-/** The schedule that each cluster begins with, at the hour that was chosen. It uses the cluster's storages. */
-export const scheduleOf = (d: Kept): SetSchedule => ({
-  name: 'default',
-  times: [hourText(d.hour)],
-  time_zone: d.zone,
-});
-
-export const dailyText = (d: Kept): string =>
-  `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days${d.storages.length > 0 ? ` in ${d.storages.join(', ')}` : ''}.`;
 
 /** Returns the word for the nodes of a multi-primary cluster. Those of an engine with a quorum are not called primaries. */
 export const peersWord = ({ engine, mode }: Choice): string =>

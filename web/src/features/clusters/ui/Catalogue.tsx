@@ -88,6 +88,7 @@ function Filters({
         className={lists.text}
         aria-label="Search services"
         placeholder="Search services"
+        maxLength={200}
         value={search.q ?? ''}
         onChange={(event) => change({ q: event.currentTarget.value || undefined })}
         onKeyDown={(event) => {

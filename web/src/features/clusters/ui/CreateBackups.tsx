@@ -1,33 +1,33 @@
 import { Group, MultiSelect, Select, Switch } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { timeZone } from '~/features/maintenance';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
-import { canPitr, hourText, type Kept } from '../create';
+import { canPitr, hourText, type Options } from '../create';
 import { storageNamesQuery, unhealthyStoragesQuery } from '../queries';
 import type { Part } from './createParts';
 import { NoOffsiteWarning } from './NoOffsiteWarning';
 
-const hours = Array.from({ length: 24 }, (_, hour) => ({
-  value: String(hour),
-  label: hourText(hour),
-}));
+const times = Array.from({ length: 24 }, (_, hour) => hourText(hour));
 
-/** When and where it is backed up, and whether any second can be restored. */
+/** The fields for the time and the storages of backups, and for point-in-time recovery. */
 export function CreateBackups({
   project,
-  kept,
+  options,
+  error,
   choice,
   change,
-}: Part & { project: string; kept: Kept }) {
+}: Part & { project: string; options: Options; error: unknown }) {
   const { data: storages } = useQuery(storageNamesQuery(project));
   return (
     <>
       <Group gap="sm" align="flex-start">
         <Select
           label="Daily backup at"
-          description={kept.zone}
-          data={hours}
-          value={String(kept.hour)}
-          onChange={(hour) => change({ hour: Number(hour) })}
+          description={timeZone()}
+          data={times}
+          value={options.backupTime ?? null}
+          onChange={(time) => change({ hour: time ? times.indexOf(time) : undefined })}
           allowDeselect={false}
           w={180}
         />
@@ -35,7 +35,8 @@ export function CreateBackups({
           label="Backup storage"
           description="You can add more backup times and storages later."
           data={storages ?? []}
-          value={[...kept.storages]}
+          value={[...(options.storages ?? [])]}
+          error={errorAt(error, 'storages')}
           onChange={(next) => change({ storages: next.length > 0 ? next : undefined })}
           flex={1}
           miw={220}
@@ -45,25 +46,25 @@ export function CreateBackups({
         <Switch
           label="Point-in-time recovery (PITR)"
           description={
-            kept.pitr
-              ? 'You can restore to any second of the last 7 days.'
+            options.pitr
+              ? 'You can restore to any second between backups.'
               : 'You can restore only to the time of a backup.'
           }
-          checked={kept.pitr}
-          onChange={(e) => change({ pitr: e.currentTarget.checked ? undefined : false })}
+          checked={options.pitr ?? false}
+          onChange={(e) => change({ pitr: e.currentTarget.checked })}
         />
       ) : null}
     </>
   );
 }
 
-/** What is wrong with the storages that are chosen for the backups. */
+/** Warns if none of the chosen storages is off-site, or if one of them fails. */
 export function StorageWarnings({
   project,
   storages,
 }: {
   project: string;
-  storages: Kept['storages'];
+  storages: readonly string[];
 }) {
   const { data: unhealthy } = useQuery(unhealthyStoragesQuery(project));
   const failing = storages.filter((name) => unhealthy?.includes(name));

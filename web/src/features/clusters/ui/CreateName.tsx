@@ -1,16 +1,10 @@
-import { useState, type ReactNode } from 'react';
-import { Button, Group, NumberInput, Radio, Stack, Switch, TextInput } from '@mantine/core';
+import { useRef, useState, type ReactNode } from 'react';
+import { Button, Group, Radio, Stack, Switch, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newIdempotencyKey } from '~/api/client';
-import { isProblem } from '~/api/problem';
-import {
-  suggestedWindow,
-  timeZone,
-  windowBody,
-  WindowFields,
-  type WindowChoice,
-} from '~/features/maintenance';
+
+import { suggestedWindow, timeZone, WindowFields } from '~/features/maintenance';
 import { useFreshPrices } from '~/features/providers';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
 import { Advanced } from '~/shared/ui/Advanced';
@@ -18,15 +12,31 @@ import { CountSelect } from '~/shared/ui/CountSelect';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton, useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
+import { Waiting } from '~/shared/ui/Skeletons';
 import type { CreateSearch } from '~/search';
+import { errorAt } from '~/shared/ui/FieldError';
 import { modeLabel, modesOf } from '../catalogue';
-import { bodyOf, isSpread, keptOf, modeNotes, nameFault, peersWord, rentBlocked } from '../create';
+import {
+  createBody,
+  hasFailover,
+  isSpread,
+  modeNotes,
+  nameFault,
+  optionsOf,
+  peersWord,
+  rentBlocked,
+} from '../create';
 import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { modeTitle } from '../model';
-import { clustersQuery, offsiteStoragesQuery, useCreateCluster } from '../queries';
+import { clustersQuery, useCreateCluster } from '../queries';
+import { AcceptVulnerabilities } from './AcceptVulnerabilities';
 import { CreateBackups, StorageWarnings } from './CreateBackups';
 import type { Part } from './createParts';
+import { acceptance, vulnerabilitiesOf, type CreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
+
+/** The most nodes that a cluster can have besides its first. */
+const MAX_REPLICAS = 7;
 
 /**
  * The last step of the create wizard: asks for the name, the mode, backups and other options, and creates the cluster. `isReachable` says
@@ -36,29 +46,42 @@ export function CreateName({
   project,
   choice,
   search,
+  plan,
   change,
   isReachable,
-}: Part & { project: string; search: CreateSearch; isReachable: boolean }) {
+}: Part & { project: string; search: CreateSearch; plan: CreatePlan; isReachable: boolean }) {
   const { data: clusters } = useQuery(clustersQuery(project));
-  const { data: offsite } = useQuery(offsiteStoragesQuery(project));
-  const backupChoice = keptOf(search, choice, offsite);
+  const options = optionsOf(choice, search, plan.data?.new_cluster ?? undefined);
   const [key] = useState(newIdempotencyKey);
   const [showsNameFault, setShowsNameFault] = useState(false);
-  const [failover, setFailover] = useState(true);
-  const hasFailover = !['single', 'multi-primary', 'sharded'].includes(choice.mode);
-  const [tlsChoice, setTlsChoice] = useState<boolean>();
-  // Without a choice, the server decides. This shows what it will do.
-  const requireTls = tlsChoice ?? isReachable;
+
   const canUpgrade = choice.engine.capabilities.includes('auto_upgrade');
-  const [windowChoice, setWindowChoice] = useState<WindowChoice>();
-  const maintenance = windowChoice ?? suggestedWindow(canUpgrade, timeZone());
+  const maintenance = options.maintenance ?? {
+    ...suggestedWindow(canUpgrade, timeZone()),
+    on: false,
+  };
   const act = useCreateCluster(project);
   const navigate = useNavigate();
+  const form = useRef<HTMLFormElement>(null);
   const name = search.name ?? '';
   const fault = nameFault(name, clusters?.items.map((c) => c.name) ?? [], project);
-  const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
+  // The dry run may have failed before the user asked for the cluster. The form shows one error, which is the later one.
+  const error = act.error ?? plan.error;
+  const unaccepted = vulnerabilitiesOf(error);
+  const vulnerabilities = unaccepted ?? plan.accepted;
   const rentFault = rentBlocked(choice);
-  const blockedReason = useBlocked('admin', rentFault);
+  const blocked =
+    rentFault ?? (unaccepted && 'Accept the vulnerabilities, or choose another version.');
+  const blockedReason = useBlocked('admin', blocked);
+  const accept = (isAccepted: boolean) => {
+    act.reset();
+    plan.accept(isAccepted ? vulnerabilities : []);
+  };
+  // A refusal is about the choices that were sent, so it ends with the next change.
+  const edit: Part['change'] = (part) => {
+    if (act.error) act.reset();
+    change(part);
+  };
   useFreshPrices(act.error);
   const create = () => {
     setShowsNameFault(true);
@@ -71,11 +94,7 @@ export function CreateName({
     act.mutate(
       {
         key,
-        body: {
-          ...bodyOf(choice, name, failover, backupChoice),
-          require_tls: tlsChoice,
-          maintenance_window: windowBody(maintenance),
-        },
+        body: { ...createBody(choice, search, options), ...acceptance(plan.accepted) },
       },
       {
         onSuccess: () =>
@@ -83,11 +102,16 @@ export function CreateName({
             to: '/p/$project/clusters/$cluster',
             params: { project, cluster: name },
           }),
+        onError: () =>
+          requestAnimationFrame(() =>
+            form.current?.querySelector<HTMLElement>('[aria-invalid="true"]')?.focus(),
+          ),
       },
     );
   };
   return (
     <form
+      ref={form}
       noValidate
       onSubmit={(event) => {
         event.preventDefault();
@@ -101,9 +125,10 @@ export function CreateName({
           description="The name cannot be changed later."
           placeholder="orders-db"
           value={name}
-          onChange={(e) => change({ name: e.currentTarget.value || undefined })}
+          onChange={(e) => edit({ name: e.currentTarget.value || undefined })}
           onBlur={() => setShowsNameFault(name !== '')}
-          error={showsNameFault ? (fault ?? refused) : refused}
+          error={(showsNameFault && fault) || errorAt(error, 'name')}
+          maxLength={60}
           autoComplete="off"
           spellCheck={false}
           maw={400}
@@ -111,9 +136,7 @@ export function CreateName({
         <Radio.Group
           label="Mode"
           value={choice.mode}
-          onChange={(mode) =>
-            change({ mode: String(mode), shards: undefined, replicas: undefined })
-          }
+          onChange={(mode) => edit({ mode: String(mode), shards: undefined, replicas: undefined })}
         >
           <Stack gap="xs" mt={4}>
             {modesOf(choice.engine).map((m) => (
@@ -133,25 +156,23 @@ export function CreateName({
               min={1}
               max={MAX_SHARDS}
               value={choice.shards}
-              onChange={(shards) => change({ shards })}
+              onChange={(shards) => edit({ shards })}
             />
             <CountSelect
               label="Replicas for each shard"
               min={0}
               max={MAX_SHARD_REPLICAS}
               value={choice.replicas}
-              onChange={(replicas) => change({ replicas })}
+              onChange={(replicas) => edit({ replicas })}
             />
           </Group>
         ) : (
-          <NumberInput
+          <CountSelect
             label={choice.mode === 'multi-primary' ? `Other ${peersWord(choice)}` : 'Replicas'}
-            value={choice.replicas}
-            onChange={(n) => change({ replicas: Number(n) || 1 })}
             min={1}
-            max={20}
-            clampBehavior="strict"
-            maw={160}
+            max={MAX_REPLICAS}
+            value={choice.replicas}
+            onChange={(replicas) => edit({ replicas })}
           />
         )}
         {choice.mode === 'multi-primary' ? <Sentence tone="idle">{SENT_PAST}</Sentence> : null}
@@ -160,31 +181,44 @@ export function CreateName({
             {shardFailoverText(choice.shards, choice.replicas === 0 ? choice.shards : 0)}
           </Sentence>
         ) : null}
-        <Advanced about={`${hasFailover ? 'failover, ' : ''}backups, maintenance and TLS`}>
-          {hasFailover ? (
-            <Switch
-              label="Automatic failover"
-              description={failoverText(failover, choice.replicas, isSpread(choice))}
-              checked={failover}
-              onChange={(e) => setFailover(e.currentTarget.checked)}
-            />
-          ) : null}
-          <CreateBackups project={project} kept={backupChoice} choice={choice} change={change} />
-          <WindowFields
-            value={maintenance}
-            error={act.error}
-            onChange={setWindowChoice}
-            canUpgrade={canUpgrade}
-            isSingle={choice.mode === 'single'}
-          />
-          <Switch
-            label="Require TLS"
-            description="Clients that connect without TLS are refused. You can change this later under Security."
-            checked={requireTls}
-            onChange={(e) => setTlsChoice(e.currentTarget.checked)}
-          />
+        <Advanced about={`${hasFailover(choice) ? 'failover, ' : ''}backups, maintenance and TLS`}>
+          {plan.isLoading ? (
+            <Waiting />
+          ) : (
+            <>
+              {hasFailover(choice) ? (
+                <Switch
+                  label="Automatic failover"
+                  description={failoverText(options.failover, choice.replicas, isSpread(choice))}
+                  checked={options.failover}
+                  onChange={(e) => edit({ failover: e.currentTarget.checked ? undefined : false })}
+                />
+              ) : null}
+              <CreateBackups
+                project={project}
+                options={options}
+                error={error}
+                choice={choice}
+                change={edit}
+              />
+              <WindowFields
+                value={maintenance}
+                error={error}
+                onChange={(next) => edit({ maintenance: next })}
+                canUpgrade={canUpgrade}
+                isSingle={choice.mode === 'single'}
+              />
+              <Switch
+                label="Require TLS"
+                description="Clients that connect without TLS are refused. You can change this later under Security."
+                checked={options.requireTls ?? false}
+                error={errorAt(error, 'require_tls')}
+                onChange={(e) => edit({ tls: e.currentTarget.checked })}
+              />
+            </>
+          )}
         </Advanced>
-        <StorageWarnings project={project} storages={backupChoice.storages} />
+        <StorageWarnings project={project} storages={options.storages ?? []} />
         {maintenance.on ? (
           <Sentence tone="idle">
             Updates may restart the nodes during {maintenance.window} ({maintenance.zone}).
@@ -192,8 +226,8 @@ export function CreateName({
         ) : null}
         {isReachable ? (
           <Sentence tone="idle">
-            Other machines can connect{requireTls ? ', with TLS only' : ''}. You can restrict the
-            addresses later under Security.
+            Other machines can connect{options.requireTls ? ', with TLS only' : ''}. You can
+            restrict the addresses later under Security.
           </Sentence>
         ) : (
           <Sentence tone="idle">
@@ -201,12 +235,19 @@ export function CreateName({
           </Sentence>
         )}
         {rentFault ? <Sentence tone="warn">{rentFault}</Sentence> : null}
-        {refused ? null : <ActError error={act.error} />}
+        {vulnerabilities.length > 0 ? (
+          <AcceptVulnerabilities
+            vulnerabilities={vulnerabilities}
+            isAccepted={!unaccepted}
+            onChange={accept}
+          />
+        ) : null}
+        {unaccepted ? null : <ActError error={error} />}
         <Group justify="space-between" className={classes.buttons}>
           <Button variant="default" onClick={() => change({ step: 2 }, false)}>
             Back
           </Button>
-          <ActButton needs="admin" blocked={rentFault} type="submit" loading={act.isPending}>
+          <ActButton needs="admin" blocked={blocked} type="submit" loading={act.isPending}>
             Create cluster
           </ActButton>
         </Group>

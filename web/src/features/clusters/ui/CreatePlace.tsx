@@ -8,6 +8,7 @@ import { useStanding } from '~/shared/lib/role';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
+import { versionsOf } from '../catalogue';
 import { monthText, planText, planWords, rentBlocked, togetherText } from '../create';
 import { plansQuery } from '../queries';
 import type { Part } from './createParts';
@@ -24,12 +25,17 @@ const PLACES = [
  * The second step of the create wizard: existing hosts and a size plan, or rented machines. `wanted` is the version that the user chose;
  * rented machines get another one if Mainstay has no build of it.
  */
-export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
+export function CreatePlace({
+  wanted,
+  plannedVersion,
+  ...props
+}: Props & { wanted?: string; plannedVersion?: string }) {
   const { project, choice, change } = props;
   const { rented, engine, version } = choice;
   const providers = useProviders(project);
   const { administrator } = useStanding();
   const blocked = rentBlocked(choice);
+  const hasBuild = versionsOf(engine).length > 0;
   return (
     <Stack gap="lg">
       {rented || providers?.length ? (
@@ -57,7 +63,7 @@ export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
       ) : null}
       {!rented ? (
         <OnHosts {...props} />
-      ) : version ? (
+      ) : hasBuild ? (
         <MachinePicker
           project={project}
           value={rented}
@@ -66,9 +72,10 @@ export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
       ) : (
         <Sentence tone="warn">{blocked}</Sentence>
       )}
-      {rented && version ? (
+      {rented && hasBuild ? (
         <Sentence tone={wanted && wanted !== version ? 'warn' : 'idle'}>
-          New machines get Mainstay’s build of {engine.title}, version {version}.
+          New machines get Mainstay’s build of {engine.title}
+          {plannedVersion ? `, version ${plannedVersion}` : ''}.
           {wanted && wanted !== version ? ` There is no build of version ${wanted}.` : ''}
         </Sentence>
       ) : null}

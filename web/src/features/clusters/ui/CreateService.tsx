@@ -16,15 +16,19 @@ import { Catalogue } from './Catalogue';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
 
+const RECOMMENDED = { value: 'recommended', label: 'Recommended' };
+
 interface Props {
   engines: readonly EngineEntry[];
   plans: readonly SizePlan[];
   search: CreateSearch;
   choice: Choice | undefined;
+  /** The version that the dry run has chosen. */
+  plannedVersion?: string;
   change: Part['change'];
 }
 
-export function CreateService({ engines, plans, search, choice, change }: Props) {
+export function CreateService({ engines, plans, search, choice, plannedVersion, change }: Props) {
   const isHidden = !found(engines, search).some((e) => e.name === choice?.engine.name);
   return (
     <Stack gap="lg">
@@ -36,7 +40,14 @@ export function CreateService({ engines, plans, search, choice, change }: Props)
         </Sentence>
       )}
       <Catalogue engines={engines} plans={plans} search={search} choice={choice} change={change} />
-      {choice ? <Selection choice={choice} change={change} isHidden={isHidden} /> : null}
+      {choice ? (
+        <Selection
+          choice={choice}
+          plannedVersion={plannedVersion}
+          change={change}
+          isHidden={isHidden}
+        />
+      ) : null}
     </Stack>
   );
 }
@@ -44,11 +55,19 @@ export function CreateService({ engines, plans, search, choice, change }: Props)
 /** The version and its known problems stay in view beside the button, however long the catalogue is. */
 function Selection({
   choice: { engine: e, version },
+  plannedVersion,
   change,
   isHidden,
-}: Part & { isHidden: boolean }) {
+}: Part & { plannedVersion?: string; isHidden: boolean }) {
   const versions = isAttached(e) ? [] : versionsOf(e);
-  const advisories = advisoriesOf(e, version);
+  const shownVersion = plannedVersion ?? version;
+  const advisories = shownVersion ? advisoriesOf(e, shownVersion) : [];
+  // A link may ask for a series, such as 15, which the list does not have.
+  const series = version && !versions.includes(version) ? [version] : [];
+  const choices = [...series, ...versions].map((value) => ({
+    value,
+    label: versionChoice(e, value),
+  }));
   return (
     <Stack gap="sm" className={classes.selection}>
       {advisories.length > 0 ? (
@@ -56,7 +75,7 @@ function Selection({
       ) : null}
       <Group justify="flex-end" gap="sm">
         <span className={classes.dim}>
-          {titlesOf([e])(e.name, isHidden ? undefined : version)} is selected.
+          {titlesOf([e])(e.name, isHidden ? undefined : shownVersion)} is selected.
         </span>
         <Group gap="sm" wrap="nowrap">
           {versions.length > 1 ? (
@@ -64,10 +83,15 @@ function Selection({
               aria-label={`Version of ${e.title}`}
               w={250}
               rightSectionWidth={20}
-              data={versions.map((value) => ({ value, label: versionChoice(e, value) }))}
-              value={version}
+              data={[RECOMMENDED, ...choices]}
+              value={version ?? RECOMMENDED.value}
               allowDeselect={false}
-              onChange={(next) => change({ engine: e.name, version: next ?? undefined })}
+              onChange={(next) =>
+                change({
+                  engine: e.name,
+                  version: next && next !== RECOMMENDED.value ? next : undefined,
+                })
+              }
             />
           ) : null}
           <Button onClick={() => change({ step: 2, engine: e.name }, false)}>Continue</Button>

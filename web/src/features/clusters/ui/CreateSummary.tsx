@@ -5,50 +5,49 @@ import { withActions } from '~/shared/lib/messages';
 import { ErrorMessage, Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import {
-  dailyText,
   nodesOf,
   nodesText,
   planWords,
   priceText,
+  safetyLines,
   type Choice,
-  type Kept,
+  type Options,
 } from '../create';
 import { titlesOf } from '../model';
 import { plansQuery } from '../queries';
-import { useCreatePlan } from './useCreatePlan';
+import { vulnerabilitiesOf, type CreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
 
-/** The summary beside the steps of the create wizard. `kept` are the backup choices, and `isLast` is true in the last step. */
+/** The summary beside the steps of the create wizard. `isLast` is true in the last step. */
 export function CreateSummary({
   project,
   choice,
-  kept,
+  options,
+  dryRun,
   name,
   isLast,
 }: {
   project: string;
   choice: Choice;
-  kept: Kept;
+  options: Options;
+  dryRun: CreatePlan;
   name?: string;
   isLast: boolean;
 }) {
-  const { data, error } = useCreatePlan(project, choice);
+  const { data, error, isLoading, accepted } = dryRun;
+  const planned = data?.new_cluster ?? undefined;
   const { rented } = choice;
   const plans = useQuery(plansQuery(project)).data?.items;
   const plan = rented ? undefined : (plans?.find((p) => p.name === choice.plan) ?? plans?.[0]);
   const words = plan && planWords(plan, choice.severalHosts);
   const price = plan?.price_per_month;
-  // The server's summary begins with a line for the cluster, one for the hosts or machines if there is a choice, and one for the backup
-  // schedule. This component shows those itself. The remaining lines are the engine's settings.
-  const settings = withActions(data?.summary, data?.summary_messages).slice(
-    rented || choice.severalHosts ? 3 : 2,
-  );
+  const settings = planned?.recommended_settings ?? [];
   // Earlier steps warn beside their own fields, so the server's warnings appear in the last one.
   const warnings = data && isLast ? withActions(data.warnings, data.warning_messages) : [];
   return (
-    <section className={classes.summary} aria-label="Summary">
+    <section className={classes.summary} aria-label="Summary" aria-busy={isLoading}>
       <strong>
-        {titlesOf([choice.engine])(choice.engine.name, choice.version)}
+        {titlesOf([choice.engine])(choice.engine.name, planned?.version ?? choice.version)}
         {choice.postgis ? ' with PostGIS' : ''}
       </strong>
       {name ? <span>Name: {name}</span> : null}
@@ -65,7 +64,13 @@ export function CreateSummary({
           <strong>Total: {machinesPrice(rented.offer.price, nodesOf(choice))}</strong>
         </>
       ) : null}
-      {rented && error ? (
+      {/* The last step shows the error in its form. */}
+      {vulnerabilitiesOf(error) && !isLast ? (
+        <Sentence tone="warn">
+          Only a build with known vulnerabilities is available for this version. The last step lists
+          them.
+        </Sentence>
+      ) : error && !isLast ? (
         <Sentence tone="bad">
           <ErrorMessage error={error} />
         </Sentence>
@@ -77,15 +82,24 @@ export function CreateSummary({
           {choice.mode === 'single' || plan.shared ? '' : ' for each node'}
         </span>
       ) : null}
-      <span>{dailyText(kept)}</span>
-      {kept.pitr ? <span>Point-in-time recovery to any second of the last 7 days.</span> : null}
+      {safetyLines(choice, options, planned).map((line) => (
+        <span key={line}>{line}</span>
+      ))}
+      {isLoading ? (
+        <span className={classes.dim}>Checking the version and the defaults…</span>
+      ) : null}
+      {accepted.length > 0 ? (
+        <Sentence tone="warn">
+          Accepted vulnerabilities: {accepted.map(({ id }) => id).join(', ')}.
+        </Sentence>
+      ) : null}
       {settings.length > 0 ? (
         <details>
           <summary>{count(settings.length, 'setting')} chosen for this size</summary>
           <ul className={classes.settings}>
             {settings.map((line) => (
-              <li key={line.text}>
-                <Message {...line} />
+              <li key={line}>
+                <Message text={line} />
               </li>
             ))}
           </ul>

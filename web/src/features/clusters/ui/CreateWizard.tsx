@@ -1,5 +1,5 @@
 import { useQuery } from '@tanstack/react-query';
-import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
+import { useParams } from '@tanstack/react-router';
 import { hostsQuery } from '~/features/hosts';
 import { useRented } from '~/features/providers';
 import { useTitle } from '~/shared/lib/title';
@@ -7,29 +7,30 @@ import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { clean, type CreateSearch } from '~/search';
+
 import { isAttached } from '../catalogue';
-import { chosen, keptOf } from '../create';
-import { catalogueQuery, offsiteStoragesQuery, plansQuery } from '../queries';
+import { chosen, optionsOf } from '../create';
+import { catalogueQuery, plansQuery } from '../queries';
 import { AttachDialog } from './AttachDialog';
 import { CreateName } from './CreateName';
 import { CreatePlace } from './CreatePlace';
 import { CreateService } from './CreateService';
 import { CreateSummary } from './CreateSummary';
+import { useCreatePlan } from './useCreatePlan';
+import { useCreateSearch } from './useCreateSearch';
 import classes from './CreateWizard.module.css';
 
 type Step = 1 | 2 | 3;
 
-/** The page that creates a cluster in three steps. The choices are kept in the URL, so that the Back button and a reload keep them. */
+/** The page that creates a cluster in three steps.  */
 export function CreateWizard() {
   const { project } = useParams({ from: '/shell/p/$project/clusters/new' });
-  const search = useSearch({ from: '/shell/p/$project/clusters/new' });
-  const navigate = useNavigate({ from: '/p/$project/clusters/new' });
+  const [search, change] = useCreateSearch();
   useTitle('Create cluster', project);
   const query = useQuery(catalogueQuery(project));
   const engines = query.data?.items ?? [];
   const plans = useQuery(plansQuery(project)).data?.items;
-  const { data: offsite } = useQuery(offsiteStoragesQuery(project));
+
   const hostList = useQuery({ ...hostsQuery(project), refetchInterval: 15_000 });
   const hosts = hostList.data?.items ?? [];
   const rented = useRented(
@@ -37,8 +38,8 @@ export function CreateWizard() {
     search.rent && { provider: search.provider, region: search.region, plan: search.machine },
   );
   const choice = chosen(search, engines, plans, hosts, rented);
-  const change = (part: CreateSearch, replace = true) =>
-    void navigate({ search: (before) => clean({ ...before, ...part }), replace });
+  const plan = useCreatePlan(project, choice, search);
+  const planned = plan.data?.new_cluster ?? undefined;
   // Mainstay does not run an attached engine, so a dialog for its address replaces steps 2 and 3.
   const attached = isAttached(choice?.engine);
   const step = attached ? 1 : (search.step ?? 1);
@@ -63,6 +64,7 @@ export function CreateWizard() {
                 plans={plans ?? []}
                 search={search}
                 choice={choice}
+                plannedVersion={planned?.version}
                 change={change}
               />
             ) : null}
@@ -71,11 +73,12 @@ export function CreateWizard() {
                 project={project}
                 hosts={hosts}
                 wanted={search.version}
+                plannedVersion={planned?.version}
                 choice={choice}
                 change={change}
               />
             ) : null}
-            {/* The hosts decide whether TLS and an allow-list are suggested. */}
+            {/* The hosts tell whether other machines can connect. */}
             {step === 3 ? (
               <Loaded query={hostList} things="the hosts">
                 {({ items }) => (
@@ -83,6 +86,7 @@ export function CreateWizard() {
                     project={project}
                     choice={choice}
                     search={search}
+                    plan={plan}
                     change={change}
                     isReachable={items.some((host) => host.has_network_endpoints)}
                   />
@@ -99,7 +103,8 @@ export function CreateWizard() {
             <CreateSummary
               project={project}
               choice={choice}
-              kept={keptOf(search, choice, offsite)}
+              options={optionsOf(choice, search, planned)}
+              dryRun={plan}
               name={search.name}
               isLast={step === 3}
             />

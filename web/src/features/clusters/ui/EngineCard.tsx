@@ -5,7 +5,13 @@ import { engineBytes } from '~/shared/lib/bytes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Message } from '~/shared/ui/Message';
 import { Badge } from '~/shared/ui/StatusBadge';
-import { isAttached, modesText, postgisBuild, versionText } from '../catalogue';
+import {
+  isAttached,
+  modesText,
+  newestPostgisVersion,
+  postgisBuild,
+  versionText,
+} from '../catalogue';
 import { planText } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -66,12 +72,15 @@ export function EngineOptions({ plans, choice, change }: Part & { plans: readonl
   );
 }
 
-/** The version that will be installed, with the PostGIS option if there is such a build. */
+/** The chosen version, and the PostGIS option if there is such a build. Without a chosen version, PostGIS selects the newest that has it. */
 function Version({ choice: { engine: e, version, postgis }, change }: Part) {
-  const build = postgisBuild(e, version);
+  const postgisVersion = version ?? newestPostgisVersion(e);
+  const build = postgisVersion ? postgisBuild(e, postgisVersion) : undefined;
   return (
     <Group gap="md">
-      <span className={classes.dim}>Version: {versionText(e, version)}</span>
+      <span className={classes.dim}>
+        Version: {version ? versionText(e, version) : 'recommended by Mainstay'}
+      </span>
       {build ? (
         <Checkbox
           label="With PostGIS"
@@ -80,7 +89,11 @@ function Version({ choice: { engine: e, version, postgis }, change }: Part) {
           }
           checked={postgis}
           onChange={(event) =>
-            change({ engine: e.name, postgis: event.currentTarget.checked || undefined })
+            change({
+              engine: e.name,
+              version: postgisVersion,
+              postgis: event.currentTarget.checked || undefined,
+            })
           }
         />
       ) : null}

@@ -1,21 +1,56 @@
+import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import type { Plan } from '~/api/schema';
+import { isProblem } from '~/api/problem';
+import type { CreateCluster, Plan, Vulnerability } from '~/api/schema';
 import { useFreshPrices } from '~/features/providers';
 import { useMay } from '~/shared/lib/role';
-import { planOf, rentBlocked, type Choice } from '../create';
+import type { CreateSearch } from '~/search';
+import { isAttached } from '../catalogue';
+import { dryRunBody, rentBlocked, type Choice } from '../create';
 import { createPlanQuery } from '../queries';
 
-/** What the server says of the cluster that is being chosen, to who may create it. */
+export interface CreatePlan {
+  data?: Plan;
+  error?: Error | null;
+  isLoading: boolean;
+  /** The known vulnerabilities that the user has accepted for the chosen version. */
+  accepted: readonly Vulnerability[];
+  accept: (vulnerabilities: readonly Vulnerability[]) => void;
+}
+
+type Build = Pick<CreateCluster, 'engine' | 'version'>;
+
+const buildOf = ({ engine, version }: Build) => `${engine}@${version ?? ''}`;
+
+/** Returns the vulnerabilities for which a request was refused, if it was. */
+export const vulnerabilitiesOf = (error: unknown): Vulnerability[] | undefined =>
+  isProblem(error) && error.code === 'known_vulnerabilities' ? error.vulnerabilities : undefined;
+
+/** The part of a request that accepts vulnerabilities. */
+export const acceptance = (accepted: readonly Vulnerability[]) =>
+  accepted.length > 0 ? { accept_vulnerabilities: accepted.map(({ id }) => id) } : {};
+
+/** Asks the server for a dry run of the choices. Only those who may create the cluster get one. */
 export function useCreatePlan(
   project: string,
-  choice: Choice,
-): { data?: Plan; error?: Error | null } {
-  const enabled = useMay('admin') && !rentBlocked(choice);
-  const { data, error } = useQuery({
-    ...createPlanQuery(project, planOf(choice, true)),
+  choice: Choice | undefined,
+  search: CreateSearch,
+): CreatePlan {
+  const body = choice ? dryRunBody(choice, search) : { engine: '' };
+  const build = buildOf(body);
+  // The consent is not kept in the URL, because a link must not give it.
+  const [consent, setConsent] = useState<{ build: string; to: readonly Vulnerability[] }>();
+  const accepted = consent?.build === build ? consent.to : [];
+  const enabled =
+    useMay('admin') && choice !== undefined && !isAttached(choice.engine) && !rentBlocked(choice);
+  const { data, error, isLoading } = useQuery({
+    ...createPlanQuery(project, { ...body, ...acceptance(accepted) }),
     enabled,
-    placeholderData: (before) => before,
+    // The previous plan stays on the screen while an option changes, but it says nothing about another engine or version.
+    placeholderData: (before, query) =>
+      query && buildOf(query.queryKey.at(-1) as Build) === build ? before : undefined,
   });
   useFreshPrices(error);
-  return enabled ? { data, error } : {};
+  const accept = (to: readonly Vulnerability[]) => setConsent({ build, to });
+  return { ...(enabled ? { data, error } : {}), isLoading, accepted, accept };
 }

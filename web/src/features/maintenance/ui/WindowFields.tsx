@@ -36,6 +36,7 @@ export function WindowFields({ value, onChange, canUpgrade, isSingle, disabled, 
             description="Such as sun 03:00-05:00"
             maw={400}
             disabled={disabled}
+            maxLength={200}
             value={value.window}
             error={errorAt(error, 'window')}
             onChange={(event) => onChange({ ...value, window: event.currentTarget.value })}
@@ -45,6 +46,7 @@ export function WindowFields({ value, onChange, canUpgrade, isSingle, disabled, 
             description="Such as Europe/Berlin or UTC"
             maw={400}
             disabled={disabled}
+            maxLength={200}
             value={value.zone}
             error={errorAt(error, 'time_zone')}
             onChange={(event) => onChange({ ...value, zone: event.currentTarget.value })}
