@@ -95,7 +95,7 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { name: postgresql, engines: postgres@18, repositories: '{"name": "postgresql"}' }
+          - { name: postgresql, engines: postgres@18, repositories: '{"name": "debian"}, {"name": "postgresql"}' }
           - { name: mysql, engines: mysql@8.4, repositories: '{"name": "mysql"}' }
           - { name: redis, engines: redis@8.2, repositories: '{"name": "redis"}' }
           - name: timescale

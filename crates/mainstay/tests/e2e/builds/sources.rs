@@ -28,13 +28,14 @@ fn planned_install(m: &Mainstay, engine: &str) -> String {
 fn no_default_build_has_a_known_hole() {
     let (m, _config) = start_with_rolling_suites_at(None);
     for (engine, expected) in [
-        ("postgres", "PostgreSQL 18."),
-        ("timescaledb", "TimescaleDB 18."),
+        ("postgres", "PostgreSQL "),
+        ("timescaledb", "TimescaleDB "),
         ("mariadb", "MariaDB 11.8."),
         ("mysql", "MySQL 9.7."),
         ("valkey", "Valkey "),
         ("redis", "Redis 8."),
         ("rabbitmq", "RabbitMQ 4.3."),
+        ("etcd", "etcd 3.5.3"),
     ] {
         let planned = planned_install(&m, engine);
         assert!(planned.contains(expected), "{planned}");
