@@ -147,6 +147,7 @@ table! {
     SetExtension => set_extension,
     ListExtensionsIn => list_extensions_in,
     SetExtensionIn => set_extension_in,
+    UpdateExtensions => update_extensions,
     CreateExtensionInSchema => create_extension_in_schema,
     RebuildIndexes => rebuild_indexes,
     FindPort => find_port,

@@ -42,6 +42,13 @@ impl Advisory {
         })
     }
 
+    /// Whether this version of an extension has the fault, as a database names both.
+    pub fn applies_to_extension(&self, name: &str, version: &str) -> bool {
+        self.extension.as_deref() == Some(name)
+            && compare_versions(version, &self.from).is_ge()
+            && compare_versions(version, &self.fixed).is_lt()
+    }
+
     fn is_about(&self, package: &str) -> bool {
         match self.package.split_once('*') {
             Some((start, end)) => package.starts_with(start) && package.ends_with(end),

@@ -155,6 +155,17 @@ impl Catalogue {
         entry
     }
 
+    /// Lists the known faults of an extension in the version that a database has.
+    pub fn extension_advisories(&self, name: &str, version: &str) -> Vec<String> {
+        let applies = |advisory: &&Advisory| advisory.applies_to_extension(name, version);
+        let mut messages =
+            Vec::from_iter(self.advisories.iter().filter(applies).map(Advisory::message));
+        // Each source has its own entry for a fault.
+        messages.sort();
+        messages.dedup();
+        messages
+    }
+
     /// Adds the entries of a JSON list that are not there yet.
     pub fn add(&mut self, json: &[u8]) -> Result<()> {
         for build in entry::read(json)? {

@@ -32,6 +32,11 @@ pub trait Extensions: Send + Sync {
     ) -> Result<()>;
     /// Drops the extension if it exists.
     async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()>;
+    /// Updates the extensions of all databases of a primary to the versions of its build. Returns a
+    /// warning for each one that keeps its version.
+    async fn update_all(&self, _node: &Node) -> Result<Vec<String>> {
+        Ok(vec![])
+    }
 }
 
 /// For engines whose nodes terminate TLS themselves: the server sends the first message, so the

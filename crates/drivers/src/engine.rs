@@ -42,8 +42,8 @@ pub use crate::{
         WireProtocol,
     },
     node::{
-        ClusterPeer, Exposure, InstalledEngine, Isolation, Node, NodePaths, NodePlan,
-        PROBE_TIMEOUT, ServiceSpec, ShardPlan, TargetCluster,
+        ClusterPeer, Exposure, ExtensionFaults, InstalledEngine, Isolation, Node, NodePaths,
+        NodePlan, PROBE_TIMEOUT, ServiceSpec, ShardPlan, TargetCluster,
     },
     server::{ManagedServer, Replicas},
     settings::{ConfigureOutcome, Resource, ResourceNeed, ResourceShare, SettingsManager},

@@ -4,7 +4,10 @@
 use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::{
-    Time, health::HealthReport, node_limit::NodeLimit, sequence_cache::SequenceCache,
+    Time,
+    health::{CreatedExtension, HealthReport},
+    node_limit::NodeLimit,
+    sequence_cache::SequenceCache,
     workload::PreparedTransaction,
 };
 

@@ -100,6 +100,10 @@ pub struct NodePlan {
     /// as in a restore, must get the feature level of that version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgraded_from: Option<String>,
+    /// Whether a patch is running that a failure would roll back. The data must stay usable for the
+    /// old build meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_updating: bool,
 }
 
 impl NodePlan {
@@ -180,6 +184,9 @@ pub struct MigrationOptions {
     pub database: Option<String>,
 }
 
+/// One sentence for each known fault of an extension, by the extension's name in SQL.
+pub type ExtensionFaults = Arc<BTreeMap<String, Vec<String>>>;
+
 /// One node as an engine sees it: its plan, paths, installed programs, and the runtime that runs
 /// tools.
 #[derive(Clone)]
@@ -200,6 +207,8 @@ pub struct Node {
     pub remote_files: Option<Arc<dyn RemoteFiles>>,
     /// The options of the migration that the call belongs to. They are the default in other calls.
     pub migration: MigrationOptions,
+    /// The known faults of the extensions in the node's build. It is empty for a package.
+    pub extension_faults: ExtensionFaults,
 }
 
 /// How a node's processes are isolated from other processes on the host, in addition to running as

@@ -82,6 +82,12 @@ pub trait Upgrades: Send + Sync {
         Ok(vec![])
     }
 
+    /// Returns a warning if a restart with the build of `to` changes the data, so that the build of
+    /// `node` cannot use it any more.
+    fn one_way_warning(&self, _node: &Node, _to: &Node) -> Option<String> {
+        None
+    }
+
     /// Creates `new.paths.data` from the data of `old`, converted for the new version. Neither node
     /// is running, and `old` is not changed. `new.exposure` is `Isolated`, and the caller removes
     /// what is written below `new.paths.run`.

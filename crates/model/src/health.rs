@@ -25,6 +25,10 @@ pub struct HealthFindings {
     /// is only for Mainstay's builds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extensions: Option<Vec<String>>,
+    /// The extensions of which a database still has a faulty version, although its build has a fixed
+    /// one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated_extensions: Vec<OutdatedExtension>,
     /// Why a replica has stopped receiving changes. The data that it has received still matches the
     /// primary's.
     pub receive_error: Option<String>,
@@ -38,6 +42,23 @@ pub struct HealthFindings {
     /// only a restart of its cluster brings. False also if that is not known.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_start_outdated: bool,
+}
+
+/// An extension as one database has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreatedExtension {
+    pub database: String,
+    /// The extension's name in SQL.
+    pub name: String,
+    pub version: String,
+}
+
+/// An extension that a database has in a version with known faults.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutdatedExtension {
+    pub extension: CreatedExtension,
+    /// The faults, one sentence each.
+    pub advisories: Vec<String>,
 }
 
 /// The result of the check that runs in the background, less often than a probe.

@@ -223,7 +223,9 @@ results! {
     MinorUpgrade {
         cluster: ClusterId,
         /// The new version.
-        version: String
+        version: String;
+        /// The extensions that could not be updated, and what to do.
+        warnings: Vec<String>
     }
 
     /// The result of an upgrade to a major release.

@@ -10,6 +10,13 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The largest file with a script, keys, certificates or a secret.
 const MAX_FILE_BYTES: usize = 1 << 20;
 
+/// Quotes the text for a shell, if necessary. The name of a database or of its user can have any
+/// character, and people paste commands into a shell.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Reads and [`decode`]s a user's file. It stops early if the file is too large, as it may be a
 /// dump that was given by mistake, or have no end.
 pub fn read(file: impl Read) -> Result<String> {

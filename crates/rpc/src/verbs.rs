@@ -158,7 +158,7 @@ pub fn min_protocol(verb: &str) -> u32 {
         StageRaisedRevision::NAME => 7,
         TakeOverJobs::NAME => 5,
         CreateExtensionInSchema::NAME | ShortenReplicaBackup::NAME => 6,
-        FingerprintDatabase::NAME => 7,
+        FingerprintDatabase::NAME | UpdateExtensions::NAME => 7,
         // Earlier hosts know the verbs, but would repeat triggers' writes and accept any parent.
         CheckMissingRows::NAME | FindMissingRows::NAME => 7,
         CommitMissingRows::NAME | EndMissingRows::NAME => 6,

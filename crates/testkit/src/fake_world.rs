@@ -149,6 +149,7 @@ impl FakeWorld {
             shard: None,
             remote_nodes: Default::default(),
             upgraded_from: None,
+            is_updating: false,
             masked: false,
             endpoint: None,
         }

@@ -1,6 +1,6 @@
 //! A short-lived cache of the installed engines.
 
-use mainstay_drivers::engine::InstalledEngine;
+use mainstay_drivers::engine::{ExtensionFaults, InstalledEngine};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
@@ -13,6 +13,8 @@ pub(crate) struct InstalledEngines(Mutex<CachedEngines>);
 #[derive(Default)]
 struct CachedEngines {
     engines: HashMap<&'static str, (Instant, Vec<InstalledEngine>)>,
+    /// The faults of each build's extensions, by the build's ID.
+    extension_faults: HashMap<String, ExtensionFaults>,
     changed_at: Option<Instant>,
 }
 
@@ -34,8 +36,21 @@ impl InstalledEngines {
         }
     }
 
+    /// Returns the faults of a build's extensions, which `look_up` finds the first time.
+    pub fn extension_faults(
+        &self,
+        build: &str,
+        look_up: impl FnOnce() -> Option<ExtensionFaults>,
+    ) -> Option<ExtensionFaults> {
+        if let Some(faults) = self.0.lock().extension_faults.get(build) {
+            return Some(faults.clone());
+        }
+        let faults = look_up()?;
+        self.0.lock().extension_faults.insert(build.into(), faults.clone());
+        Some(faults)
+    }
+
     pub fn invalidate(&self) {
-        *self.0.lock() =
-            CachedEngines { engines: HashMap::new(), changed_at: Some(Instant::now()) };
+        *self.0.lock() = CachedEngines { changed_at: Some(Instant::now()), ..Default::default() };
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::agent::Agent;
 use mainstay_drivers::{
-    engine::{Engine, InstalledEngine},
+    engine::{Engine, ExtensionFaults, InstalledEngine},
     install::Distribution,
 };
 use mainstay_model::{
@@ -39,6 +39,18 @@ impl Agent {
         let versions = self.discover_versions(engine, &self.installed_builds()).await;
         self.engine_cache.put(name, started_at, &versions);
         versions
+    }
+
+    /// Returns the known faults of the extensions in the build that `version` names.
+    pub(crate) fn extension_faults(&self, version: &str) -> ExtensionFaults {
+        let Some(id) = build::build_ids(version).first().copied() else {
+            return ExtensionFaults::default();
+        };
+        let look_up = || {
+            let entry = self.config.catalogue.entry(&self.find_build(id).ok()?, &[], true, 0);
+            Some(entry.extension_advisories.into())
+        };
+        self.engine_cache.extension_faults(id, look_up).unwrap_or_default()
     }
 
     /// Searches for the versions of an engine. Among equal versions, a build comes before a

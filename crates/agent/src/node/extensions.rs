@@ -2,12 +2,13 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::lifecycle::IfUnknown,
+    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown},
 };
 use mainstay_drivers::engine::{Extensions, NodePlan};
 use mainstay_model::{Error, ErrorCode, Result, engine::Extension};
 use mainstay_rpc::verbs::{
     CreateExtensionInSchema, Done, ListExtensions, ListExtensionsIn, SetExtension, SetExtensionIn,
+    UpdateExtensions,
 };
 
 impl Agent {
@@ -77,6 +78,20 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// It takes no lock, as the restarts before it have a newer generation than their operation.
+    pub(crate) async fn update_extensions(
+        &self,
+        verb: UpdateExtensions,
+        context: &CallContext,
+    ) -> Result<Vec<String>> {
+        self.registry.get(&verb.plan.id)?;
+        let node = self.node(&verb.plan).await?;
+        let updating = self.extensions(&verb.plan.engine)?.update_all(&node);
+        let warnings = with_heartbeat(&context.progress, "updating the extensions", updating).await;
+        self.health.check_extensions_soon(&verb.plan.id);
+        warnings
+    }
+
     async fn change_extension(
         &self,
         verb: SetExtension,
@@ -90,6 +105,7 @@ impl Agent {
             true => extensions.create(&node, database, &verb.name).await?,
             false => extensions.remove(&node, database, &verb.name).await?,
         }
+        self.health.check_extensions_soon(&verb.plan.id);
         Ok(Done {})
     }
 }

@@ -4,11 +4,14 @@ use crate::{
     node::{paced_check::PacedCheck, replaced_files::ReplacedFiles},
     text::clean,
 };
+use mainstay_builds::Catalogue;
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::{
     NodeId, Result, Time,
     build::is_pinned,
-    health::{EngineWarning, HealthReport, SLOW_SESSION_SECONDS},
+    health::{
+        CreatedExtension, EngineWarning, HealthReport, OutdatedExtension, SLOW_SESSION_SECONDS,
+    },
     node::{NodeObservation, NodeRole},
     node_limit::NodeLimit,
     sequence_cache::SequenceCache,
@@ -17,7 +20,7 @@ use mainstay_model::{
 use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -30,6 +33,8 @@ const PAUSE_AFTER_WARNING: Duration = Duration::from_secs(30);
 
 /// This check connects to every database, and its result rarely changes.
 const EXTENSIONS_PAUSE: Duration = Duration::from_secs(60);
+/// Every probe carries these, so it names only the first few.
+const MAX_OUTDATED_EXTENSIONS: usize = 5;
 
 /// The background checks of each node, with their latest results.
 #[derive(Default)]
@@ -42,7 +47,7 @@ struct ProcessChecks {
     /// The sequence or auto-increment column that is closest to its limit, if there is one.
     sequences: PacedCheck<Vec<NodeLimit>>,
     sequence_cache: tokio::sync::Mutex<SequenceCache>,
-    extensions: PacedCheck<Vec<String>>,
+    extensions: PacedCheck<Vec<CreatedExtension>>,
     /// When each prepared transaction was first seen, by its name.
     first_seen: Mutex<HashMap<String, Instant>>,
     /// The files of the server that were replaced since it started.
@@ -98,6 +103,13 @@ impl HealthResults {
         self.0.lock().remove(node);
     }
 
+    /// Ends the pause of the check of extensions, after they have changed.
+    pub(crate) fn check_extensions_soon(&self, node: &NodeId) {
+        if let Some(process) = self.0.lock().get(node) {
+            process.extensions.repeat_within(Duration::ZERO);
+        }
+    }
+
     /// Adds the ages of prepared transactions, where the server does not know them.
     pub(crate) fn with_ages(
         &self,
@@ -124,6 +136,7 @@ impl HealthResults {
         engine: &Arc<dyn Engine>,
         node: &Node,
         pid: Option<i32>,
+        catalogue: &Catalogue,
     ) {
         if engine.capabilities().health.is_none() {
             return;
@@ -151,12 +164,30 @@ impl HealthResults {
         // Advisories are known only for builds.
         if observation.role == Some(NodeRole::Primary) && is_pinned(&node.plan.version) {
             let check = || check_extensions(engine.clone(), node.clone());
-            observation.health.extensions = process.extensions.latest(&node.plan.name, check);
+            let Some(created) = process.extensions.latest(&node.plan.name, check) else { return };
+            let names = BTreeSet::from_iter(created.iter().map(|found| found.name.clone()));
+            observation.health.extensions = Some(Vec::from_iter(names));
+            observation.health.outdated_extensions = outdated(created, node, catalogue);
         }
     }
 }
 
-async fn check_extensions(engine: Arc<dyn Engine>, node: Node) -> Result<Vec<String>> {
+/// Selects the extensions whose faults only the database still has, and not the node's build.
+fn outdated(
+    created: Vec<CreatedExtension>,
+    node: &Node,
+    catalogue: &Catalogue,
+) -> Vec<OutdatedExtension> {
+    let with_faults = |extension: CreatedExtension| {
+        let mut advisories = catalogue.extension_advisories(&extension.name, &extension.version);
+        let of_build = node.extension_faults.get(&extension.name);
+        advisories.retain(|advisory| of_build.is_none_or(|faults| !faults.contains(advisory)));
+        (!advisories.is_empty()).then_some(OutdatedExtension { extension, advisories })
+    };
+    created.into_iter().filter_map(with_faults).take(MAX_OUTDATED_EXTENSIONS).collect()
+}
+
+async fn check_extensions(engine: Arc<dyn Engine>, node: Node) -> Result<Vec<CreatedExtension>> {
     let Some(checks) = engine.capabilities().health else { return Ok(vec![]) };
     checks.created_extensions(&node).await
 }

@@ -535,6 +535,7 @@ impl Agent {
             remote_files: self.remote_files(plan),
             exposure: Exposure::Served,
             migration: Default::default(),
+            extension_faults: self.extension_faults(&plan.version),
             runtime: Arc::clone(&self.config.runtime),
         })
     }

@@ -130,7 +130,8 @@ impl Agent {
                 if observation.state == EngineState::Ready {
                     observation.changed_collations =
                         self.maintenance.changed_collations(engine, &node, instance.pid).await;
-                    self.health.add_to(&mut observation, engine, &node, instance.pid);
+                    let catalogue = &self.config.catalogue;
+                    self.health.add_to(&mut observation, engine, &node, instance.pid, catalogue);
                     observation.health.replaced_files =
                         self.health.replaced_files(&node, instance.pid).await;
                     observation.health.is_start_outdated |=

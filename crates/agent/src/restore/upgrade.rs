@@ -24,12 +24,12 @@ use crate::{
 use mainstay_drivers::{
     engine::{Engine, Exposure, InstalledEngine, Node, NodePlan},
     runtime::{InstanceId, StopMode},
-    upgrade::{UpgradePlan, Upgrades, compare_versions},
+    upgrade::{MinorUpgradePlan, UpgradePlan, Upgrades, compare_versions},
 };
 use mainstay_model::{
     Error, ErrorCode, ErrorKind, Result,
     backup::{BackupMetadata, Check},
-    build::build_ids,
+    build::{build_ids, is_pinned},
     engine::PRELOAD_SETTING,
 };
 use mainstay_rpc::verbs::{PlanUpgrade, StageUpgrade, StagedData};
@@ -67,11 +67,11 @@ impl Agent {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
         // A build and a package sort text with different libraries, and have different extensions.
-        // So do builds from different sources.
+        // So do builds from different sources, and builds with different versions of ICU.
         let changes_origin = engine.info().sorts_by_locale
             && self.origin(&verb.plan.version) != self.origin(&version);
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
-        let minor = self.plan_minor_upgrade(&verb.plan, &version, &mut warnings).await?;
+        let mut minor = self.plan_minor_upgrade(&verb.plan, &version, &mut warnings).await?;
         let restart_only = minor.is_some()
             || engine.info().is_data_compatible(&verb.plan.version, &version) && !changes_origin;
         if !restart_only {
@@ -86,16 +86,31 @@ impl Agent {
                 .await?;
             self.require_space_for_copy(&node).await?;
             warnings.extend(upgrades.obstacles(&node, &upgraded).await?);
+        } else if let Some(warning) = self.one_way_warning(&verb.plan, &version).await? {
+            warnings.push(warning);
+            minor =
+                Some(MinorUpgradePlan { level: None, can_downgrade: false, has_old_version: true });
         }
         Ok(UpgradePlan { version, restart_only, settings, warnings, minor })
     }
 
-    /// Returns the APT repositories of the version's build, which are none for conda's packages.
-    /// Returns `None` for the packages of the machine.
+    /// Asks the engine whether the node's build could use the data again after a restart with the
+    /// build `to`.
+    async fn one_way_warning(&self, plan: &NodePlan, to: &str) -> Result<Option<String>> {
+        let upgrades = self.engine(&plan.engine)?.capabilities().upgrades;
+        let Some(upgrades) = upgrades.filter(|_| is_pinned(&plan.version)) else { return Ok(None) };
+        let node = self.node(plan).await?;
+        let patched = self.node(&NodePlan { version: to.into(), ..plan.clone() }).await?;
+        Ok(upgrades.one_way_warning(&node, &patched))
+    }
+
+    /// Returns the APT repositories of the version's build and its package of ICU, whose name has
+    /// the major version. Conda's packages have neither. Returns `None` for those of the machine.
     fn origin(&self, version: &str) -> Option<Vec<String>> {
-        let build = self.find_build(build_ids(version).first()?).ok();
-        let indexes = build.iter().flat_map(|build| build.indexes());
-        Some(indexes.map(|index| index.repository.clone()).collect())
+        let Ok(build) = self.find_build(build_ids(version).first()?) else { return Some(vec![]) };
+        let repositories = build.indexes().iter().map(|index| &index.repository);
+        let icu = build.debs().map(|deb| &deb.name).filter(|name| name.starts_with("libicu"));
+        Some(repositories.chain(icu).cloned().collect())
     }
 
     /// Returns the requested version, or else the newest installed one that can run on the

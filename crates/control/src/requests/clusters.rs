@@ -322,7 +322,7 @@ async fn view_with(
         clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node))
     };
     let pending = context.description.as_ref().map(pending).unwrap_or_default();
-    notes.extend(pending.vulnerabilities.iter().map(|found| found.describe(&cluster)));
+    notes.extend(pending.faults(&cluster).into_iter().map(|(message, _)| message));
     let test = [ActionKind::TestRestore.on(&cluster.name)];
     let stored_warnings = overview.retention.warnings.into_iter();
     let retention_warnings = stored_warnings.map(|text| Message::quoting(text, &test)).collect();

@@ -7,6 +7,7 @@ use crate::{
     connect::{Session, connect_admin, connect_without_options, sql},
     current_settings::{self, pending_restart},
     edition,
+    extensions::{faults, upkeep},
     parameters::custom,
     replicate::drop_stale_slots,
     standby_limits::with_required_limits,
@@ -33,7 +34,8 @@ pub(super) async fn configure(node: &Node) -> Result<ConfigureOutcome> {
         apply_files(node, &session, changed).await?;
     }
     custom::allow_chosen(node).await?;
-    crate::extensions::upkeep::apply_settings(node).await?;
+    upkeep::apply_settings(node).await?;
+    faults::apply(node).await?;
     let pending = pending_restart(&session, node)
         .await
         .map_err(sql("reading which settings need a restart"))?;
@@ -121,7 +123,7 @@ pub(super) async fn read_settings(node: &Node) -> Result<BTreeMap<String, String
 /// Runs after each start. A replica drops the slots that it had as a primary. A primary updates the
 /// extension of its edition, and replicas get that update with the WAL.
 pub(super) async fn after_start(node: &Node) -> Result<()> {
-    crate::extensions::upkeep::after_start(node).await?;
+    upkeep::after_start(node).await?;
     if node.exposure == Exposure::Served
         && let Err(e) = trust_extensions(node, CompareFiles::All).await
     {
@@ -134,8 +136,9 @@ pub(super) async fn after_start(node: &Node) -> Result<()> {
         .map_err(sql("reading the role of the server"))?;
     custom::allow_chosen(node).await?;
     match edition::for_node(node) {
-        _ if is_replica => drop_stale_slots(&session).await,
-        Some(edition) => edition.update(node).await,
-        None => Ok(()),
+        _ if is_replica => drop_stale_slots(&session).await?,
+        Some(edition) => edition.update(node).await?,
+        None => {}
     }
+    faults::apply(node).await
 }

@@ -5,12 +5,14 @@
 //! where that is refused, and in migrations.
 
 mod creation;
+pub(crate) mod faults;
 pub(crate) mod offered;
 pub(crate) mod parameters;
 pub(crate) mod permissions;
 pub(crate) mod restored;
 pub(crate) mod server;
 pub(crate) mod setup;
+pub(crate) mod updates;
 pub(crate) mod upkeep;
 
 pub(crate) use server::preload_libraries;
@@ -20,6 +22,7 @@ use crate::{
     access::{ADMIN, RESERVED_DATABASES},
     cells::Cells,
     connect::{Session, cluster_database, connect_admin, connect_admin_to, ident, sql},
+    edition,
     monitoring::STAT_STATEMENTS,
     names::{self, Name},
     privileges,
@@ -118,7 +121,7 @@ impl Extensions for Postgres {
         Ok(OFFERED.into_iter().map(describe).collect())
     }
 
-    /// An extension that the database has already stays in its schema.
+    /// An extension that the database has already stays in its schema, and is updated.
     async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
         const PRESENT_IN: &str = "
             SELECT n.nspname::text FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
@@ -149,6 +152,7 @@ impl Extensions for Postgres {
         Target { node, database, session: &session, may_recreate: false }
             .ensure(name, schema)
             .await?;
+        updates::update_one(node, &Name::new(database.as_bytes()), name).await?;
         privileges::ensure_or_warn(node).await;
         if is_own_schema { add_to_search_path(&session).await } else { Ok(()) }
     }
@@ -168,6 +172,13 @@ impl Extensions for Postgres {
             .batch_execute(&drop)
             .await
             .map_err(sql(&format!("removing extension {name}")))
+    }
+
+    async fn update_all(&self, node: &Node) -> Result<Vec<String>> {
+        if let Some(edition) = edition::for_node(node) {
+            edition.update(node).await?;
+        }
+        updates::update_all(node).await
     }
 }
 

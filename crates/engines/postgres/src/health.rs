@@ -13,7 +13,7 @@ use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
     Time,
     error::sanitize,
-    health::{DAMAGE_REPORT_SECONDS, HealthReport},
+    health::{CreatedExtension, DAMAGE_REPORT_SECONDS, HealthReport},
     node_limit::NodeLimit,
     sequence_cache::SequenceCache,
     workload::PreparedTransaction,
@@ -42,9 +42,8 @@ impl HealthChecks for Postgres {
         transactions::list_prepared(&session, node).await
     }
 
-    async fn created_extensions(&self, node: &Node) -> Result<Vec<String>> {
-        let created = upgrade::created_extensions(node).await?;
-        Ok(created.into_iter().map(|(name, _)| sanitize(&name)).collect())
+    async fn created_extensions(&self, node: &Node) -> Result<Vec<CreatedExtension>> {
+        upgrade::created_extensions(node).await
     }
 
     async fn fullest_sequence(

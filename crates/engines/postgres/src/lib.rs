@@ -16,6 +16,7 @@ mod browse;
 mod capture;
 mod cells;
 mod collations;
+mod column_versions;
 mod config;
 mod configure;
 mod connect;

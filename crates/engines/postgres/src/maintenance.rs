@@ -2,8 +2,11 @@
 //! collations.
 
 use crate::{
-    Postgres, collations, configure, connect::connect_admin, extensions::upkeep, grants,
-    monitoring, privileges, roles, trusted::CompareFiles,
+    Postgres, collations, configure,
+    connect::connect_admin,
+    extensions::{faults, updates, upkeep},
+    grants, monitoring, privileges, roles,
+    trusted::CompareFiles,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, progress::Progress};
@@ -11,6 +14,7 @@ use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, pro
 #[async_trait]
 impl ServerMaintenance for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
+        faults::apply(node).await?;
         monitoring::repair(node).await?;
         grants::update_earlier_users(&connect_admin(node).await?, node).await?;
         privileges::ensure_or_warn(node).await;
@@ -22,7 +26,8 @@ impl ServerMaintenance for Postgres {
         }
         roles::ensure_manageable(node).await?;
         upkeep::maintain(node).await?;
-        configure::trust_extensions(node, CompareFiles::All).await
+        configure::trust_extensions(node, CompareFiles::All).await?;
+        updates::catch_up(node).await
     }
 
     async fn maintain(&self, node: &Node) -> Result<()> {

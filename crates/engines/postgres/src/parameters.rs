@@ -120,7 +120,7 @@ pub(super) fn validate(settings: &BTreeMap<String, String>) -> Result<()> {
             return Err(Error::invalid(&format!("settings.{name}"), message));
         }
     }
-    Ok(())
+    crate::extensions::faults::validate(settings)
 }
 
 /// A parameter with the value that a node's plan gives it.

@@ -7,10 +7,11 @@ use crate::{
     bootstrap::initdb,
     cells::Cells,
     collations::{self, ReindexScope, databases_and_templates},
+    column_versions,
     config::config_files,
-    connect::{Session, connect_admin_to, sql},
+    connect::{connect_admin_to, sql},
     edition,
-    extensions::{offered, upkeep},
+    extensions::{offered, updates, upkeep},
     icu, roles, session_options,
     tools::{ControlData, LONG_TIMEOUT, Tool},
     views,
@@ -30,7 +31,8 @@ use mainstay_engine_support::{
     upgrade_failed, version_key,
 };
 use mainstay_model::{
-    Error, ErrorCode, Sensitive, backup::Check, build::plain_version, error::sanitize,
+    ActionKind, Error, ErrorCode, Message, Sensitive, backup::Check, build::plain_version,
+    error::sanitize, health::CreatedExtension,
 };
 use std::{collections::BTreeSet, path::Path};
 
@@ -46,10 +48,12 @@ impl Upgrades for Postgres {
     async fn obstacles(&self, node: &Node, target: &Node) -> Result<Vec<String>> {
         icu::require_for_upgrade(node, target).await?;
         let versions = created_extensions(node).await?;
-        for (name, version) in &versions {
+        for CreatedExtension { name, version, .. } in &versions {
             require_no_downgrade(target, name, version)?;
+            require_timescale_library(target, name, version)?;
         }
-        let created: BTreeSet<String> = versions.into_iter().map(|(name, _)| name).collect();
+        column_versions::require_for_upgrade(node, target).await?;
+        let created: BTreeSet<String> = versions.into_iter().map(|found| found.name).collect();
         let is_missing = |name: &String| !offered::is_installed(target, name);
         let version = &target.installed.version;
         let warning = |name: String| {
@@ -69,6 +73,21 @@ impl Upgrades for Postgres {
             .chain(roles::upgrade_warnings(node, target).await?)
             .chain(slots)
             .collect())
+    }
+
+    /// A build has only the library of its own version of TimescaleDB, and the primary updates the
+    /// extension when it starts.
+    fn one_way_warning(&self, node: &Node, target: &Node) -> Option<String> {
+        let edition = edition::for_node(node)?;
+        let old = offered::installed_version(node, edition.extension)?;
+        let new = offered::installed_version(target, edition.extension)?;
+        (old != new).then(|| {
+            format!(
+                "{} is updated from {old} to {new}; a replica that has restarted may refuse \
+                 queries until the primary has the new version too",
+                edition.title
+            )
+        })
     }
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
@@ -91,12 +110,12 @@ impl Upgrades for Postgres {
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>> {
         roles::ensure_manageable(node).await?;
         collations::reindex(node, ReindexScope::AfterUpgrade, progress).await?;
-        let mut checks = vec![];
         for database in databases_and_templates(node).await? {
             let Some(session) = connect_admin_to(node, &database).await? else { continue };
             upkeep::return_to_owner(node, &session).await?;
-            checks.extend(update_extensions(node, &session).await?);
         }
+        let warnings = updates::update_all(node).await?.into_iter();
+        let mut checks = Vec::from_iter(warnings.map(|text| Check::skipped("extensions", text)));
         progress.start_phase("gathering statistics");
         checks.push(gather_statistics(node).await?);
         Ok(checks)
@@ -119,17 +138,40 @@ impl Upgrades for Postgres {
     }
 }
 
-/// Lists the name and the version of each extension that any database has.
-pub(super) async fn created_extensions(node: &Node) -> Result<BTreeSet<(String, String)>> {
+/// Lists the extensions of all databases.
+pub(super) async fn created_extensions(node: &Node) -> Result<Vec<CreatedExtension>> {
     const CREATED: &str = "SELECT extname::text, extversion FROM pg_extension";
-    let mut created = BTreeSet::new();
+    let mut created = vec![];
     for database in databases_and_templates(node).await? {
         let Some(session) = connect_admin_to(node, &database).await? else { continue };
         for row in session.query(CREATED, &[]).await.map_err(sql("listing the extensions"))? {
-            created.insert((row.cell(0)?, row.cell(1)?));
+            created.push(CreatedExtension {
+                database: sanitize(&database.to_string()),
+                name: sanitize(row.cell(0)?),
+                version: sanitize(row.cell(1)?),
+            });
         }
     }
     Ok(created)
+}
+
+/// Refuses a target that has TimescaleDB, but not in the data's version. `pg_upgrade` must load that
+/// library, and only a newer one can update the extension.
+fn require_timescale_library(target: &Node, name: &str, created: &str) -> Result<()> {
+    if name != "timescaledb" || offered::has_library(target, &format!("{name}-{created}")) {
+        return Ok(());
+    }
+    let Some(available) = offered::installed_version(target, name) else { return Ok(()) };
+    let version = plain_version(&target.installed.version);
+    let create = ActionKind::CreateCluster
+        .action()
+        .with_args(format!("NAME --engine timescaledb --version {version}"));
+    let text = format!(
+        "the data has TimescaleDB {created}, and PostgreSQL {version} has only {available}, but \
+         this upgrade needs the same version in both; run {create}, and move each database there \
+         with `mainstay migration start NAME --from URL`"
+    );
+    Err(Error::conflict(ErrorCode::VersionMismatch, Message::new(text, [create])))
 }
 
 /// Refuses a target whose library is older than the extension's objects. `pg_upgrade` accepts that.
@@ -342,33 +384,6 @@ fn collect_objections(dir: &Path, lists: &mut Vec<String>, errors: &mut Vec<Stri
             )));
         }
     }
-}
-
-/// Updates the extensions, and returns a warning for each one that fails. An edition's extension is
-/// left out, as it is updated at every start.
-async fn update_extensions(node: &Node, session: &Session) -> Result<Vec<Check>> {
-    const OUTDATED: &str = "
-        SELECT name::text FROM pg_available_extensions
-        WHERE installed_version <> default_version AND name <> $1::text";
-    let of_edition = edition::for_node(node).map_or("", |edition| edition.extension);
-    let outdated: Vec<String> = session
-        .query_scalar(OUTDATED, &[&of_edition])
-        .await
-        .map_err(sql("listing the extensions"))?;
-    let mut warnings = vec![];
-    for name in outdated {
-        let updated = session.batch_execute(&upkeep::update_sql(node, &name)).await;
-        if let Err(e) = updated.map_err(sql(&format!("updating the extension {name}"))) {
-            let advice = if upkeep::RECREATED.contains(&name.as_str()) {
-                "drop the extension and create it again"
-            } else {
-                "run ALTER EXTENSION … UPDATE yourself"
-            };
-            let detail = format!("{}; {advice}", e.message);
-            warnings.push(Check::skipped("extensions", detail));
-        }
-    }
-    Ok(warnings)
 }
 
 /// Runs `ANALYZE` in every database, without which the first queries get bad plans. A failure, such

@@ -112,6 +112,7 @@ impl Topology {
             remote_nodes: remote_nodes.collect(),
             masked: self.cluster.is_masked(),
             upgraded_from: self.cluster.pending_upgrade().map(|pending| pending.from.clone()),
+            is_updating: self.cluster.setup.rolling_update.is_some(),
             endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
             limits: self
                 .cluster

@@ -14,8 +14,10 @@ use mainstay_model::{
     build::{EngineBuild, VersionRequirement, is_pinned, plain_version},
     cluster::Cluster,
     engine::EngineEntry,
+    health::{CreatedExtension, OutdatedExtension},
     maintenance::{BadBuild, PendingUpdate, PendingUpdateKind},
     node::{Node, NodeObservation},
+    text::shell_word,
 };
 use mainstay_rpc::verbs::EngineProperties;
 use std::collections::BTreeMap;
@@ -43,6 +45,8 @@ pub struct AwaitingUpdates {
     pub vulnerabilities: Option<Vulnerabilities>,
     /// Whether the build has faulty extensions, and it is not known if a database uses them.
     pub has_unchecked_extensions: bool,
+    /// The extensions whose faults the build has fixed, but a database still has.
+    pub outdated_extensions: Vec<OutdatedExtension>,
 }
 
 /// Finds the cluster's pending updates. `engine` and `properties` are as the first host has them.
@@ -69,6 +73,10 @@ pub fn pending(
         ),
         has_unchecked_extensions: extensions.is_none()
             && vulnerabilities::depends_on_extensions(cluster, builds),
+        outdated_extensions: nodes
+            .iter()
+            .flat_map(|(_, observation)| observation.health.outdated_extensions.clone())
+            .collect(),
         new_build: build_updates::newest_patch_version(builds, &cluster.engine, version)
             .filter(|to| same_series(version, to, series_length)),
         replaced_file: nodes.iter().find_map(|(node, observation)| {
@@ -122,6 +130,27 @@ pub fn bad_build<'a>(cluster: &'a Cluster, pending: &AwaitingUpdates) -> Option<
 }
 
 impl AwaitingUpdates {
+    /// Describes the known faults of the databases' extensions and of the build, each with the
+    /// action that ends it.
+    pub fn faults(&self, cluster: &Cluster) -> Vec<(Message, Action)> {
+        let of_extension = |outdated: &OutdatedExtension| {
+            let CreatedExtension { database, name, version } = &outdated.extension;
+            let update = ActionKind::AddExtension
+                .on(&cluster.name)
+                .target(name)
+                .with_args(format!("--database {}", shell_word(database)));
+            let text = format!(
+                "database {database} still has {name} {version}, which has known problems: {}. \
+                 To update the extension, run {update}",
+                outdated.advisories.join("; ")
+            );
+            (Message::new(text, [update.clone()]), update)
+        };
+        let of_build = self.vulnerabilities.iter();
+        let of_build = of_build.map(|found| (found.describe(cluster), found.action(cluster)));
+        self.outdated_extensions.iter().map(of_extension).chain(of_build).collect()
+    }
+
     /// Describes each pending update, with the command that applies it.
     pub fn describe(&self, cluster: &Cluster, now: Time) -> Vec<PendingUpdate> {
         let name = &cluster.name;

@@ -58,6 +58,9 @@ verbs! {
     /// Creates an extension in this schema, or moves it there. `database` is `None` for the
     /// cluster's own.
     CreateExtensionInSchema { plan: NodePlan, database: Option<String>, name: String, schema: String } -> Done where on plan.id;
+    /// Updates the extensions of the running primary to the versions of its build. Returns a
+    /// warning for each one that fails.
+    UpdateExtensions { plan: NodePlan } -> Vec<String> where on plan.id;
     /// Rebuilds the running primary's indexes whose collation version differs from the host's.
     /// Returns how many.
     RebuildIndexes as "Reindex" { plan: NodePlan } -> u64 where on plan.id;

@@ -514,6 +514,7 @@ pub(crate) fn temporary_node(
         shard: None,
         remote_nodes: Default::default(),
         upgraded_from: None,
+        is_updating: false,
         masked: false,
         endpoint: None,
     }

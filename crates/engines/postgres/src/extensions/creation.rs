@@ -4,6 +4,7 @@
 //! transaction, each schema that it searches is replaced by an empty one of the same name.
 
 use super::{
+    faults,
     offered::{self, Trust},
     setup,
 };
@@ -56,7 +57,7 @@ BEGIN
     IF object IS NOT NULL THEN
         RAISE '% of a user was added to a required extension; take it out with ALTER EXTENSION ... DROP', object;
     END IF;
-    EXECUTE format('CREATE EXTENSION %I SCHEMA %I', {name}, {schema});
+    EXECUTE format({statement}, {name}, {schema});
     fixed := fixed || ARRAY(SELECT oid FROM pg_extension WHERE extname = {name} AND NOT extrelocatable);
     UPDATE pg_extension SET extrelocatable = true WHERE oid = ANY (fixed);
     FOR i IN 1..cardinality(schemas) LOOP
@@ -71,6 +72,11 @@ BEGIN
     END LOOP;
     UPDATE pg_extension SET extrelocatable = false WHERE oid = ANY (fixed);
 END";
+
+/// Selects the extension `{name}` and those that it requires.
+const ITSELF_AND_REQUIRED: &str = "ARRAY(
+    SELECT e.extname FROM pg_extension e, pg_extension this WHERE this.extname = {name} AND (e.oid = this.oid OR e.oid IN (
+        SELECT refobjid FROM pg_depend WHERE (classid, objid, refclassid) = (this.tableoid, this.oid, this.tableoid))))";
 
 /// Gives the extension, but not its objects, to the database's owner. No statement does that.
 const GIVE_TO_OWNER: &str = "
@@ -147,6 +153,16 @@ pub(super) fn recreate_sql(node: &Node, name: &str) -> String {
     format!("{recreate} {}", after_creation_sql(node, name))
 }
 
+/// Returns the statement that updates an extension, whose script then meets no function of a user.
+pub(super) fn update_in_empty_schemas_sql(name: &str) -> String {
+    let block = IN_EMPTY_SCHEMAS
+        .replace("{required}", ITSELF_AND_REQUIRED)
+        .replace("{statement}", "'ALTER EXTENSION %I UPDATE'")
+        .replace("{schema}", "NULL")
+        .replace("{name}", &literal(name));
+    format!("DO {}", literal(&block))
+}
+
 impl Target<'_> {
     /// Makes sure that the database has the extension in `schema`, and those that it requires
     /// anywhere. A schema that the extension itself demands takes precedence. A missing schema is
@@ -187,6 +203,7 @@ impl Target<'_> {
 
     async fn create(&self, extension: &Needed, schema: &str, required: &[String]) -> Result<()> {
         let name = &extension.name;
+        faults::require_allowed(self.node, name)?;
         let create_schema = self.create_schema_sql(schema);
         let create = format!("CREATE EXTENSION {} SCHEMA {}", ident(name), ident(schema));
         if !extension.needs_superuser {
@@ -206,6 +223,7 @@ impl Target<'_> {
                 // The schema comes last, as it is the only value that could look like a placeholder.
                 let block = IN_EMPTY_SCHEMAS
                     .replace("{required}", &format!("ARRAY[{}]::name[]", required.join(", ")))
+                    .replace("{statement}", "'CREATE EXTENSION %I SCHEMA %I'")
                     .replace("{name}", &literal(name))
                     .replace("{schema}", &literal(schema));
                 format!("DO {}", literal(&block))
@@ -231,6 +249,7 @@ impl Target<'_> {
             );
             return Err(Error::conflict(ErrorCode::SchemaInUse, message));
         }
+        faults::require_allowed(self.node, name)?;
         self.run(name, &format!("DROP EXTENSION {}", ident(name))).await?;
         self.create(extension, schema, required).await
     }

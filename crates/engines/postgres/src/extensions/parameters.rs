@@ -1,6 +1,6 @@
 //! The parameters of extensions that users can set.
 
-use super::permissions::PERMISSIONS;
+use super::{faults::ALLOW_SETTING, permissions::PERMISSIONS};
 use mainstay_engine_support::Row;
 use mainstay_model::engine::ParameterKind;
 
@@ -103,6 +103,12 @@ pub(crate) fn rows() -> Vec<Row> {
             "off",
             RELOAD,
             "Whether pg_hint_plan also reads hints from the table hint_plan.hints.",
+        ),
+        text(
+            ALLOW_SETTING,
+            "",
+            RELOAD,
+            "The extensions that may be created although the cluster's build has a version with known faults, such as vector,pg_partman.",
         ),
     ];
     rows.extend(PERMISSIONS.iter().map(|p| switch(p.setting, "off", RELOAD, p.allows)));

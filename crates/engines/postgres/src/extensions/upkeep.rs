@@ -2,13 +2,12 @@
 
 use super::{
     creation::{give_to_owner_sql, recreate_sql},
-    offered::{AUDIT, CRON, HINT_PLAN, OFFERED, Trust, has_library},
+    offered::{AUDIT, CRON, HINT_PLAN, OFFERED, has_library},
     permissions::{self, PERMISSIONS},
-    setup,
 };
 use crate::{
     cells::Cells,
-    connect::{Session, connect_admin, connect_admin_to, ident, sql},
+    connect::{Session, connect_admin, connect_admin_to, sql},
     names::Name,
     trusted::{self, CompareFiles},
 };
@@ -179,16 +178,4 @@ pub(crate) async fn return_to_owner(node: &Node, session: &Session) -> Result<()
     let names = OFFERED.iter().map(|offered| offered.name).filter(is_managed);
     let statements: String = names.map(give_to_owner_sql).collect();
     session.batch_execute(&statements).await.map_err(sql("giving the extensions to their owner"))
-}
-
-/// Returns the statements that update an extension to the installed version. An update may replace
-/// functions, so the setup follows in the same transaction.
-pub(crate) fn update_sql(node: &Node, name: &str) -> String {
-    if RECREATED.contains(&name) {
-        return recreate_sql(node, name);
-    }
-    let needs_setup =
-        OFFERED.iter().any(|offered| offered.name == name && offered.trust != Trust::ByAuthors);
-    let setup = if needs_setup { setup::statements(&node.plan, name) } else { String::new() };
-    format!("ALTER EXTENSION {} UPDATE{setup}", ident(name))
 }

@@ -103,10 +103,12 @@ pub(super) async fn copy(
         .map_err(sql("removing an interrupted copy"))?;
     database_setup::create(&original, &cluster, target, stage).await?;
     progress.start_phase("copying the database");
+    let copy = connect_admin_by_name(target, stage).await?;
+    extensions::faults::set_enforced(&copy, false).await?;
     Transfer { source, target, database: stage, schema: stage }.copy_database().await?;
+    extensions::faults::set_enforced(&copy, true).await?;
     progress.start_phase("comparing the rows");
     let (rows, differences) = rows::compare(source, target, stage, None).await?;
-    let copy = connect_admin_by_name(target, stage).await?;
     rows::compare_large_objects(&original, &copy).await?;
     left_out.extend(differences);
     progress.start_phase("setting the owners and privileges");

@@ -456,6 +456,11 @@ async fn check_extensions(node: &Node, used: &[SourceExtension]) -> Result<Vec<M
     let mut checks = vec![];
     for extension in used {
         let name = sanitize(&extension.name);
+        if let Some(refusal) = extensions::faults::refusal(node, &extension.name) {
+            let finding = format!("the source has {name}, which the cluster does not create");
+            checks.push(MigrationCheck::stop(NAME, finding, &refusal.text));
+            continue;
+        }
         let obstacle = match edition::ALL.iter().find(|edition| edition.extension == extension.name)
         {
             Some(edition) => (edition.name != node.plan.engine)

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     cells::Cells,
+    column_versions,
     connect::{connect_admin, ident, sql},
     extensions,
     parameters::custom,
@@ -132,7 +133,13 @@ impl SchemaDump {
         .concat();
         let args = definitions.into_iter().map(String::from).chain([arg(&self.schema)]).collect();
         let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG_TIMEOUT };
-        check_exit("pg_dump", &dump.run(node).await?)
+        check_exit("pg_dump", &dump.run(node).await?)?;
+        if column_versions::is_supported(node) {
+            return Ok(());
+        }
+        let mut archive = files::read(&self.schema)?;
+        column_versions::remove_from_archive(&mut archive);
+        node.put_files(vec![private_file(self.schema.clone(), archive)]).await
     }
 
     /// Lists the dump's entries that the cluster's user can create. A hypertable gets its own

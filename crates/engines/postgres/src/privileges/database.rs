@@ -5,7 +5,7 @@ use super::{
     members::{LARGE_OBJECT_WRITER_ROLE, PG_READ_ALL_DATA, READ_DATA_ROLE},
     revocations::with_revocations,
 };
-use crate::connect::literal;
+use crate::{connect::literal, extensions::faults};
 
 /// What decides the privileges in each database: the kinds of users, and the edition.
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +17,8 @@ pub(super) struct RequiredPrivileges {
     pub has_read_only_users: bool,
     /// The statement that revokes the dangerous functions of the cluster's edition.
     pub protection_sql: Option<&'static str>,
+    /// Whether the build has faulty extensions that users must not create.
+    pub refuses_extensions: bool,
 }
 
 /// The lock timeout is short, as clients queue behind a statement that waits for a lock. The
@@ -173,6 +175,9 @@ fn trigger_body() -> String {
 pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
     let is_limited = wanted.has_read_only_users.to_string();
     let mut blocks = vec![];
+    if wanted.refuses_extensions {
+        blocks.push(install_block(faults::TRIGGER, "'CREATE EXTENSION'", faults::ON_CREATE));
+    }
     if let Some(protection) = wanted.protection_sql {
         // An owner can create the extension again, or in a database that is made from `template0`.
         let block = format!("BEGIN {protection}; END");

@@ -12,6 +12,7 @@ use crate::{
     cells::Cells,
     connect::{Session, connect_admin, connect_admin_to, sql},
     edition,
+    extensions::faults,
     names::Name,
 };
 use database::RequiredPrivileges;
@@ -39,11 +40,13 @@ pub(crate) async fn ensure(node: &Node) -> Result<()> {
         has_readers: row.cell(0)?,
         has_read_only_users: row.cell(1)?,
         protection_sql: edition::for_node(node).and_then(|edition| edition.protection_sql),
+        refuses_extensions: faults::has_refusals(node),
     };
     // Databases that were changed once are kept up to date, even if no such user is left.
     let was_updated_before = template_hash(&session).await?.is_some();
     let has_users = wanted.has_readers || wanted.has_read_only_users;
-    if has_users || wanted.protection_sql.is_some() || was_updated_before {
+    let needs_triggers = wanted.protection_sql.is_some() || wanted.refuses_extensions;
+    if has_users || needs_triggers || was_updated_before {
         update_all_databases(&session, node, wanted).await?;
     }
     session.batch_execute(&members::revoke_all_reads_sql()).await.map_err(sql(ACTION))

@@ -186,6 +186,7 @@ impl Fixture {
             },
             remote_nodes: Default::default(),
             upgraded_from: None,
+            is_updating: false,
             masked: false,
             shard: None,
         };
@@ -222,6 +223,7 @@ impl Fixture {
             installed: self.installed.clone(),
             exposure: Exposure::Served,
             migration: Default::default(),
+            extension_faults: Default::default(),
             runtime: self.runtime.clone(),
             isolation,
             remote_files: None,

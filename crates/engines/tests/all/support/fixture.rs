@@ -90,6 +90,7 @@ impl Fixture {
             installed: self.installed.clone(),
             exposure: Exposure::Served,
             migration: Default::default(),
+            extension_faults: Default::default(),
             runtime: self.runtime.clone(),
             isolation: Default::default(),
             remote_files: None,
@@ -127,6 +128,7 @@ impl Fixture {
             accounts,
             remote_nodes: Default::default(),
             upgraded_from: None,
+            is_updating: false,
             masked: false,
             shard: None,
         }

@@ -9,6 +9,7 @@ use crate::{
 };
 use mainstay_model::{
     Action, ActionKind, Message, cluster::DesiredState, maintenance::PendingUpdateKind,
+    text::shell_word,
 };
 
 /// A renewal is due 30 days before the end, so it has failed for more than a week by then.
@@ -213,15 +214,14 @@ pub fn updates_pending(facts: &ClusterFacts) -> Option<Gap> {
 }
 
 pub fn known_vulnerability(facts: &ClusterFacts) -> Option<Gap> {
-    let Some(found) = &facts.updates.vulnerabilities else {
+    let (messages, actions): (Vec<Message>, Vec<Action>) =
+        facts.updates.faults(facts.cluster).into_iter().unzip();
+    let Some(action) = actions.into_iter().next() else {
         let is_unknown = facts.updates.has_unchecked_extensions && is_running(facts);
         let detail = "its build has extensions with known faults, and the primary has not said yet whether it uses them";
         return is_unknown.then(|| Gap::unknown(detail));
     };
-    Some(
-        Gap::new(found.describe(facts.cluster))
-            .advise_in(facts.project, found.action(facts.cluster)),
-    )
+    Some(Gap::new(Message::join(&messages, "; ")).advise_in(facts.project, action))
 }
 
 pub fn end_of_life(facts: &ClusterFacts) -> Option<Gap> {
@@ -289,13 +289,6 @@ pub fn old_password_overdue(facts: &ClusterFacts) -> Option<Gap> {
     Some(
         Gap::new(detail).advise_in(facts.project, Action { target: Some(user.to_string()), ..end }),
     )
-}
-
-/// Quotes the text for a shell, if necessary. The name of a database user can have any character,
-/// and people paste commands into a shell.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "_.+-".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 pub fn public_url_not_https(facts: &ClusterFacts) -> Option<Gap> {

@@ -4,11 +4,11 @@
 //! command that fixes it), or `None` if the check passes or does not apply.
 
 use crate::monitoring::doctor::{
-    clusters::{is_running, is_temporary, shell_word},
+    clusters::{is_running, is_temporary},
     facts::{ClusterFacts, Gap, HostFacts, InstallationFacts, InvalidNotifier, ProjectFacts},
     installation::format_names,
 };
-use mainstay_model::{ActionKind, cluster::CopyConfig};
+use mainstay_model::{ActionKind, cluster::CopyConfig, text::shell_word};
 use std::cmp::Ordering;
 
 const MANUAL_UPGRADE_COMMAND: &str = "sudo apt install ./PACKAGE.deb";

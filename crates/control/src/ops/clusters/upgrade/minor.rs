@@ -8,6 +8,8 @@
 //! An engine with `MinorUpgrades` says itself whether it can return. If it cannot, a failure is
 //! rolled back only until the first node runs the new version. After that the cluster keeps the new
 //! version, and its `PendingUpgrade` tells the user to continue.
+//!
+//! Extensions are updated last, as the old build could not use their new versions.
 
 use super::{record, release_of};
 use crate::{
@@ -32,6 +34,7 @@ use mainstay_model::{
     output,
 };
 use mainstay_operations::{Operation, OperationOutcome, StepContext, Tx, Wording, steps};
+use mainstay_rpc::verbs::UpdateExtensions;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -53,6 +56,11 @@ pub struct State {
     /// The pending upgrade that `pending` has replaced.
     #[serde(default)]
     pub pending_before: Option<Box<PendingUpgrade>>,
+    /// Whether `to` is a build of an engine that has extensions.
+    #[serde(default)]
+    pub updates_extensions: bool,
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 impl State {
@@ -61,6 +69,9 @@ impl State {
             engines::properties(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
         let goes_back =
             is_pinned(&cluster.version) && is_patch(&cluster.version, &to.version, patch_numbers);
+        let capabilities = engines::get(app, &cluster.engine).await?.capabilities;
+        let updates_extensions =
+            is_pinned(&to.version) && capabilities.iter().any(|name| name == "extensions");
         Ok(State {
             cluster: cluster.id.clone(),
             from: release_of(cluster),
@@ -69,6 +80,8 @@ impl State {
             is_one_way: false,
             pending: None,
             pending_before: None,
+            updates_extensions,
+            warnings: vec![],
         })
     }
 
@@ -100,6 +113,7 @@ impl State {
 steps! {
     Record = db("record", "Record the new version", undo),
     Restart = effect("restart", "Restart the nodes one by one", undo),
+    Extensions = effect("extensions", "Update the extensions", no_undo("extensions have no downgrade")).no_return().added(),
 }
 
 pub struct UpdateCluster;
@@ -113,18 +127,22 @@ impl Operation for UpdateCluster {
         Wording::new("Update", "could not upgrade {}").progress("Updating {}", "Updated {}");
     const PREEMPTIBLE: bool = true;
 
+    fn needs_step(&self, step: Steps, state: &State) -> bool {
+        step != Steps::Extensions || state.updates_extensions
+    }
+
     async fn check(&self, app: &App, state: &State) -> Result<()> {
         preconditions::require_all_hosts(app, &state.cluster).await
     }
 
-    async fn effect(
-        &self,
-        Effect::Restart: Effect,
-        cx: &StepContext<App>,
-        state: &mut State,
-    ) -> Result<()> {
-        let child_state = restart::State::new(&state.cluster);
-        child::<restart::RestartCluster>(cx, "restart", &child_state).await.map(drop)
+    async fn effect(&self, step: Effect, cx: &StepContext<App>, state: &mut State) -> Result<()> {
+        match step {
+            Effect::Restart => {
+                let child_state = restart::State::new(&state.cluster);
+                child::<restart::RestartCluster>(cx, "restart", &child_state).await.map(drop)
+            }
+            Effect::Extensions => update_extensions(cx, state).await,
+        }
     }
 
     async fn db(
@@ -205,8 +223,23 @@ impl Operation for UpdateCluster {
     }
 
     fn output(&self, state: &State) -> impl Serialize {
-        output::MinorUpgrade { cluster: state.cluster.clone(), version: state.to.version.clone() }
+        output::MinorUpgrade {
+            cluster: state.cluster.clone(),
+            version: state.to.version.clone(),
+            warnings: state.warnings.clone(),
+        }
     }
+}
+
+/// A failure is a warning, as all nodes run the new build already.
+async fn update_extensions(cx: &StepContext<App>, state: &mut State) -> Result<()> {
+    let plan = topology::load(&cx.app, &state.cluster).await?.primary_plan()?;
+    state.warnings = match cx.app.agent.call(&UpdateExtensions { plan }).await {
+        Ok(warnings) => warnings,
+        Err(e) if e.is_transient() => return Err(e),
+        Err(e) => vec![format!("the extensions were not updated: {}", e.message)],
+    };
+    Ok(())
 }
 
 /// Records the old version, and restarts the nodes that run the new one. The replicas come first.

@@ -1,0 +1,128 @@
+//! Keeps users from creating an extension of which the cluster's build has a faulty version, until
+//! an administrator names it in a setting. A database that has the extension keeps it.
+//!
+//! An event trigger refuses the statement in SQL. It reads the refusals from a file beside the
+//! node's configuration, so they follow the build and the setting, and not the data.
+
+use super::offered;
+use crate::{
+    connect::{Session, connect_admin, sql},
+    privileges,
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, NodePlan},
+    files,
+};
+use mainstay_engine_support::{private_file, remove_file};
+use mainstay_model::{ActionKind, Error, ErrorCode, Message, error::sanitize};
+use std::collections::BTreeMap;
+
+pub(crate) const ALLOW_SETTING: &str = "mainstay.allow_vulnerable_extensions";
+
+/// The major version whose builds get fixed extensions first.
+const NEWEST_MAJOR: u32 = 18;
+
+pub(crate) const TRIGGER: &str = "mainstay_refuse_extension";
+
+/// The body of the trigger. An isolated instance has another configuration file, and no refusals.
+pub(crate) const ON_CREATE: &str = "
+DECLARE refusal text; BEGIN
+    SELECT pg_read_file(current_setting('config_file') || '.refusals', 0, 100000, true)::jsonb ->> e.extname INTO refusal
+      FROM pg_event_trigger_ddl_commands() c JOIN pg_extension e ON (e.tableoid, e.oid) = (c.classid, c.objid)
+     WHERE NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user);
+    IF refusal IS NOT NULL THEN
+        RAISE insufficient_privilege USING MESSAGE = refusal;
+    END IF;
+END";
+
+fn names(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|name| !name.is_empty())
+}
+
+fn allowed(plan: &NodePlan) -> impl Iterator<Item = &str> {
+    plan.settings.get(ALLOW_SETTING).into_iter().flat_map(|list| names(list))
+}
+
+/// Refuses a name that would allow nothing, such as `pgvector`.
+pub(crate) fn validate(settings: &BTreeMap<String, String>) -> Result<()> {
+    let list = settings.get(ALLOW_SETTING).map_or("", String::as_str);
+    let Some(unknown) = names(list).find(|name| offered::find(name).is_none()) else {
+        return Ok(());
+    };
+    let message = format!(
+        "\"{}\" is not the name of an offered extension; example: vector,pg_partman",
+        sanitize(unknown)
+    );
+    Err(Error::invalid(&format!("settings.{ALLOW_SETTING}"), message))
+}
+
+/// Says why the extension must not be created, and names both ways to get it. An edition's own
+/// extension is not among the offered ones, and is protected by revoking its functions.
+pub(crate) fn refusal(node: &Node, name: &str) -> Option<Message> {
+    let faults = node.extension_faults.get(offered::find(name)?.name)?;
+    if allowed(&node.plan).any(|allowed| allowed == name) {
+        return None;
+    }
+    let cluster = &node.plan.cluster_name;
+    let upgrade = ActionKind::UpgradeCluster.on(cluster).target(NEWEST_MAJOR);
+    let list = Vec::from_iter(allowed(&node.plan).chain([name])).join(",");
+    let allow =
+        ActionKind::ChangeSettings.on(cluster).with_args(format!("--set {ALLOW_SETTING}={list}"));
+    let text = format!(
+        "extension {name} has known faults in the build of this cluster: {}. To get a fixed \
+         version, run {upgrade}. To accept the faults, an administrator runs {allow}",
+        faults.join("; ")
+    );
+    Some(Message::new(text, [upgrade, allow]))
+}
+
+pub(crate) fn require_allowed(node: &Node, name: &str) -> Result<()> {
+    refusal(node, name).map_or(Ok(()), |text| Err(Error::conflict(ErrorCode::NotAllowed, text)))
+}
+
+fn refusals(node: &Node) -> BTreeMap<&str, String> {
+    let names = node.extension_faults.keys().map(String::as_str);
+    names.filter_map(|name| Some((name, refusal(node, name)?.text))).collect()
+}
+
+/// Whether each database needs the trigger.
+pub(crate) fn has_refusals(node: &Node) -> bool {
+    !refusals(node).is_empty()
+}
+
+/// Writes the refusals of a served node, and installs the trigger if its data has none yet.
+pub(crate) async fn apply(node: &Node) -> Result<()> {
+    const HAS_TRIGGER: &str = "SELECT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = $1)";
+    if node.exposure == Exposure::Isolated {
+        return Ok(());
+    }
+    let path = node.paths.run.join("postgresql.conf.refusals");
+    let refusals = refusals(node);
+    if refusals.is_empty() {
+        return remove_file(&path).await;
+    }
+    let content = serde_json::to_vec(&refusals).map_err(Error::internal)?;
+    if files::read(&path).ok().as_ref() != Some(&content) {
+        node.put_files(vec![private_file(path, content)]).await?;
+    }
+    let session = connect_admin(node).await?;
+    let action = "looking for the trigger that refuses extensions";
+    let has_trigger: bool =
+        session.query_one_scalar(HAS_TRIGGER, &[&TRIGGER]).await.map_err(sql(action))?;
+    if !has_trigger {
+        privileges::ensure_or_warn(node).await;
+    }
+    Ok(())
+}
+
+/// Turns the trigger of the session's database on or off, if it has one. A database that is copied
+/// from a backup keeps its extensions.
+pub(crate) async fn set_enforced(session: &Session, is_enforced: bool) -> Result<()> {
+    let state = if is_enforced { "ENABLE ALWAYS" } else { "DISABLE" };
+    let statement = format!(
+        "DO $$ BEGIN IF EXISTS (SELECT FROM pg_event_trigger WHERE evtname = '{TRIGGER}') THEN \
+         ALTER EVENT TRIGGER {TRIGGER} {state}; END IF; END $$"
+    );
+    session.batch_execute(&statement).await.map_err(sql("switching the check of new extensions"))
+}
