@@ -346,6 +346,7 @@ test_engines() {
   while IFS='|' read -r -u 3 engine version write read expected; do
     began=$SECONDS
     says "$engine $version is created with a replica" running ada mainstay cluster create "$engine-one" --engine "$engine" --version "$version" --replicas 1 --yes
+    [ "$engine" != postgres ] || succeeds "pgvector is allowed" ada mainstay cluster settings postgres-one --set mainstay.allow_vulnerable_extensions=vector
     [ "$engine" != postgres ] || says "with pgvector" vector ada mainstay cluster extensions postgres-one --create vector
     query "$engine" "$engine-one" "$write" >/dev/null
     is "its first query ran within a minute ($((SECONDS - began)) s)" "$((SECONDS - began < 60))" 1

@@ -1,6 +1,8 @@
 //! Builds of Debian's real packages, from Debian and from a local repository that gains revisions.
 
-use super::{assert_refused, bundle, directories, survives_restore, tar, with_space, words};
+use super::{
+    accepting, assert_refused, bundle, directories, survives_restore, tar, with_space, words,
+};
 use crate::support::{
     CommandOutput, Mainstay, binary, clients, decode_output, lose_data_dir, sql_load,
 };
@@ -13,18 +15,18 @@ use mainstay_testkit::{
 use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command, time::Duration};
 
-const MINUTES: Duration = Duration::from_secs(240);
+pub(super) const MINUTES: Duration = Duration::from_secs(240);
 
 /// A repository that stands in for both of Debian's, with the packages of one engine.
-struct Debian {
-    repository: SignedRepository,
-    config: String,
-    build: Build,
+pub(super) struct Debian {
+    pub repository: SignedRepository,
+    pub config: String,
+    pub build: Build,
     unpacked: tempfile::TempDir,
 }
 
 impl Debian {
-    fn with(engine: &str, main_package: &str) -> Debian {
+    pub fn with(engine: &str, main_package: &str) -> Debian {
         let unpacked = tempfile::tempdir().unwrap();
         tar(&["xf", bundle(unpacked.path(), engine).to_str().unwrap()], unpacked.path());
         let mut builds: Vec<Build> =
@@ -47,7 +49,7 @@ impl Debian {
         Debian { repository, config: config.display().to_string(), build, unpacked }
     }
 
-    fn start_mainstay(&self) -> Mainstay {
+    pub fn start_mainstay(&self) -> Mainstay {
         Mainstay::start_with(&["--engine-repositories", &self.config])
     }
 
@@ -59,6 +61,27 @@ impl Debian {
         let content =
             [fs::read(self.unpacked.path().join(&file.sha256)).unwrap(), b"\n".to_vec()].concat();
         self.repository.add(&release.name, &format!("{}+fix1", release.version), "", content);
+        self.repository.publish();
+    }
+
+    /// Publishes a library under another name, on which `main_package` then depends.
+    pub fn rename_package(&mut self, old: &str, new: &str, main_package: &str) {
+        let all = Vec::from_iter(self.build.debs().map(|release| release.name.as_str()));
+        let all = all.join(", ").replace(old, new);
+        for (file, release) in self.build.files.iter().zip(self.build.debs()) {
+            let content = || fs::read(self.unpacked.path().join(&file.sha256)).unwrap();
+            if release.name == old {
+                // A build's ID follows from the checksums of its packages.
+                self.repository.add(new, &release.version, "", [content(), vec![b'\n']].concat());
+            } else if release.name == main_package {
+                self.repository.add(
+                    main_package,
+                    &format!("{}+b1", release.version),
+                    &all,
+                    content(),
+                );
+            }
+        }
         self.repository.publish();
     }
 
@@ -238,7 +261,7 @@ fn an_altered_bundle_is_refused_and_the_newest_build_takes_its_place() {
 }
 
 /// Returns the text of the doctor's finding on the only cluster's vulnerabilities, if there is one.
-fn vulnerability(m: &Mainstay) -> Option<Value> {
+pub(super) fn vulnerability(m: &Mainstay) -> Option<Value> {
     let report = m.try_cli(&["doctor"]).json();
     let mut findings = report["findings"].as_array().unwrap().iter();
     findings.find(|finding| finding["code"] == "known_vulnerability").cloned()
@@ -247,8 +270,9 @@ fn vulnerability(m: &Mainstay) -> Option<Value> {
 #[test]
 fn a_cluster_leaves_its_vulnerable_build_of_conda_forge() {
     let m = Mainstay::start();
-    let old =
-        m.cli(&words("cluster create shop --engine postgres --version 17.10 --replicas 1 --yes"));
+    let old = m.cli(&accepting(
+        "cluster create shop --engine postgres --version 17.10 --replicas 1 --yes",
+    ));
     // The two sources have versions of ICU that sort these differently.
     m.psql("shop", "create table t (s text primary key); insert into t select chr(i) || 'x' from generate_series(32, 55000) i");
     m.cli(&words("cluster extensions shop --create amcheck"));
@@ -259,6 +283,7 @@ fn a_cluster_leaves_its_vulnerable_build_of_conda_forge() {
     assert!(saw(m.cli(&words("cluster show shop")))["notes"].to_string().contains(advice));
 
     let upgrade = words("cluster upgrade shop --to 17 --yes");
+    m.cli(&words("cluster settings shop --set mainstay.allow_vulnerable_extensions=vector"));
     m.cli(&words("cluster extensions shop --create vector"));
     assert_refused(m.try_cli(&upgrade), 4, "there is no downgrade");
     m.psql("shop", "drop extension vector");
@@ -272,7 +297,7 @@ fn a_cluster_leaves_its_vulnerable_build_of_conda_forge() {
     m.psql("shop", "create extension vector");
     until_within(MINUTES, "the extension's fault is named", || {
         saw(vulnerability(&m))
-            .is_some_and(|found| found.to_string().contains("No fixed build exists"))
+            .is_some_and(|found| found.to_string().contains("pgvector has buffer overflows"))
     });
     let copy = m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"]);
     assert_eq!(copy["status"], "completed");

@@ -3,6 +3,7 @@
 pub mod channel;
 mod debian;
 mod etcd;
+mod extensions;
 mod maintenance;
 mod rolling;
 mod sources;
@@ -218,6 +219,7 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     let shop = m.cli(&accepting(&format!(
         "cluster create shop --engine postgres --version {version} --replicas 1"
     )));
+    m.cli(&words("cluster settings shop --set mainstay.allow_vulnerable_extensions=vector"));
     m.psql("shop", "create extension vector; drop extension vector");
     m.cli(&words("cluster extensions shop --create vector"));
     // Versions of ICU sort these differently.
@@ -280,6 +282,7 @@ fn postgres_16_works_without_icu() {
         format!("cluster create --engine postgres --version {version}+pgvector {}", *ACCEPT_ALL);
     let shop = m.cli(&words(&format!("{create} shop --replicas 1")));
     assert!(shop["build"].is_string(), "{shop}");
+    m.cli(&words("cluster settings shop --set mainstay.allow_vulnerable_extensions=vector"));
     m.psql("shop", "create extension vector; create table v as select '[1,2]'::vector as v");
     let backup = m.cli(&words("backup create shop"));
     assert_eq!(
