@@ -11,7 +11,7 @@ const NEEDS_ETCD = 'Failover between hosts needs three hosts with etcd installed
 /** Where all nodes accept writes. */
 export const SENT_PAST = 'If a node fails, clients are sent to another one automatically.';
 
-/** What becomes of a cluster whose primary is lost. The wizard and the cluster's page both say this. `spread`: its nodes will be on several hosts. */
+/** What the wizard says about a cluster that is not created yet. An existing cluster has the server's `failover`. `spread`: its nodes will be on several hosts. */
 export function failoverText(on: boolean, replicas: number, spread = false): string {
   if (!on) return 'If the primary fails, promote a replica.';
   if (replicas === 0) return 'No replica can take over.';

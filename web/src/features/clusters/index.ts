@@ -19,7 +19,6 @@ export {
 } from './queries';
 export { canShard, isAttached } from './catalogue';
 export { modeTitle, needsAttention, recoverabilityOf, toneOf, type EngineTitle } from './model';
-export { isLocal } from './reach';
 export { pageLabel } from './tabs';
 export { CaCertificateLink } from './ui/CaCertificateLink';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';

@@ -107,28 +107,17 @@ it('says of an unreachable cluster from when the news is', () => {
   const now = Date.parse('2026-11-20T13:21:00Z');
   const c = cluster('a', {
     status: 'unreachable',
-    recoverability: { to: '2026-11-20T02:14:00Z', copies: 1, copies_verified: 1, sentence: '' },
+    recoverability: {
+      state: 'unreachable',
+      to: '2026-11-20T02:14:00Z',
+      copies: 1,
+      copies_verified: 1,
+      sentence: '',
+    },
   });
   expect(recoverabilityOf(c, now, { timeZone: 'UTC' }).text).toBe(
     'The latest restore point is 02:14 today. Mainstay has not reached the cluster for 3 min.',
   );
-});
-
-it('does not ask for a restore test of an attached cluster', () => {
-  const recoverability = {
-    to: '2026-11-20T13:00:00Z',
-    copies: 1,
-    copies_verified: 1,
-    sentence: '',
-  } as Cluster['recoverability'];
-  const tones = [false, true].map(
-    (attached) =>
-      recoverabilityOf(
-        cluster('a', { attached, recoverability }),
-        Date.parse('2026-11-20T14:00:00Z'),
-      ).tone,
-  );
-  expect(tones).toEqual(['warn', 'idle']);
 });
 
 it('backs up a stopped cluster only if its engine can', () => {

@@ -1,7 +1,7 @@
 import type { Backup, Cluster, EngineEntry, Mode } from '~/api/schema';
 import { asSentence } from '~/shared/lib/messages';
 import { isSharded, nodeStatus } from '~/shared/lib/nodes';
-import { recoverability, type Said } from '~/shared/lib/recoverability';
+import { describeRecovery, type RecoveryStatus } from '~/shared/lib/recoverability';
 import { lookOf, trouble, type Tone } from '~/shared/lib/statuses';
 import type { Clock } from '~/shared/lib/time';
 import type { ClustersSearch } from '~/search';
@@ -47,20 +47,13 @@ export function heardAt(c: Cluster): number | undefined {
 }
 
 /** Returns the sentence, with its tone, that says how far the cluster can be recovered. */
-export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): Said {
-  const context = {
-    alerts: c.alerts ?? [],
-    heardAt: heardAt(c),
-    unreachable: c.status === 'unreachable',
-    attached: c.attached,
-    deleted: c.status === 'deleted',
-    isStagingCopy: Boolean(c.copy_of),
-  };
-  return recoverability(c.recoverability, now, context, clock);
+export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): RecoveryStatus {
+  const context = { alerts: c.alerts, heardAt: heardAt(c), deleted: c.status === 'deleted' };
+  return describeRecovery(c.recoverability, now, context, clock);
 }
 
 /** Returns the status of point-in-time recovery while it is on but not available yet, with the error of each failing storage. */
-export function pitrStart(c: Cluster): Said | undefined {
+export function pitrStart(c: Cluster): RecoveryStatus | undefined {
   const p = c.point_in_time;
   if (!p?.on || p.from) return undefined;
   const failing = p.storages.filter((s) => s.trouble).map((s) => `${s.storage}: ${s.trouble}`);

@@ -49,6 +49,18 @@ export const clusterQuery = (project: string, name: string) =>
       data?.host_failover || data?.shards?.length ? 3000 : pollUnlessLive(3000, 10_000)(),
   });
 
+/** The user and the database with which clients connect. A restore or a migration can change them. */
+export const loginQuery = (project: string, name: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, name, 'login'),
+    queryFn: () =>
+      readBody(
+        api.GET('/api/v1/clusters/{id}/login', {
+          params: { path: { id: name }, query: { project } },
+        }),
+      ),
+  });
+
 export const enginesQuery = (project: string) =>
   queryOptions({
     queryKey: keys.list(project, 'engines'),

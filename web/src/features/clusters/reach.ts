@@ -1,24 +1,19 @@
+import type { Cluster } from '~/api/schema';
 import type { Tone } from '~/shared/lib/statuses';
 import { count } from '~/shared/lib/bytes';
 
-/** An address that only programs on the same machine can connect to. */
-export const isLocal = (host: string): boolean =>
-  host === 'localhost' || host === '::1' || /^127(\.\d{1,3}){3}$/.test(host);
-
-/** Who can connect: by the address that is listened on, and by the list. */
-export function reachOf(
-  host: string,
-  list: readonly { cidr: string }[],
-): { tone: Tone; text: string } {
-  const admitsAll =
-    list.length === 0 ||
-    list.some(({ cidr }) => cidr === '0.0.0.0/0' || (cidr === '::/0' && host.includes(':')));
-  if (!admitsAll)
-    return {
-      tone: 'good',
-      text: `Only ${count(list.length, 'address or range', 'addresses or ranges')} can connect`,
-    };
-  return isLocal(host)
-    ? { tone: 'idle', text: 'Only this server can connect' }
-    : { tone: 'bad', text: 'Any IP address can connect' };
+/** Puts the server's judgement of who can connect into words. */
+export function describeAccess(cluster: Cluster): { tone: Tone; text: string } {
+  switch (cluster.access) {
+    case 'allow_list': {
+      const listed = count(cluster.allow_list.length, 'address or range', 'addresses or ranges');
+      return { tone: 'good', text: `Only ${listed} can connect` };
+    }
+    case 'local':
+      return { tone: 'idle', text: 'Only this server can connect' };
+    case 'open':
+      return { tone: 'bad', text: 'Any IP address can connect' };
+    default:
+      return { tone: 'unknown', text: 'It is not known who can connect' };
+  }
 }

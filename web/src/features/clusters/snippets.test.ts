@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { guessed, HIDDEN, snippets } from './snippets';
+import { snippets } from './snippets';
 
 const login = {
   user: 'orders_db',
@@ -35,19 +35,7 @@ it('connects to MariaDB with its own scheme', () => {
   expect(of('mariadb', 'url', { user: 'app', database: 'app', port: 3306 })).toBe(
     'mysql://app:a%2Fb%40c@127.64.0.4:3306/app',
   );
-  expect(guessed({ fixed_user: 'app' }, 'orders-db', 'h', 1)).toMatchObject({
-    user: 'app',
-    database: 'app',
-  });
   expect(of('mysql', 'shell')).toMatch(/^mysql --host=127.64.0.4 /);
-});
-
-it('shows dots until somebody looks', () => {
-  expect(guessed({ fixed_user: null }, 'orders-db', 'h', 1)).toMatchObject({
-    user: 'orders_db',
-    password: HIDDEN,
-    database: 'orders_db',
-  });
 });
 
 it('connects to ClickHouse, Kafka and Keycloak', () => {

@@ -372,14 +372,3 @@ export function snippets(
     ]
   );
 }
-
-/** Returns the login to show until the credentials are loaded: the default user and database names, and a hidden password. */
-export function guessed(
-  engine: Pick<EngineEntry, 'fixed_user'>,
-  cluster: string,
-  host: string,
-  port: number,
-): Login {
-  const user = engine.fixed_user ?? cluster.replaceAll('-', '_');
-  return { user, password: HIDDEN, host, port, database: user };
-}

@@ -41,13 +41,13 @@ it('says how the log is kept, trouble first', () => {
 });
 
 it('begins a change with what stands', () => {
-  expect(keepingDraft(kept(), ['local', 'far'])).toEqual({
+  expect(keepingDraft(kept(), ['local', 'far'], 7)).toEqual({
     on: true,
     days: 14,
     storages: ['local'],
   });
   expect(
-    keepingDraft(kept({ on: false, keep_days: null, storages: [] }), ['local', 'far']),
+    keepingDraft(kept({ on: false, keep_days: null, storages: [] }), ['local', 'far'], 7),
   ).toEqual({ on: true, days: 7, storages: ['local', 'far'] });
   expect(keepingFaults({ on: true, days: '', storages: [] })).toEqual({
     days: 'Use 1 to 3650 days.',
@@ -81,10 +81,12 @@ it('reads and writes the rules', () => {
     keepLast: expect.stringContaining('1 or more'),
     minKeep: 'Enter a number from 1 to 1000.',
   });
-  expect(policyText(policy)).toBe(
+  expect(policyText(policy, 7)).toBe(
     'Taken from a replica if one is in sync. The last 2 good backups are always kept. Manual backups are kept 7 days.',
   );
-  expect(policyText({ ...policy, from: 'primary', manual_keep_last: 5, manual_limit: true })).toBe(
+  expect(
+    policyText({ ...policy, from: 'primary', manual_keep_last: 5, manual_limit: true }, 7),
+  ).toBe(
     'Taken from the primary. The last 2 good backups are always kept. The last 5 manual backups are kept. At most one manual backup an hour.',
   );
 });

@@ -29,11 +29,18 @@ export interface Keeping {
 }
 
 /** Returns the initial form. It is always on, because the dialog also enables PITR. `usual` are the cluster's storages. */
-export const keepingDraft = (p: PointInTime, usual: readonly string[]): Keeping => ({
+export const keepingDraft = (
+  p: PointInTime,
+  usual: readonly string[],
+  defaultDays: number,
+): Keeping => ({
   on: true,
-  days: p.keep_days ?? 7,
-  storages: p.on ? p.storages.map((s) => s.storage) : usual,
+  days: p.keep_days ?? defaultDays,
+  storages: archiveStorages(p, usual),
 });
+
+const archiveStorages = (p: PointInTime, usual: readonly string[]) =>
+  p.on ? p.storages.map((s) => s.storage) : usual;
 
 /** Builds the request. It names the storages only if the user has changed them. */
 export const keepingBody = (
@@ -45,7 +52,7 @@ export const keepingBody = (
     ? {
         on: true,
         keep_days: Number(draft.days),
-        ...storagesUnlessDefault(draft.storages, keepingDraft(p, usual).storages),
+        ...storagesUnlessDefault(draft.storages, archiveStorages(p, usual)),
       }
     : { on: false };
 
@@ -63,7 +70,7 @@ export interface PolicyDraft {
   from: BackupPolicy['from'];
   /** Whether at most one manual backup an hour is allowed. */
   limit: boolean;
-  /** How many manual backups are kept. If it is empty, they are kept for seven days. */
+  /** How many manual backups are kept. If it is empty, they are kept for the default number of days. */
   keepLast: number | string;
   /** How many good backups are always kept. */
   minKeep: number | string;
@@ -104,13 +111,13 @@ const SOURCES: EnumTable<ReadFrom, string> = {
 };
 
 /** Describes the backup rules. With `fixedSource`, the node that backups are read from cannot be chosen, and is not mentioned. */
-export function policyText(p: BackupPolicy, fixedSource = false): string {
+export function policyText(p: BackupPolicy, manualDays: number, fixedSource = false): string {
   const from = entryOf(SOURCES, p.from) ?? `Taken from “${p.from}”`;
   const least =
     p.min_keep === 1 ? 'The last good backup is' : `The last ${p.min_keep} good backups are`;
   const manual = p.manual_keep_last
     ? `The last ${count(p.manual_keep_last, 'manual backup')} ${p.manual_keep_last === 1 ? 'is' : 'are'} kept`
-    : 'Manual backups are kept 7 days';
+    : `Manual backups are kept ${count(manualDays, 'day')}`;
   return `${fixedSource ? '' : `${from}. `}${least} always kept. ${manual}.${p.manual_limit ? ' At most one manual backup an hour.' : ''}`;
 }
 

@@ -18,6 +18,8 @@ import {
   whenText,
 } from './model';
 
+const DEFAULTS = { schedule_hour: 3, schedule_days: 7 };
+
 const nightly = whenOf({ every_day: true, every_hour: false, days: [], hours: [3] } as never);
 const busy = whenOf({
   every_day: false,
@@ -49,12 +51,12 @@ it('knows times between the hours', () => {
     14,
   ]);
   expect(grid(when)[0]?.[3]).toBe(1);
-  const draft = { ...draftOf(undefined, 'UTC', ['local']), hours: [], between: ['3:30'] };
+  const draft = { ...draftOf(undefined, 'UTC', ['local'], DEFAULTS), hours: [], between: ['3:30'] };
   expect([bodyOf(draft).times, faults({ ...draft, name: 'odd' }, [])]).toEqual([['3:30'], {}]);
 });
 
 it('asks for no days where generations are kept', () => {
-  const draft = { ...draftOf(undefined, 'UTC', ['local']), name: 'old', keepDays: '' };
+  const draft = { ...draftOf(undefined, 'UTC', ['local'], DEFAULTS), name: 'old', keepDays: '' };
   expect(faults(draft, []).retention).toBeDefined();
   expect(faults(draft, [], undefined, { retention: { gfs: { daily: 7 } } } as never)).toEqual({});
 });
@@ -93,7 +95,7 @@ it('knows a tighter retention', () => {
 });
 
 it('finds each fault under its field', () => {
-  const empty = { ...draftOf(undefined, 'UTC', []), days: [], hours: [], keepDays: '' };
+  const empty = { ...draftOf(undefined, 'UTC', [], DEFAULTS), days: [], hours: [], keepDays: '' };
   expect(Object.keys(faults(empty, [])).toSorted()).toEqual([
     'days',
     'hours',
@@ -101,14 +103,14 @@ it('finds each fault under its field', () => {
     'retention',
     'storages',
   ]);
-  const good = { ...draftOf(undefined, 'Europe/Berlin', ['local']), name: 'nightly' };
+  const good = { ...draftOf(undefined, 'Europe/Berlin', ['local'], DEFAULTS), name: 'nightly' };
   expect(faults(good, [])).toEqual({});
   expect(faults(good, ['nightly']).name).toContain('already');
 });
 
 it('begins a new schedule with the storages of its cluster, and names only others', () => {
   const usual = ['local', 'far'];
-  const draft = draftOf(undefined, 'UTC', usual);
+  const draft = draftOf(undefined, 'UTC', usual, DEFAULTS);
   expect(draft.storages).toEqual(usual);
   expect(bodyOf(draft, undefined, usual)).not.toHaveProperty('storages');
   expect(bodyOf({ ...draft, storages: ['far'] }, undefined, usual).storages).toEqual(['far']);
@@ -129,7 +131,7 @@ it('sends what the form says, and keeps generations it does not show', () => {
     overlap: 'skip',
     retention: { days: 7, gfs: { weekly: 4 } },
   } as unknown as Schedule;
-  const draft = { ...draftOf(before, 'UTC', []), keepDays: 14 };
+  const draft = { ...draftOf(before, 'UTC', [], DEFAULTS), keepDays: 14 };
   expect(bodyOf(draft, before)).toEqual({
     name: 'x',
     every_day: true,
@@ -156,7 +158,7 @@ const spread = {
 } as unknown as Schedule;
 
 it('keeps copies for a shorter time, and what waits waiting', () => {
-  const draft = draftOf(spread, 'UTC', []);
+  const draft = draftOf(spread, 'UTC', [], DEFAULTS);
   expect(bodyOf(draft, spread)).toMatchObject({
     storages: ['local', 'far'],
     copy_retention: { local: 7 },
@@ -171,7 +173,7 @@ it('keeps copies for a shorter time, and what waits waiting', () => {
 });
 
 it('holds copies to what the backup is kept, where that is by days alone', () => {
-  const draft = { ...draftOf(spread, 'UTC', []), copyDays: { local: 120 } };
+  const draft = { ...draftOf(spread, 'UTC', [], DEFAULTS), copyDays: { local: 120 } };
   expect(Object.keys(copiesWrong(draft, spread).of)).toEqual(['local']);
   expect(faults(draft, []).copies).toBeDefined();
   expect(copiesWrong({ ...draft, keepLast: 10 }, spread)).toEqual({ of: {} });
@@ -185,7 +187,7 @@ it('holds copies to what the backup is kept, where that is by days alone', () =>
 });
 
 it('knows where copies go sooner than before', () => {
-  const draft = draftOf(spread, 'UTC', []);
+  const draft = draftOf(spread, 'UTC', [], DEFAULTS);
   expect([
     copiesTighter(spread, draft),
     copiesTighter(spread, { ...draft, copyDays: { local: 3 } }),

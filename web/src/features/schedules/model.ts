@@ -1,5 +1,13 @@
 import { wordOf, type EnumTable } from '~/api/enums';
-import type { Gfs, Overlap, Retention, Schedule, SetSchedule, Weekday } from '~/api/schema';
+import type {
+  Defaults,
+  Gfs,
+  Overlap,
+  Retention,
+  Schedule,
+  SetSchedule,
+  Weekday,
+} from '~/api/schema';
 import {
   copyBodyOf,
   copyFaults,
@@ -199,14 +207,19 @@ export interface Draft extends When {
 }
 
 /** A new schedule begins with the `usual` storages of its cluster or group. */
-export function draftOf(s: Schedule | undefined, zone: string, usual: readonly string[]): Draft {
+export function draftOf(
+  s: Schedule | undefined,
+  zone: string,
+  usual: readonly string[],
+  defaults: Pick<Defaults, 'schedule_hour' | 'schedule_days'>,
+): Draft {
   if (!s)
     return {
       name: '',
       days: [...weekdays],
-      hours: [3],
+      hours: [defaults.schedule_hour],
       timeZone: zone,
-      keepDays: 7,
+      keepDays: defaults.schedule_days,
       keepLast: '',
       storages: [...usual],
       copyDays: {},

@@ -1,118 +1,98 @@
-import type { Action } from '~/api/schema';
+import { valueName } from '~/api/enums';
+import type { Cluster } from '~/api/schema';
 import { plainText } from './messages';
 import { duration, moment, parse, type Clock } from './time';
 import type { Tone } from './statuses';
 
-/** What the server reports about a cluster's latest restore point. A drill is a restore test. */
-export interface Facts {
-  /** The time of the latest restore point. Absent if there is no good backup. */
-  to?: string | null;
-  copies: number;
-  copies_verified: number;
-  last_drill_at?: string | null;
-  last_drill_seconds?: number | null;
-  contents?: string | null;
-  sentence: string;
-}
-
-/** The state of the cluster, which can make its restore point worse than it looks. */
+/** The details that the texts quote. */
 export interface Context {
-  /** Alerts that hold now, by kind. */
-  alerts?: readonly { kind: string; sentence: string; actions?: Action[] }[];
+  alerts?: Cluster['alerts'];
   /** When a node of the cluster last answered, in ms since 1970. */
   heardAt?: number;
-  unreachable?: boolean;
-  /** Mainstay does not run the cluster, so it cannot test a restore. */
-  attached?: boolean;
   deleted?: boolean;
-  isStagingCopy?: boolean;
 }
 
-/** The recommended next step: back up, run a restore test, look into a problem, or check the storage. */
-export type Way = 'back_up' | 'drill' | 'look' | 'check_storage';
-
-/** A status sentence with its tone. */
-export interface Said {
+/** A status sentence with its tone, and the recommended next step if there is one. */
+export interface RecoveryStatus {
   tone: Tone;
   text: string;
-  /** The one next step, where there is one. */
-  way?: Way;
+  next?: 'back_up' | 'test_restore';
 }
 
-/** A restore test that is older than this gives a warning: a week and one more day. */
-const MAX_RESTORE_TEST_AGE = 8 * 24 * 3_600_000;
-
-/**
- * Describes how well a cluster can be restored, with times in the reader's zone. The first case that applies decides, and the tone is good
- * only if none of the problems applies.
- */
-export function recoverability(
-  facts: Facts,
+/** Puts the server's judgement of a cluster's restore point into words, with times in the reader's zone. */
+export function describeRecovery(
+  summary: Cluster['recoverability'],
   now: number,
-  context: Context = {},
+  { alerts = [], heardAt, deleted }: Context = {},
   clock: Clock = {},
-): Said {
-  const to = parse(facts.to);
-  const alert = (kind: string) => context.alerts?.find((a) => a.kind === kind);
-  const backupAlert = alert('backup_overdue') ?? alert('backup_failed');
-  if (to === undefined) {
-    if (context.deleted) return { tone: 'bad', text: 'No good backup is left.' };
-    if (backupAlert || alert('copy_unreadable'))
-      return {
-        tone: 'bad',
-        text: 'No good backup, so the cluster cannot be restored.',
-        way: 'back_up',
-      };
-    if (context.isStagingCopy)
+): RecoveryStatus {
+  const time = (at?: string | null) => moment(parse(at) ?? now, now, clock);
+  const point = time(summary.to) + (summary.contents ? ` (${summary.contents})` : '');
+  const start = `The latest restore point is ${point}. ${describeCopies(summary)}`;
+  const testDuration = duration(summary.last_drill_seconds ?? 0);
+  switch (summary.state) {
+    case 'no_good_backup':
+      return deleted
+        ? { tone: 'bad', text: 'No good backup is left.' }
+        : {
+            tone: 'bad',
+            text: 'No good backup, so the cluster cannot be restored.',
+            next: 'back_up',
+          };
+    case 'not_needed':
       return {
         tone: 'idle',
         text: 'This staging copy has no backup. It needs one only if you want to keep changes made in it.',
       };
-    // It is normal for a new cluster to have no backup.
-    return { tone: 'idle', text: 'No backup yet.', way: 'back_up' };
+    case 'no_backup_yet':
+      return { tone: 'idle', text: 'No backup yet.', next: 'back_up' };
+    case 'unreachable': {
+      const since = heardAt === undefined ? '' : ` for ${duration((now - heardAt) / 1000)}`;
+      return {
+        tone: 'unknown',
+        text: `The latest restore point is ${point}. Mainstay has not reached the cluster${since}.`,
+      };
+    }
+    case 'backups_failing': {
+      const alert =
+        alerts.find(({ kind }) => kind === 'backup_overdue') ??
+        alerts.find(({ kind }) => kind === 'backup_failed');
+      const reason = alert ? plainText(alert.sentence, alert.actions) : 'new backups fail';
+      return {
+        tone: 'bad',
+        text: `The latest restore point is still ${point}: ${asClause(reason)}`,
+      };
+    }
+    case 'unverified':
+      return { tone: 'warn', text: `${start}.` };
+    case 'untestable':
+      return {
+        tone: 'idle',
+        text: `${start}. Restore tests are not available for attached clusters.`,
+      };
+    case 'test_failed':
+      return { tone: 'warn', text: `${start}; the last restore or restore test failed.` };
+    case 'untested':
+      return { tone: 'warn', text: `${start}; restore not tested yet.`, next: 'test_restore' };
+    case 'test_outdated':
+      return {
+        tone: 'warn',
+        text: `${start}; restore last tested ${time(summary.last_drill_at)}, in ${testDuration}.`,
+        next: 'test_restore',
+      };
+    case 'good':
+      return { tone: 'good', text: `${start}; restore tested in ${testDuration}.` };
+    default:
+      return {
+        tone: 'unknown',
+        text: `${valueName(summary.state ?? 'unknown')}. ${plainText(summary.sentence)}`,
+      };
   }
-  const point = moment(to, now, clock) + (facts.contents ? ` (${facts.contents})` : '');
-  if (context.unreachable && context.heardAt !== undefined) {
-    return {
-      tone: 'unknown',
-      text: `The latest restore point is ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`,
-      way: 'look',
-    };
-  }
-  if (backupAlert)
-    return {
-      tone: 'bad',
-      text: `The latest restore point is still ${point}: ${asClause(plainText(backupAlert.sentence, backupAlert.actions))}`,
-      way: 'look',
-    };
-  const copies =
-    facts.copies === 1 && facts.copies_verified === 1
-      ? 'Backup verified'
-      : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
-  const start = `The latest restore point is ${point}. ${copies}`;
-  if (facts.copies_verified < facts.copies) return { tone: 'warn', text: `${start}.`, way: 'look' };
-  if (context.attached)
-    return {
-      tone: 'idle',
-      text: `${start}. Restore tests are not available for attached clusters.`,
-    };
-  const tested = parse(facts.last_drill_at);
-  if (alert('drill_failed'))
-    return {
-      tone: 'warn',
-      text: `${start}; the last restore or restore test failed.`,
-      way: 'look',
-    };
-  if (tested === undefined || facts.last_drill_seconds == null)
-    return { tone: 'warn', text: `${start}; restore not tested yet.`, way: 'drill' };
-  const took = duration(facts.last_drill_seconds);
-  if (now - tested > MAX_RESTORE_TEST_AGE)
-    return {
-      tone: 'warn',
-      text: `${start}; restore last tested ${moment(tested, now, clock)}, in ${took}.`,
-      way: 'drill',
-    };
-  return { tone: 'good', text: `${start}; restore tested in ${took}.` };
+}
+
+function describeCopies({ copies, copies_verified: verified }: Cluster['recoverability']): string {
+  if (copies === 1 && verified === 1) return 'Backup verified';
+  return `${verified} of ${copies} ${copies === 1 ? 'copy' : 'copies'} verified`;
 }
 
 /** Makes a sentence fit after a colon: with a lowercase start and a full stop. */

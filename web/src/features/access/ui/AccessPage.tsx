@@ -5,7 +5,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { AllowEntry, Cluster } from '~/api/schema';
 import { meQuery } from '~/features/auth';
-import { clusterQuery, isLocal } from '~/features/clusters';
+import { clusterQuery } from '~/features/clusters';
 import { count } from '~/shared/lib/bytes';
 import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
@@ -176,7 +176,7 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
           changed={changed}
           tag={tag}
           address={address}
-          local={isLocal(c?.endpoints.read_write.host ?? '')}
+          local={c?.endpoints.read_write.local ?? false}
           onAdd={() => address && setList([...list, { cidr: address, note: 'mine' }])}
           onClose={() => setReviewing(false)}
           onStale={reload}
@@ -191,7 +191,7 @@ function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
 function EmptyListNotice({ endpoint }: { endpoint?: Cluster['endpoints']['read_write'] }) {
   if (!endpoint) return null;
   const at = `${endpoint.host}:${endpoint.port}`;
-  return isLocal(endpoint.host) ? (
+  return endpoint.local ? (
     <Sentence tone="idle" banner>
       Only this server can connect: {at} cannot be reached from other machines.
     </Sentence>

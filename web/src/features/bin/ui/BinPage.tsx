@@ -5,6 +5,8 @@ import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
 import { kindOf, recentBackupsQuery } from '~/features/backups';
 import { useEngineTitle, type EngineTitle } from '~/features/clusters';
+import { useDefaults } from '~/features/defaults';
+import { count } from '~/shared/lib/bytes';
 import { currentOf } from '~/shared/lib/current';
 import { localTimes } from '~/shared/lib/messages';
 import { serverNow, useNow } from '~/shared/lib/now';
@@ -30,6 +32,7 @@ type OpenDialog = { what: 'back' | 'purge'; cluster: Cluster };
 
 /** The recycle bin: deleted clusters that can still be restored, and backups whose deletion can still be cancelled. */
 export function BinPage() {
+  const defaults = useDefaults();
   const engineTitle = useEngineTitle();
   const { project } = useParams({ from: '/shell/p/$project/bin' });
   useTitle('Recycle bin', project);
@@ -84,7 +87,8 @@ export function BinPage() {
             <Loaded query={deletingBackups} things="the deleted backups">
               {() => (
                 <EmptyState>
-                  The recycle bin is empty. Deleted clusters stay here for 15 days.
+                  The recycle bin is empty. Deleted clusters stay here for{' '}
+                  {count(defaults.recycle_bin_days, 'day')}.
                 </EmptyState>
               )}
             </Loaded>

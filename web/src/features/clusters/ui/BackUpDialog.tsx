@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { asSentence, withActions } from '~/shared/lib/messages';
 import { sharedStorages, storagesUnlessDefault } from '~/shared/lib/storageList';
@@ -25,8 +26,12 @@ export function BackUpDialog({
   cluster: Cluster;
   onClose: () => void;
 }) {
+  const defaults = useDefaults();
   const [description, setDescription] = useDraft(`backup-${cluster.name}-description`, '');
-  const [days, setDays] = useDraft<number | string>(`backup-${cluster.name}-days`, 7);
+  const [days, setDays] = useDraft<number | string>(
+    `backup-${cluster.name}-days`,
+    defaults.backup_days,
+  );
   const [keep, setKeep] = useDraft(`backup-${cluster.name}-keep`, false);
   const defaultStorages = sharedStorages([cluster]);
   const [chosen, setChosen] = useDraft<string[] | undefined>(

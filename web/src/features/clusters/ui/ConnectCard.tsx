@@ -1,17 +1,19 @@
 import { useState } from 'react';
 import { Button, Checkbox, Group, Stack, Text } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
 import { isSharded } from '~/shared/lib/nodes';
 import { CopyField } from '~/shared/ui/CopyField';
+import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { PageLink } from '~/shared/ui/PageLink';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Secret, useSecret } from '~/shared/ui/Secret';
 import { Sentence } from '~/shared/ui/Sentence';
 import { ViewTabs } from '~/shared/ui/Tabs';
-import { credentialsQuery } from '../queries';
-import { isLocal, reachOf } from '../reach';
-import { guessed, HIDDEN, snippets, type Kind } from '../snippets';
+import { credentialsQuery, loginQuery } from '../queries';
+import { describeAccess } from '../reach';
+import { HIDDEN, snippets, type Kind } from '../snippets';
 import { CaCertificateLink } from './CaCertificateLink';
 import { useDialog } from './dialogContext';
 import { Section } from './Section';
@@ -21,20 +23,20 @@ import { useEngine } from './useEngine';
 /** Says who can connect to the cluster, with buttons to allow network access to a local endpoint or to edit the allow-list. */
 function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const open = useDialog();
-  const { host } = c.endpoints.read_write;
+  const { local } = c.endpoints.read_write;
   const listed = c.allow_list.length;
-  const { tone, text } = reachOf(host, c.allow_list);
+  const { tone, text } = describeAccess(c);
   return (
     <div className={classes.reach}>
       <Sentence tone={tone}>{text}.</Sentence>
       <RoleGate needs="admin">
         <Group gap="sm">
-          {isLocal(host) ? (
+          {local ? (
             <Button variant="default" size="compact-md" onClick={() => open({ what: 'network' })}>
               Allow network access…
             </Button>
           ) : null}
-          {listed > 0 || !isLocal(host) ? (
+          {listed > 0 || !local ? (
             <LinkButton
               size="compact-md"
               to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(c.name)}/access`}
@@ -62,13 +64,17 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const engine = useEngine(project, c);
   const needsTls = Boolean(c.require_tls);
   // TLS is preselected for an endpoint that other machines can reach.
-  const tls = needsTls || (wantsTls ?? !isLocal(rw.host));
-  const allSnippets = engine
-    ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), {
-        sharded: isSharded(c),
-        tls,
-      })
-    : [];
+  const tls = needsTls || (wantsTls ?? !rw.local);
+  const names = useQuery({ ...loginQuery(project, c.name), enabled: c.status !== 'deleting' });
+  const shownLogin =
+    login ?? (names.data && { ...names.data, password: HIDDEN, host: rw.host, port: rw.port });
+  const allSnippets =
+    engine && shownLogin
+      ? snippets(engine, shownLogin, {
+          sharded: isSharded(c),
+          tls,
+        })
+      : [];
   const snippet = allSnippets.find((s) => s.kind === kind) ?? allSnippets[0];
   if (!rw.host) {
     return (
@@ -122,6 +128,9 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             </div>
           ) : null}
         </div>
+        {names.error && !shownLogin ? (
+          <ErrorCard error={names.error} things="the login" retry={() => void names.refetch()} />
+        ) : null}
         <ViewTabs<Kind>
           label="Connection method"
           views={allSnippets.map((s) => [s.kind, s.label] as const)}

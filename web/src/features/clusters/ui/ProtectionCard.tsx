@@ -1,12 +1,10 @@
 import { Switch } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { withActions } from '~/shared/lib/messages';
-import { hasOwnFailover, isSharded } from '~/shared/lib/nodes';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Message } from '~/shared/ui/Message';
 import { useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
-import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { usePatchCluster } from '../queries';
 import { HostFailoverLine } from './HostFailoverLine';
 import { Section } from './Section';
@@ -38,9 +36,6 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
       <span className={classes.value}>{blockedReason ?? text}</span>
     </div>
   );
-  const replicas = c.nodes.filter((n) => n.role !== 'primary' && n.status === 'running');
-  const shards = c.shards ?? [];
-  const shardsWithoutReplica = shards.filter((s) => !replicas.some((n) => n.shard === s.number));
   return (
     <Section title="Protection" order={4}>
       {switchRow(
@@ -51,21 +46,12 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
           ? 'The cluster cannot be stopped or deleted.'
           : 'The cluster can be stopped and deleted.',
       )}
-      {hasOwnFailover(c) ? (
-        <div className={classes.line}>
-          <Sentence tone="idle">
-            {isSharded(c)
-              ? shardFailoverText(shards.length, shardsWithoutReplica.length)
-              : SENT_PAST}
-          </Sentence>
-        </div>
+      {c.failover?.configurable ? (
+        switchRow('Automatic failover', 'auto_failover', c.auto_failover, c.failover.sentence)
       ) : (
-        switchRow(
-          'Automatic failover',
-          'auto_failover',
-          c.auto_failover,
-          failoverText(c.auto_failover, replicas.length),
-        )
+        <div className={classes.line}>
+          <Sentence tone="idle">{c.failover?.sentence}</Sentence>
+        </div>
       )}
       <div className={classes.line}>
         <HostFailoverLine cluster={c} />

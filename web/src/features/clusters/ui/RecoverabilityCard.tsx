@@ -30,7 +30,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
   const clock = useClock();
   useNow(60_000);
   const open = useDialog();
-  const { tone, text, way } = recoverabilityOf(cluster, serverNow(), clock);
+  const { tone, text, next } = recoverabilityOf(cluster, serverNow(), clock);
   const deleted = cluster.status === 'deleted';
   const pitrStartNote = deleted ? undefined : pitrStart(cluster);
   useQuery({
@@ -52,7 +52,7 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
     .flatMap((s) => s.next_runs.slice(0, 1))
     .toSorted()[0];
   // The tone is `bad` if backups have failed. Otherwise the cluster is new and only waits for its first backup.
-  const awaitsFirstBackup = way === 'back_up' && tone !== 'bad';
+  const awaitsFirstBackup = next === 'back_up' && tone !== 'bad';
   const isRunning = backups?.items.some((b) => b.status === 'running');
   return (
     <Section title="Recovery" order={1}>
@@ -84,12 +84,12 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
                 Restore…
               </Button>
             ) : null}
-            {way === 'back_up' ? (
+            {next === 'back_up' ? (
               <Button variant="default" onClick={() => open({ what: 'backup' })}>
                 Back up now
               </Button>
             ) : null}
-            {way === 'drill' && !deleted ? (
+            {next === 'test_restore' && !deleted ? (
               <LinkButton to={`/p/${project}/clusters/${cluster.name}/backups`}>
                 Choose a backup to test
               </LinkButton>

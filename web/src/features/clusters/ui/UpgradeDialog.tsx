@@ -5,6 +5,7 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { timeZone } from '~/features/maintenance';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -58,9 +59,10 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const choices = versions.map((value) => ({ value, label: label(value) }));
   const [chosen, setChosen] = useState<string | null>(null);
   const [when, setWhen] = useDraft<When>(`upgrade-${cluster.name}-when`, 'now');
+  const defaults = useDefaults();
   const [windowText, setWindowText] = useDraft(
     `upgrade-${cluster.name}-window-text`,
-    'sun 03:00-05:00',
+    defaults.maintenance_window,
   );
   // The default is the rebuild, or else the first newer version that is already installed.
   const to = chosen ?? rebuild ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];

@@ -2,6 +2,7 @@ import { useState } from 'react';
 import { Checkbox, Stack, TextInput } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
 import type { CreateBackup, Group } from '~/api/schema';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
@@ -17,8 +18,12 @@ interface Props {
 }
 
 export function BackUpGroupDialog({ project, group, onClose }: Props) {
+  const defaults = useDefaults();
   const [description, setDescription] = useDraft(`backup-${group.id}-description`, '');
-  const [days, setDays] = useDraft<number | string>(`backup-${group.id}-days`, 7);
+  const [days, setDays] = useDraft<number | string>(
+    `backup-${group.id}-days`,
+    defaults.backup_days,
+  );
   const [keep, setKeep] = useDraft(`backup-${group.id}-keep`, false);
   const [key] = useState(newIdempotencyKey);
   const act = useBackUpGroup(project, group.id);

@@ -6,6 +6,7 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { planText } from '~/features/clusters/create';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -31,9 +32,10 @@ export function MaintenanceDialog({
 }) {
   const [choice, setChoice] = useDraft(`${verb}-${cluster.name}-choice`, NO_SIZE);
   const [inWindow, setInWindow] = useDraft(`${verb}-${cluster.name}-in-window`, false);
+  const defaults = useDefaults();
   const [windowText, setWindowText] = useDraft(
     `${verb}-${cluster.name}-window-text`,
-    'sun 03:00-05:00',
+    defaults.maintenance_window,
   );
   const [key] = useState(newIdempotencyKey);
   const navigate = useNavigate();

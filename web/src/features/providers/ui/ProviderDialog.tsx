@@ -9,6 +9,7 @@ import {
 } from '@mantine/core';
 import { newIdempotencyKey } from '~/api/client';
 import type { Provider } from '~/api/schema';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { errorAt } from '~/shared/ui/FieldError';
@@ -39,9 +40,10 @@ export function ProviderDialog({
     },
     ['token', 'secret_key'],
   );
+  const defaults = useDefaults();
   const [limit, setLimit] = useDraft<number | string>(
     `provider-${existing?.id ?? 'new'}-limit`,
-    existing?.max_machines ?? 10,
+    existing?.max_machines ?? defaults.max_machines,
   );
   const [add, change] = [useAddProvider(project), useChangeProvider(project, existing?.id ?? '')];
   const act = existing ? change : add;

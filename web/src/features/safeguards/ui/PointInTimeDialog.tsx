@@ -3,6 +3,7 @@ import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { PointInTime } from '~/api/schema';
 import { NoOffsiteWarning, storageNamesQuery } from '~/features/clusters';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -31,7 +32,8 @@ interface Props {
 
 /** Enables or disables point-in-time recovery, and sets how long and in which storages the WAL archive is kept. */
 export function PointInTimeDialog({ project, cluster, kept, usual, tag, onStale, onClose }: Props) {
-  const [draft, setDraft] = useDraft('pitr', () => keepingDraft(kept, usual));
+  const defaults = useDefaults();
+  const [draft, setDraft] = useDraft('pitr', () => keepingDraft(kept, usual, defaults.pitr_days));
   const { data: storages } = useQuery(storageNamesQuery(project));
   const set = useSetKeeping(project, cluster);
   const fieldErrors = draft.on ? keepingFaults(draft) : {};

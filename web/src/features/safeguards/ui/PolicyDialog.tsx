@@ -2,6 +2,7 @@ import { Checkbox, NumberInput, Radio, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { BackupPolicy } from '~/api/schema';
+import { useDefaults } from '~/features/defaults';
 import { useTaggedDraft } from '~/shared/lib/draft';
 import { useSettled } from '~/shared/lib/settled';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -38,6 +39,7 @@ export function PolicyDialog({
   onStale,
   onClose,
 }: Props) {
+  const defaults = useDefaults();
   const set = useSetPolicy(project, cluster);
   const { draft, setDraft, tag } = useTaggedDraft(
     'policy',
@@ -118,7 +120,7 @@ export function PolicyDialog({
         />
         <NumberInput
           label="Manual backups to keep"
-          description="Leave empty to keep them 7 days. Backups with their own retention are not affected."
+          description={`Leave empty to keep them ${defaults.backup_days} days. Backups with their own retention are not affected.`}
           min={1}
           allowDecimal={false}
           value={draft.keepLast}

@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
+import { useDefaults } from '~/features/defaults';
 import { isSharded } from '~/shared/lib/nodes';
 import { ErrorMessage } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -14,6 +15,7 @@ import { Row } from './Row';
 export function PolicyRow({ project, cluster }: { project: string; cluster: Cluster }) {
   const query = useQuery(policyQuery(project, cluster.name));
   const [open, setOpen] = useState(false);
+  const defaults = useDefaults();
   const p = query.data;
   // Shards are always read from their primaries.
   const fixedSource = cluster.attached || isSharded(cluster);
@@ -25,7 +27,7 @@ export function PolicyRow({ project, cluster }: { project: string; cluster: Clus
   return (
     <Row label="Rules" action={action}>
       {p ? (
-        policyText(p, fixedSource)
+        policyText(p, defaults.backup_days, fixedSource)
       ) : query.error ? (
         <Sentence tone="bad">
           <ErrorMessage error={query.error} />

@@ -20,6 +20,7 @@ import {
   useEngine,
 } from '~/features/clusters';
 import { CopyDays } from '~/features/copies';
+import { useDefaults } from '~/features/defaults';
 import { count } from '~/shared/lib/bytes';
 import { useDraft } from '~/shared/lib/draft';
 import { sharedStorages } from '~/shared/lib/storageList';
@@ -99,8 +100,9 @@ function ScheduleForm({
   usual,
   mayStop,
 }: Props & { storages: readonly string[]; usual: readonly string[]; mayStop: boolean }) {
+  const defaults = useDefaults();
   const [draft, setDraft] = useDraft<Draft>(`schedule-${of.name}-${schedule?.name ?? ''}`, () =>
-    draftOf(schedule, browserZone, usual),
+    draftOf(schedule, browserZone, usual, defaults),
   );
   const [tried, setTried] = useState(false);
   const [key] = useState(newIdempotencyKey);

@@ -4,6 +4,7 @@ import { api, readBody } from '~/api/client';
 import type { Cluster, Operation, PoolMode, SetPooling } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { trackOperation } from '~/features/operations';
+import { useDefaults } from '~/features/defaults';
 import { useDraft } from '~/shared/lib/draft';
 import { useMay } from '~/shared/lib/role';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -30,13 +31,13 @@ const MODES: { value: Mode; label: string; description: string }[] = [
     description: 'A client keeps its server connection until it disconnects.',
   },
 ];
-const DEFAULT_SIZE = 20;
 
 /** Sets the mode and the size of connection pooling. It renders nothing for an engine without a pooler. */
 export function PoolingCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
   const client = useQueryClient();
   const admin = useMay('admin');
+  const defaults = useDefaults();
   // Holds only the edited fields; the others follow the saved state. A request without a mode turns pooling off.
   const [draft, setDraft] = useDraft<{ mode?: Mode; size?: number | string }>('pooling', {});
   const set = useMutation({
@@ -50,7 +51,10 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
     onSuccess: (operation) => trackOperation(client, project, operation as Operation),
   });
   if (!engine?.capabilities.includes('pooling')) return null;
-  const saved = { mode: c.pooling?.mode ?? 'off', size: c.pooling?.size ?? DEFAULT_SIZE } as const;
+  const saved = {
+    mode: c.pooling?.mode ?? 'off',
+    size: c.pooling?.size ?? defaults.pool_size,
+  } as const;
   const { mode, size } = { ...saved, ...draft };
   const same = mode === saved.mode && (mode === 'off' || size === saved.size);
   const blocked = same

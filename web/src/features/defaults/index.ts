@@ -1,0 +1,1 @@
+export { defaultsQuery, useDefaults } from './queries';
