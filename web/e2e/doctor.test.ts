@@ -9,14 +9,14 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   const clusters = new Clusters(page);
   const card = page.getByRole('region', { name: 'Production readiness' });
   const finding = (name: string) => card.getByRole('listitem', { name, exact: true });
-  await clusters.list();
-  const oneHost = finding('The loss of one host stops the cluster');
-  const sessions = oneHost.getByRole('listitem', { name: 'sessions' });
-  await oneHost.locator('summary').click();
+  await clusters.checklist();
+  const untested = finding('Restore not tested yet');
+  const sessions = untested.getByRole('listitem', { name: 'sessions' });
+  await untested.locator('summary').click();
   await sessions.waitFor();
-  expect(await oneHost.getByRole('listitem').count()).toBe(2);
-  expect(await oneHost.getByRole('link', { name: 'Help' }).getAttribute('href')).toBe(
-    '/docs/run/doctor#no_host_failover',
+  expect(await untested.getByRole('listitem').count()).toBe(2);
+  expect(await untested.getByRole('link', { name: 'Help' }).getAttribute('href')).toBe(
+    '/docs/run/doctor#restore_not_tested',
   );
   expect(await card.innerText()).not.toMatch(/`|\bmainstay [a-z]| --[a-z]/);
 
@@ -24,17 +24,17 @@ it('groups the findings, leads to their remedies, and accepts one on purpose', a
   const ask = new Asking(page, 'Accept this finding');
   await ask.dialog.getByRole('textbox', { name: 'Reason' }).fill('only a cache');
   await ask.button('Accept').click();
-  const accepted = finding('Accepted: The loss of one host stops the cluster');
+  const accepted = finding('Accepted: Restore not tested yet');
   await accepted.locator('summary').click();
   await accepted.getByText(/only a cache/).waitFor();
-  expect(await oneHost.getByRole('listitem').count()).toBe(1);
+  expect(await untested.getByRole('listitem').count()).toBe(1);
   await accepted.getByRole('button', { name: 'Reopen' }).click();
   await sessions.waitFor();
 
   await card.getByRole('button', { name: 'Hide findings' }).click();
   await page.reload();
   await card.getByRole('button', { name: 'Show findings' }).waitFor();
-  expect(await oneHost.count()).toBe(0);
+  expect(await untested.count()).toBe(0);
   await world.close(page);
 });
 
@@ -53,7 +53,7 @@ it('leads to point-in-time recovery, and shows the command of a finding that it 
     };
     await route.fulfill({ json: { ...report, findings: [later, ...report.findings] } });
   });
-  await new Clusters(page).list();
+  await new Clusters(page).checklist();
   expect(
     await page.getByRole('listitem', { name: 'No teapot' }).getByRole('textbox').inputValue(),
   ).toBe('mainstay teapot add');

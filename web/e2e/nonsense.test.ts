@@ -53,16 +53,15 @@ it('leads from a refused request to the control that it advises', async () => {
 
 it('leads from a finding to the page of its action', async () => {
   const page = await nonsensePage();
-  await new Clusters(page).list();
-  const card = page.getByRole('region', { name: 'Production readiness' });
+  const card = await new Clusters(page).checklist();
   await card.getByRole('button', { name: 'Accept…' }).first().waitFor();
   // The titles are nonsense, so all findings are opened. The first is open already.
   for (const title of (await card.locator('summary').all()).slice(1)) await title.click();
   await link(
     card.getByRole('listitem', { name: 'shop', exact: true }).filter({ hasText: 'zork' }),
-    'Add host',
+    'Enable PITR',
   ).click();
-  await page.getByRole('heading', { level: 1, name: 'Hosts' }).waitFor();
+  await page.getByRole('button', { name: 'Enable PITR…' }).waitFor();
   await world.close(page);
 });
 

@@ -112,7 +112,7 @@ it('runs a rehearsal, downloads its report and schedules the next one, on a phon
   const clusters = new Clusters(page);
   const checklist = page.getByRole('region', { name: 'Production readiness' });
   const step = checklist.getByRole('listitem', { name: 'Disaster recovery not rehearsed yet' });
-  await clusters.list();
+  await clusters.checklist();
   await step.locator('summary').click();
   await step.getByRole('link', { name: 'Go to rehearsals' }).click();
   const card = page.getByRole('region', { name: 'Recovery rehearsals' });

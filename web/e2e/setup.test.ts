@@ -19,7 +19,7 @@ const step = (page: Page, name: string) =>
 
 /** Opens a later step of the checklist, and follows its link. */
 async function follow(page: Page, title: string, link: string) {
-  await new Clusters(page).list();
+  await new Clusters(page).checklist();
   await step(page, title).locator('summary').click();
   await step(page, title).getByRole('link', { name: link, exact: true }).click();
 }
@@ -52,7 +52,7 @@ it('generates the secret of a webhook that is given none, and shows it once', as
 
 it('opens the first step, which leads to its dialog', async () => {
   const page = await world.newPage();
-  await new Clusters(page).list();
+  await new Clusters(page).checklist();
   await step(page, 'No off-site backup storage').getByRole('link', { name: 'Add storage' }).click();
   await new Asking(page, 'Add storage').confirm('Cancel');
   expect(page.url()).not.toContain('open');
@@ -82,7 +82,7 @@ it('asks an administrator for the recovery kit alone, until it is saved', async 
   await page.getByText('Keys of the project default').click();
   await exportKit.waitFor();
 
-  await new Clusters(page).list();
+  await new Clusters(page).checklist();
   await step(page, 'No off-site backup storage').waitFor();
   expect(await page.getByRole('listitem', { name: /kit not saved/ }).count()).toBe(0);
   await world.close(page);
@@ -114,7 +114,7 @@ it('adds a heartbeat by its address alone', async () => {
     .fill(`http://127.0.0.1:${(monitor.address() as AddressInfo).port}/ping`);
   await ask.confirm('Add heartbeat');
   await page.getByText('A heartbeat every minute').waitFor();
-  await new Clusters(page).list();
+  await new Clusters(page).checklist();
   await step(page, 'No off-site backup storage').waitFor();
   expect(await step(page, title).count()).toBe(0);
   await world.close(page);

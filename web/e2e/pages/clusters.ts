@@ -17,6 +17,16 @@ export class Clusters {
     await this.page.getByRole('heading', { level: 1, name: 'Clusters' }).waitFor();
   }
 
+  /** Goes to the list, and opens its checklist for production. */
+  async checklist(): Promise<Locator> {
+    await this.list();
+    const card = this.page.getByRole('region', { name: 'Production readiness' });
+    const toggle = card.getByRole('button', { name: /^(Show|Hide) findings/ });
+    if ((await toggle.getAttribute('aria-expanded')) === 'false') await toggle.click();
+    await card.getByRole('listitem').first().waitFor();
+    return card;
+  }
+
   row(name: string): Locator {
     return this.page.getByRole('row', { name: new RegExp(name) });
   }

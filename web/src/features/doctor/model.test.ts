@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { placeOf, statePrefix, summaryOf } from './model';
+import { headline, placeOf, summaryOf } from './model';
 
 it('is good only if every check was made and nothing is open', () => {
   expect(summaryOf([])).toEqual({ tone: 'good', text: 'No open findings.' });
@@ -32,6 +32,8 @@ it('leads to the page of the cluster, the project or the installation', () => {
 it('never counts a state or code of a later version as good', () => {
   const later = 'snoozed' as never;
   expect(summaryOf([{ state: later }]).tone).toBe('unknown');
-  expect(statePrefix(later)).toBe('Snoozed: ');
+  expect(headline({ state: later, title: 'No teapot', objects: [] } as never)).toBe(
+    'Snoozed: No teapot',
+  );
   expect(placeOf(later, 'lab', 'shop')).toBeUndefined();
 });

@@ -1,17 +1,18 @@
-import { entryOf, valueName, type EnumTable } from '~/api/enums';
+import { entryOf, valueName } from '~/api/enums';
 import type { Finding, FindingObject } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
+import { plainText } from '~/shared/lib/messages';
 import type { Tone } from '~/shared/lib/statuses';
 
-const PREFIXES: EnumTable<Finding['state'], string> = {
-  open: '',
-  unknown: 'Could not check whether this applies: ',
-  accepted: 'Accepted: ',
-};
-
-/** What stands before the title of a finding. */
-export const statePrefix = (state: Finding['state']): string =>
-  entryOf(PREFIXES, state) ?? `${valueName(state)}: `;
+/** Returns the line that names a finding. A title states a defect, so a check that could not be made shows the reason in its place. */
+export function headline(finding: Finding): string {
+  if (finding.state === 'open') return finding.title;
+  if (finding.state === 'accepted') return `Accepted: ${finding.title}`;
+  const [first] = finding.objects;
+  if (finding.state !== 'unknown' || !first) return `${valueName(finding.state)}: ${finding.title}`;
+  const more = finding.count > 1 ? ` (and ${finding.count - 1} more)` : '';
+  return `Could not check: ${plainText(first.detail, first.actions)}${more}`;
+}
 
 /**
  * The link to the page where a finding is fixed. `{cluster}` and `{project}` in `to` stand for their URL paths. `opens` is the query

@@ -9,8 +9,8 @@ export interface Preferences {
   /** Columns left out, by table. */
   hidden: Record<string, string[]>;
   project: string | null;
-  /** Projects whose checklist for production was hidden. */
-  ready: string[];
+  /** The projects whose checklist for production the user has opened. */
+  checklistOpenIn: string[];
 }
 
 // The list of all backups has a column for the cluster, and no room for the duration on a laptop's screen.
@@ -21,7 +21,7 @@ const defaults: Preferences = {
   screenReader: false,
   hidden: { 'all-backups': ['took'] },
   project: null,
-  ready: [],
+  checklistOpenIn: [],
 };
 const KEY = 'mainstay-preferences';
 

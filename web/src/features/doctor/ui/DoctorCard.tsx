@@ -1,30 +1,26 @@
-import { useState } from 'react';
 import { Button, Card, Group, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { prefer, usePreference } from '~/shared/lib/preferences';
-import { useMay } from '~/shared/lib/role';
 import { Sentence } from '~/shared/ui/Sentence';
 import { summaryOf } from '../model';
 import { doctorQuery } from '../queries';
 import { FindingItem } from './FindingItem';
 import classes from './Doctor.module.css';
 
-/** The checklist for production, which is the server's findings in its order. Owners see the list until it is done or they hide it. */
+/** The checklist for production, which is the server's findings in its order. Until the user opens it, it shows only the most urgent one. */
 export function DoctorCard({ project }: { project: string }) {
   const { data, isError } = useQuery(doctorQuery(project));
-  const owner = useMay('owner');
-  const hiddenIn = usePreference('ready');
-  const [asked, setAsked] = useState<boolean>();
+  const openedIn = usePreference('checklistOpenIn');
   const findings = data?.findings ?? [];
   const summary = summaryOf(findings);
-  const expanded =
-    asked ?? (owner && !hiddenIn.includes(project) && findings.some((f) => f.state === 'open'));
-  const toggle = () => {
-    setAsked(!expanded);
+  const mostUrgent = findings.find((finding) => finding.state === 'open');
+  const expanded = openedIn.includes(project);
+  const toggle = () =>
     prefer({
-      ready: expanded ? [...hiddenIn, project] : hiddenIn.filter((other) => other !== project),
+      checklistOpenIn: expanded
+        ? openedIn.filter((other) => other !== project)
+        : [...openedIn, project],
     });
-  };
   return (
     <Card
       withBorder
@@ -39,6 +35,9 @@ export function DoctorCard({ project }: { project: string }) {
           <h2 className={classes.title}>Production readiness</h2>
           {isError ? <Sentence tone="unknown">The checks could not be run.</Sentence> : null}
           {data && !isError ? <Sentence tone={summary.tone}>{summary.text}</Sentence> : null}
+          {mostUrgent && !expanded && !isError ? (
+            <Text c="dimmed">Most urgent: {mostUrgent.title}.</Text>
+          ) : null}
         </Group>
         {findings.length > 0 ? (
           <Button variant="subtle" size="compact-sm" aria-expanded={expanded} onClick={toggle}>

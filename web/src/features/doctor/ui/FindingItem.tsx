@@ -3,6 +3,7 @@ import { TextInput } from '@mantine/core';
 import type { Finding, FindingObject } from '~/api/schema';
 import { linkOf } from '~/shared/lib/actions';
 import { useDraft } from '~/shared/lib/draft';
+import { plainText } from '~/shared/lib/messages';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -13,7 +14,7 @@ import { ManualLink } from '~/shared/ui/ManualLink';
 import { WithCommands } from '~/shared/ui/Message';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Time } from '~/shared/ui/Time';
-import { labelOf, nameOf, placeOf, statePrefix } from '../model';
+import { headline, labelOf, nameOf, placeOf } from '../model';
 import { useAcceptFinding, useReopenFinding } from '../queries';
 import classes from './Doctor.module.css';
 
@@ -26,7 +27,7 @@ interface Props {
 export function FindingItem({ project, finding: f, isNext }: Props & { isNext: boolean }) {
   const [toggled, setToggled] = useState<boolean>();
   const isOpen = toggled ?? isNext;
-  const title = `${statePrefix(f.state)}${f.title}`;
+  const title = headline(f);
   const more = f.count - f.objects.length;
   return (
     <li aria-label={title}>
@@ -142,8 +143,8 @@ function AcceptDialog({
       onConfirm={confirm}
     >
       <p style={{ margin: 0 }}>
-        {labelOf(f, o)}: {f.title}. The finding no longer counts until you reopen it. Your decision
-        is recorded in the audit log.
+        {labelOf(f, o)}: {f.state === 'open' ? f.title : plainText(o.detail, o.actions)}. The
+        finding no longer counts until you reopen it. Your decision is recorded in the audit log.
       </p>
       <TextInput
         label="Reason (optional)"
