@@ -207,7 +207,7 @@ export const PROJECT_DIALOGS: Stop[] = [
   ['palette', 'clusters', press('Control+k')],
   ['shortcuts', 'clusters', /^You: /, /^Keyboard shortcuts/],
   ['tray', 'clusters', /^Operations: /],
-  ['finding-accept', 'clusters', 'Accept…'],
+  ['finding-accept', 'clusters', 'Show findings', 'Accept…'],
   ['operation', 'operations?show=all', firstLink],
   ['audit-entry', 'audit', firstLink],
   ['group-create', 'groups', 'Create group'],
@@ -294,6 +294,8 @@ export const PROJECT_DIALOGS: Stop[] = [
     'Continue',
     see('Add Mainstay to your app'),
   ],
+  ['person-disable', '/users', menu(PERSON.name), 'Disable user…'],
+  ['person-delete', '/users', menu(PERSON.name), 'Delete user…'],
   ['second-factor-require', '/users', 'Require…'],
   [
     'password-link',

@@ -2,8 +2,9 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, readBody, readResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pollUnlessLive, polled } from '~/api/polling';
+import { meQuery } from '~/features/auth';
 import { allPages, wholeList } from '~/api/pages';
-import type { Invite, Plan, Role } from '~/api/schema';
+import type { Invite, PatchUser, Plan, Role, User } from '~/api/schema';
 
 const NOUN = 'members';
 
@@ -167,5 +168,37 @@ export function useResetSecondFactor() {
         api.DELETE('/api/v1/users/{id}/second-factor', { params: { path: { id }, query: {} } }),
       ),
     onSuccess,
+  });
+}
+
+/** A change of a user's status or rights, or the user's deletion. */
+export type UserChange = PatchUser | 'delete';
+
+async function changeUser(user: User, change: UserChange, query: { dry_run?: 'true' }) {
+  const params = { path: { id: user.id }, query };
+  return change === 'delete'
+    ? readBody(api.DELETE('/api/v1/users/{id}', { params, body: { confirm: user.name } }))
+    : readBody(api.PATCH('/api/v1/users/{id}', { params, body: change }));
+}
+
+/** What ends with the change, and which secrets the user has seen. */
+export const userChangePlanQuery = (user: User, change: UserChange) =>
+  queryOptions({
+    queryKey: keys.plan('/installation', 'users', user.id, 'change', { change }),
+    queryFn: async () => (await changeUser(user, change, { dry_run: 'true' })) as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useChangeUser(user: User, change: UserChange) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: () => changeUser(user, change, {}),
+    onSuccess: async () => {
+      // Administrators can change themselves, and may then no longer list the users.
+      const isSelf = client.getQueryData(meQuery.queryKey)?.id === user.id;
+      await client.invalidateQueries({ queryKey: isSelf ? meQuery.queryKey : ['/users'] });
+    },
   });
 }

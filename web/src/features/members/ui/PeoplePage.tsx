@@ -19,9 +19,15 @@ import {
   useRequireSecondFactor,
   useResetSecondFactor,
 } from '../queries';
+import { actionsFor, ChangeUserDialog, type UserAction } from './ChangeUserDialog';
 import { PasswordLinkDialog } from './PasswordLinkDialog';
 
 const secondFactor = (user: User) => (user.second_factor ? 'Enabled' : 'None');
+
+const note = (user: User) =>
+  [user.administrator ? 'administrator' : '', user.disabled_at ? 'disabled' : '']
+    .filter(Boolean)
+    .join(', ');
 
 const columns: Column<User>[] = [
   { id: 'name', head: 'Name', cell: (user) => user.name },
@@ -33,14 +39,7 @@ const columns: Column<User>[] = [
     sort: (user) => parse(user.last_seen_at),
     cell: (user) => <Time at={user.last_seen_at} as="age" none="Never signed in" />,
   },
-  {
-    id: 'note',
-    head: 'Note',
-    cell: (user) =>
-      [user.administrator ? 'administrator' : '', user.disabled_at ? 'cannot sign in' : '']
-        .filter(Boolean)
-        .join(', '),
-  },
+  { id: 'note', head: 'Note', cell: note },
 ];
 
 /** The users of all projects, for administrators. */
@@ -64,6 +63,7 @@ function People() {
   const policy = useQuery(secondFactorPolicyQuery);
   const [resettingFactor, setResettingFactor] = useState<User>();
   const [resettingPassword, setResettingPassword] = useState<User>();
+  const [changing, setChanging] = useState<{ user: User; action: UserAction }>();
   const menu = (user: User): MenuItem[] => [
     { label: 'Reset password…', onClick: () => setResettingPassword(user) },
     {
@@ -72,6 +72,11 @@ function People() {
       blocked: user.second_factor ? undefined : `${user.name} has no second factor.`,
       onClick: () => setResettingFactor(user),
     },
+    ...actionsFor(user).map((action) => ({
+      label: `${action.label}…`,
+      danger: action.danger,
+      onClick: () => setChanging({ user, action }),
+    })),
   ];
   return (
     <Stack gap="lg">
@@ -93,6 +98,7 @@ function People() {
                 <Text fw={500}>{user.name}</Text>
                 <Text size="sm" c="dimmed">
                   {user.email} · Second factor: {secondFactor(user)}
+                  {note(user) ? ` · ${note(user)}` : null}
                 </Text>
               </div>
             )}
@@ -105,6 +111,7 @@ function People() {
           onClose={() => setResettingPassword(undefined)}
         />
       ) : null}
+      {changing ? <ChangeUserDialog {...changing} onClose={() => setChanging(undefined)} /> : null}
       {resettingFactor ? (
         <ResetDialog user={resettingFactor} onClose={() => setResettingFactor(undefined)} />
       ) : null}
