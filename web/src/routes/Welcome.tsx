@@ -1,6 +1,7 @@
-import { useEffect, useState } from 'react';
+import { useEffect, useState, type ReactNode } from 'react';
 import { Anchor, Button, PasswordInput, Stack, Text, TextInput } from '@mantine/core';
 import { useForm } from '@mantine/form';
+import { useWindowEvent } from '@mantine/hooks';
 import { Link, useNavigate } from '@tanstack/react-router';
 import type { LinkShown } from '~/api/schema';
 import { isProblem } from '~/api/problem';
@@ -12,29 +13,43 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Door } from './Door';
 
-/** Reads the token from the URL's fragment, which no server sees, and removes it from the URL. */
+/**
+ * Returns the link's token. It comes in the URL's fragment, which no server sees. From there it moves to the state of the history entry,
+ * which the address bar does not show and a reload keeps.
+ */
 function takeToken(): string | undefined {
-  const token = new URLSearchParams(location.hash.slice(1)).get('token') ?? undefined;
-  if (token) history.replaceState(history.state, '', location.pathname);
-  return token;
+  const token = new URLSearchParams(location.hash.slice(1)).get('token');
+  if (token) history.replaceState({ ...history.state, linkToken: token }, '', location.pathname);
+  return token ?? (history.state as { linkToken?: string } | null)?.linkToken;
 }
-
-/** Keeps the token for a second mount of the page, when it is no longer in the URL. */
-let rememberedToken: string | undefined;
 
 /** The page behind a one-time link, which sets up the first administrator, accepts an invitation or sets a new password. */
 export function Welcome() {
   useTitle('Welcome');
-  const [token] = useState(() => {
-    rememberedToken = takeToken() ?? rememberedToken;
-    return rememberedToken;
-  });
+  const [token, setToken] = useState(takeToken);
+  // Another link that is opened in this tab changes only the fragment, so the page is not loaded again.
+  useWindowEvent('hashchange', () => setToken(takeToken()));
+  if (token) return <OpenedLink key={token} token={token} />;
+  return (
+    <InvalidLink>
+      This link is incomplete. Open the whole link, including the part after the #.
+    </InvalidLink>
+  );
+}
+
+function OpenedLink({ token }: { token: string }) {
   const look = useLinkLook();
   const { mutate } = look;
   useEffect(() => {
-    if (token) mutate(token);
+    mutate(token);
   }, [token, mutate]);
-  if (!token || isProblem(look.error, 404) || isProblem(look.error, 401)) return <InvalidLink />;
+  if (isProblem(look.error, 404) || isProblem(look.error, 401))
+    return (
+      <InvalidLink>
+        This link was already used or has expired. Ask the person who sent it for a new link. If you
+        are setting up Mainstay, run <code>mainstay up</code> on the server.
+      </InvalidLink>
+    );
   const accept = look.data ? (
     <Accept token={token} link={look.data} />
   ) : look.error ? (
@@ -50,14 +65,11 @@ export function Welcome() {
 }
 
 /** The page for a link that is used, expired or incomplete. */
-function InvalidLink() {
+function InvalidLink({ children }: { children: ReactNode }) {
   return (
     <Door title="This link does not work">
       <Stack gap="md">
-        <Sentence tone="warn">
-          This link was already used or has expired. Ask the person who sent it for a new link. If
-          you are setting up Mainstay, run <code>mainstay up</code> on the server.
-        </Sentence>
+        <Sentence tone="warn">{children}</Sentence>
         <Anchor renderRoot={(props) => <Link to="/sign-in" {...props} />}>Sign in</Anchor>
       </Stack>
     </Door>
