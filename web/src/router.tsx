@@ -7,15 +7,16 @@ import {
   redirect,
 } from '@tanstack/react-router';
 import type { QueryClient } from '@tanstack/react-query';
+import { homeProject, roleIn } from './app/projects';
 import { queryClient } from './app/Providers';
 import { Shell } from './app/Shell';
 import { isProblem } from './api/problem';
 import { meQuery } from './features/auth';
 import { clusterQuery, clustersQuery } from './features/clusters';
+import { defaultsQuery } from './features/defaults';
 import { ClusterFrame } from './routes/ClusterFrame';
 import { Clusters } from './routes/Clusters';
 import { Missing, MissingOutsideShell, PageError } from './routes/Missing';
-import { preference } from './shared/lib/preferences';
 import { Waiting } from './shared/ui/Skeletons';
 import { auditSearch } from './features/audit/search';
 import { backupsSearch } from './features/backups/search';
@@ -68,21 +69,17 @@ const shell = createRoute({
       throw error;
     }
   },
+  loader: ({ context }) => void context.queryClient.prefetchQuery(defaultsQuery),
   component: Shell,
   errorComponent: PageError,
 });
 
-/** Redirects to the clusters of the project that was used last, or else of `default` or the user's first project. */
+/** Redirects to the clusters of the user's home project. The shell tells a user without any project what to do. */
 const home = createRoute({
   getParentRoute: () => shell,
   path: '/',
   beforeLoad: ({ context }) => {
-    const projects = context.me.roles.map((r) => r.project);
-    const last = preference('project');
-    const project =
-      last && projects.includes(last)
-        ? last
-        : (projects.find((p) => p === 'default') ?? projects[0] ?? 'default');
+    const project = homeProject(context.me.roles) ?? 'default';
     throw redirect({ to: '/p/$project/clusters', params: { project }, replace: true });
   },
 });
@@ -90,6 +87,11 @@ const home = createRoute({
 export const projectRoute = createRoute({
   getParentRoute: () => shell,
   path: '/p/$project',
+  // The project or the membership may be newer than the cached roles.
+  beforeLoad: async ({ context, params }) => {
+    if (!roleIn(context.me.roles, params.project))
+      await context.queryClient.prefetchQuery({ ...meQuery, staleTime: 0 });
+  },
   component: Outlet,
 });
 

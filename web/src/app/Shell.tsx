@@ -18,6 +18,8 @@ import { usePageHelp } from './manual';
 import { NavBar } from './NavBar';
 import { OfflineBar } from './OfflineBar';
 import { OperationsTray } from './OperationsTray';
+import { ProjectMissing } from './ProjectMissing';
+import { homeProject, roleIn } from './projects';
 import { ProjectSwitcher } from './ProjectSwitcher';
 import { SessionEnd } from './SessionEnd';
 import { SignInAgain } from './SignInAgain';
@@ -25,23 +27,30 @@ import { UserMenu } from './UserMenu';
 import { useWatch } from './useWatch';
 import classes from './Shell.module.css';
 
-/** The frame around every page: header, navigation and global dialogs. It provides the user's role in the project as `StandingContext`. */
+/**
+ * The frame around every page: header, navigation and global dialogs. It provides the user's role in the project as `StandingContext`.
+ * If the URL names no project that the user can open, the frame belongs to the user's home project.
+ */
 export function Shell() {
-  const { project = 'default' } = useParams({ strict: false });
+  const { project: requested } = useParams({ strict: false });
   const { data: me } = useQuery(meQuery);
+  const roles = me?.roles ?? [];
+  const isMissing = requested !== undefined && me !== undefined && !roleIn(roles, requested);
+  const project = requested === undefined || isMissing ? homeProject(roles) : requested;
+  const role = roleIn(roles, project)?.role ?? 'viewer';
+  const administrator = me?.administrator ?? false;
   const [menu, { toggle, close }] = useDisclosure(false);
   const wide = useMediaQuery('(min-width: 992px)', true);
   const [showsKeys, setShowsKeys] = useState(false);
   const { pathname } = useLocation();
-  useStream(project);
-  useWatch(project);
   useEffect(close, [pathname, close]);
-  const standing = useMemo(() => {
-    const role = me?.roles.find((r) => r.project === project)?.role ?? 'viewer';
-    return { role, administrator: me?.administrator ?? false, project };
-  }, [me, project]);
+  const standing = useMemo(
+    () => ({ role, administrator, project: project ?? '' }),
+    [role, administrator, project],
+  );
   return (
     <StandingContext value={standing}>
+      {project ? <ProjectEvents project={project} /> : null}
       <a href="#content" className={classes.skip}>
         Skip to content
       </a>
@@ -63,43 +72,47 @@ export function Shell() {
               />
             )}
             <div className={classes.crumbs}>
-              <Breadcrumbs project={project} />
+              {isMissing ? null : <Breadcrumbs project={standing.project} />}
             </div>
-            <Button
-              variant="default"
-              className={classes.search}
-              leftSection={<IconSearch size={16} stroke={1.75} aria-hidden />}
-              rightSection={wide ? <KeyHint keys="Ctrl K" /> : null}
-              onClick={openPalette}
-              aria-label={wide ? undefined : 'Search or run'}
-              data-wide={wide || undefined}
-            >
-              {wide ? 'Search or run' : ''}
-            </Button>
-            <LiveIndicator />
-            <OperationsTray project={project} />
+            {project ? (
+              <>
+                <Button
+                  variant="default"
+                  className={classes.search}
+                  leftSection={<IconSearch size={16} stroke={1.75} aria-hidden />}
+                  rightSection={wide ? <KeyHint keys="Ctrl K" /> : null}
+                  onClick={openPalette}
+                  aria-label={wide ? undefined : 'Search or run'}
+                  data-wide={wide || undefined}
+                >
+                  {wide ? 'Search or run' : ''}
+                </Button>
+                <LiveIndicator />
+                <OperationsTray project={project} />
+              </>
+            ) : null}
             {wide ? <HelpButton /> : null}
             <UserMenu onKeys={() => setShowsKeys(true)} />
           </Group>
         </AppShell.Header>
         <AppShell.Navbar className={classes.navbar} aria-label="Main">
-          <ProjectSwitcher project={project} />
-          <NavBar project={project} />
+          <ProjectSwitcher project={standing.project} />
+          {project ? <NavBar project={project} /> : null}
         </AppShell.Navbar>
         <AppShell.Main>
-          <OfflineBar project={project} />
+          {project ? <OfflineBar project={project} /> : null}
           <SessionEnd />
           <div id="content" tabIndex={-1} className={classes.content}>
-            <Outlet />
+            {isMissing ? <ProjectMissing project={requested} home={project} /> : <Outlet />}
           </div>
         </AppShell.Main>
       </AppShell>
-      <CommandPalette project={project} onKeys={() => setShowsKeys(true)} />
+      {project ? <CommandPalette project={project} onKeys={() => setShowsKeys(true)} /> : null}
       <KeysHelp
         opened={showsKeys}
         onClose={() => setShowsKeys(false)}
         onOpen={() => setShowsKeys(true)}
-        project={project}
+        project={project ?? 'default'}
       />
       <SignInAgain />
     </StandingContext>
@@ -125,10 +138,12 @@ function HelpButton() {
 }
 
 /** Follows the project's event stream, and remembers the project for the user's next visit. */
-function useStream(project: string) {
+function ProjectEvents({ project }: { project: string }) {
   const client = useQueryClient();
+  useWatch(project);
   useEffect(() => {
     prefer({ project });
     return follow(client, project);
   }, [client, project]);
+  return null;
 }

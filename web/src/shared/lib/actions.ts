@@ -10,6 +10,8 @@ export interface Link {
   search?: Record<string, string | true>;
   /** The role for the dialog that `search` opens. Other readers get only the page. */
   needs?: Role;
+  /** Only administrators of the installation can use the control. Other readers may have no access to its project. */
+  isForAdministrators?: true;
 }
 
 /** An action with the URL paths of its project and, if that is known, of its cluster. */
@@ -89,7 +91,7 @@ const operation: Place = ({ action, project }) => ({
   search: given({ show: 'all', op: action.target }),
 });
 /** The backups of Mainstay itself are in the default project. */
-const controlPlane: Place = () => ({ to: '/p/default/recovery' });
+const controlPlane: Place = () => ({ to: '/p/default/recovery', isForAdministrators: true });
 /** A cluster's dialog for upgrades has the button, and so has the engine's card for a new cluster. */
 const engineUpdates: Place = ({ action, project, cluster }) =>
   cluster
@@ -216,7 +218,7 @@ export const CONTROLS: EnumTable<ActionKind, Control | null> = {
   rotate_recovery_key: { label: 'Rotate key', place: recovery },
   save_control_plane_kit: {
     label: 'Save recovery kit',
-    place: () => ({ to: '/p/default/recovery', search: { kit: true }, needs: 'owner' }),
+    place: () => ({ to: '/p/default/recovery', search: { kit: true }, isForAdministrators: true }),
   },
   save_recovery_kit: { label: 'Export project kit', place: opened('/recovery', 'owner') },
   show_activity: { label: 'Activity', place: activity },

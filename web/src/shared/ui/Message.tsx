@@ -86,7 +86,7 @@ function Code({ text }: { text: string }) {
 
 /** Leads to the page or dialog of an action, and never performs it. An action that leads nowhere is shown as its command. */
 function ActionLink({ action, cluster }: { action: Action; cluster: ServerText['cluster'] }) {
-  const { project } = useStanding();
+  const { project, administrator } = useStanding();
   const clusterOfPage = useParams({ strict: false, select: (params) => params.cluster });
   const leave = useContext(LeaveDialog);
   const control = controlOf(action);
@@ -95,6 +95,8 @@ function ActionLink({ action, cluster }: { action: Action; cluster: ServerText['
   // A control without a place is a field of the dialog that shows this message, so it is only named.
   if (control && !control.place) return actionText(action);
   if (!control || !link) return <Code text={action.command} />;
+  if (link.isForAdministrators && !administrator)
+    return `${actionText(action)} (ask an administrator)`;
   return (
     <>
       <Link

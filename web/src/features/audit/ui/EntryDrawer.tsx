@@ -89,7 +89,7 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
               {piece.name === 'operation' ? (
                 <Link
                   to="/p/$project/operations"
-                  params={{ project }}
+                  params={{ project: e.project_name ?? project }}
                   search={{ op: piece.text, show: 'all' }}
                 >
                   View operation

@@ -1,7 +1,7 @@
 import { useMemo } from 'react';
 import { useQuery } from '@tanstack/react-query';
-import { useParams } from '@tanstack/react-router';
 import type { Cluster, EngineEntry } from '~/api/schema';
+import { useStanding } from '~/shared/lib/role';
 import { canAddNodes } from '../catalogue';
 import { titlesOf, type EngineTitle } from '../model';
 import { enginesQuery } from '../queries';
@@ -20,7 +20,7 @@ export function useCanAddNodes(project: string, c: Cluster): boolean {
 }
 
 export function useEngineTitle(): EngineTitle {
-  const { project = 'default' } = useParams({ strict: false });
+  const { project } = useStanding();
   const { data } = useQuery(enginesQuery(project));
   return useMemo(() => titlesOf(data?.items ?? []), [data]);
 }
