@@ -302,6 +302,13 @@ export function linkOf(action: Action, project: string, cluster?: string | null)
   });
 }
 
+/** Whether the link leads to this page, and opens or selects nothing new there. */
+export const leadsTo = (link: Link | undefined, location: { pathname: string; search: object }) =>
+  link?.to === location.pathname &&
+  Object.entries(link.search ?? {}).every(
+    ([name, value]) => Reflect.get(location.search, name) === value,
+  );
+
 /** Returns the text after the label that names the option to choose, or an empty string. */
 export const optionText = ({ option }: Control): string => (option ? ` with “${option}”` : '');
 

@@ -1,9 +1,9 @@
 import { Fragment, useContext, useState } from 'react';
 import { Anchor } from '@mantine/core';
-import { Link, useParams } from '@tanstack/react-router';
+import { Link, useLocation, useParams } from '@tanstack/react-router';
 import { isProblem } from '~/api/problem';
 import type { Action } from '~/api/schema';
-import { actionText, controlOf, linkOf, optionText } from '~/shared/lib/actions';
+import { actionText, controlOf, leadsTo, linkOf, optionText } from '~/shared/lib/actions';
 import {
   firstSentence,
   isCommand,
@@ -13,6 +13,7 @@ import {
   type ServerText,
 } from '~/shared/lib/messages';
 import { useMay, useStanding } from '~/shared/lib/role';
+import { HasControl } from './controlsInView';
 import { CopyButton } from './CopyField';
 import { LeaveDialog } from './leave';
 import classes from './Message.module.css';
@@ -92,8 +93,11 @@ function ActionLink({ action, cluster }: { action: Action; cluster: ServerText['
   const control = controlOf(action);
   const link = linkOf(action, project, cluster ?? clusterOfPage);
   const mayOpen = useMay(link?.needs ?? 'viewer');
-  // A control without a place is a field of the dialog that shows this message, so it is only named.
-  if (control && !control.place) return actionText(action);
+  const hasControl = useContext(HasControl);
+  const isAtTarget = useLocation({ select: (location) => leadsTo(link, location) });
+  // A control without a place is a field of the dialog that shows this message. A link to the present page can only close a dialog.
+  const isInView = !control?.place || hasControl(action) || (isAtTarget && !leave);
+  if (control && isInView) return actionText(action);
   if (!control || !link) return <Code text={action.command} />;
   if (link.isForAdministrators && !administrator)
     return `${actionText(action)} (ask an administrator)`;

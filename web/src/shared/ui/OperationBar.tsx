@@ -10,82 +10,82 @@ import { Elapsed } from './Duration';
 import classes from './OperationBar.module.css';
 
 /** Whether an operation has not ended. With a status that this build does not know, it is active until it has an end time. */
-export const active = (o: Operation) =>
-  ['queued', 'running', 'unwinding', 'stuck'].includes(o.status) ||
-  (lookOf('operation', o.status).tone === 'unknown' && !o.finished_at);
-
-/** Returns the steps without those that were unnecessary from the start. A step that a user skipped has an end time, and stays. */
-export const neededSteps = (o: Operation) =>
-  o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
+export const active = (operation: Operation) =>
+  ['queued', 'running', 'unwinding', 'stuck'].includes(operation.status) ||
+  (lookOf('operation', operation.status).tone === 'unknown' && !operation.finished_at);
 
 /** Returns the number of the current step and the number of all steps, or `undefined` if the operation has ended or has no steps. */
-function position(o: Operation): [step: number, total: number] | undefined {
-  const total = neededSteps(o).length;
-  return total === 0 || !active(o)
+function position(operation: Operation): [step: number, total: number] | undefined {
+  const total = operation.steps.length;
+  return total === 0 || !active(operation)
     ? undefined
-    : [Math.min(o.steps.filter((s) => s.finished_at).length + 1, total), total];
+    : [Math.min(operation.steps.filter((step) => step.finished_at).length + 1, total), total];
 }
 
-/** "step 3 of 7". */
-export function progress(o: Operation): string {
-  const at = position(o);
-  return at ? `step ${at.join(' of ')}` : '';
+/** Formats the position, such as "step 3 of 7". */
+export function progress(operation: Operation): string {
+  const stepPosition = position(operation);
+  return stepPosition ? `step ${stepPosition.join(' of ')}` : '';
 }
 
-/** The title of the step that is being done. */
-export function currentStep(o: Operation): string {
-  const step =
-    o.steps.find((s) => s.name === o.step) ?? o.steps.find((s) => s.started_at && !s.finished_at);
-  return step?.title ?? o.step ?? '';
+/** Returns the title of the running step. */
+export function currentStep(operation: Operation): string {
+  const current =
+    operation.steps.find((step) => step.name === operation.step) ??
+    operation.steps.find((step) => step.started_at && !step.finished_at);
+  return current?.title ?? operation.step ?? '';
 }
 
 /** Announces to screen readers each quarter of an operation's progress, and each change of its status. */
-function useAnnounced(o: Operation, title: string) {
+function useAnnounced(operation: Operation, title: string) {
   const lastAnnounced = useRef('');
   useEffect(() => {
-    const quarter = active(o) ? Math.floor(o.percent / 25) * 25 : 100;
-    const state = `${o.id} ${o.status} ${quarter}`;
+    const quarter = active(operation) ? Math.floor(operation.percent / 25) * 25 : 100;
+    const state = `${operation.id} ${operation.status} ${quarter}`;
     if (lastAnnounced.current === state) return;
     lastAnnounced.current = state;
-    const word = lookOf('operation', o.status).word;
+    const word = lookOf('operation', operation.status).word;
     say(
-      active(o) ? `${title}: ${quarter} percent` : `${title}: ${word}`,
-      o.status === 'failed' || o.status === 'stuck' ? 'assertive' : 'polite',
+      active(operation) ? `${title}: ${quarter} percent` : `${title}: ${word}`,
+      operation.status === 'failed' || operation.status === 'stuck' ? 'assertive' : 'polite',
     );
-  }, [o, title]);
+  }, [operation, title]);
 }
 
 interface Props {
   operation: Operation;
   title: string;
-  /** What is being done, in place of the title while it runs. */
+  /** Replaces the title while the operation runs. */
   doing?: string;
-  /** What was done, in place of the title where it succeeded. */
+  /** Replaces the title after the operation has succeeded. */
   result?: ReactNode;
   actions?: ReactNode;
 }
 
 /** A one-line bar with the progress of an operation, or with its result after it has ended. */
 export function OperationBar({ operation, title, doing, result, actions }: Props) {
-  const o = operation;
-  useAnnounced(o, title);
-  const tone = lookOf('operation', o.status).tone;
-  const running = active(o);
-  const at = position(o);
+  useAnnounced(operation, title);
+  const tone = lookOf('operation', operation.status).tone;
+  const running = active(operation);
+  const stepPosition = position(operation);
   const detail =
     running &&
-    (o.sentence ? (
-      <WithCommands text={o.sentence} actions={o.actions} cluster={o.cluster} />
+    (operation.sentence ? (
+      <WithCommands
+        text={operation.sentence}
+        actions={operation.actions}
+        cluster={operation.cluster}
+      />
     ) : (
-      currentStep(o)
+      currentStep(operation)
     ));
-  const failure = running ? undefined : failureOf(o);
+  const failure = running ? undefined : failureOf(operation);
   const outcome = failure ? (
     <span className={classes.error}>
       <Message {...failure} />
     </span>
   ) : (
-    o.status === 'succeeded' && result
+    operation.status === 'succeeded' && result
   );
   return (
     <section
@@ -95,29 +95,31 @@ export function OperationBar({ operation, title, doing, result, actions }: Props
       tabIndex={-1}
     >
       <div className={classes.line}>
-        <StatusIcon noun="operation" status={o.status} />
+        <StatusIcon noun="operation" status={operation.status} />
         <div className={classes.text}>
-          {outcome || <strong>{(o.status === 'running' && doing) || title}</strong>}
-          {at ? ` (${at.join('/')})` : null}
+          {outcome || <strong>{(operation.status === 'running' && doing) || title}</strong>}
+          {stepPosition ? ` (${stepPosition.join('/')})` : null}
           {detail ? <span className={classes.step}> · {detail}</span> : null}
           {!running && !outcome ? (
             <span className={classes.step}>
               {' '}
-              {lookOf('operation', o.status).word.toLowerCase()}
+              {lookOf('operation', operation.status).word.toLowerCase()}
             </span>
           ) : null}
         </div>
         <Group gap="sm" className={classes.end}>
-          {running && o.percent > 0 ? <span className={classes.number}>{o.percent} %</span> : null}
+          {running && operation.percent > 0 ? (
+            <span className={classes.number}>{operation.percent} %</span>
+          ) : null}
           <span className={classes.number}>
-            <Elapsed from={o.created_at} to={o.finished_at} />
+            <Elapsed from={operation.created_at} to={operation.finished_at} />
           </span>
           {actions}
         </Group>
       </div>
-      {running && o.percent > 0 ? (
+      {running && operation.percent > 0 ? (
         <Progress
-          value={o.percent}
+          value={operation.percent}
           size={3}
           radius={0}
           aria-label={`${title}, percent done`}

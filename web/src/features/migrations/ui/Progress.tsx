@@ -1,8 +1,10 @@
 import { Button, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
+import type { Action } from '~/api/schema';
 import { operationQuery, OperationSteps } from '~/features/operations';
 import { duration } from '~/shared/lib/time';
+import { HasControl } from '~/shared/ui/controlsInView';
 import { CopyField } from '~/shared/ui/CopyField';
 import { DialogFooter } from '~/shared/ui/DialogFooter';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -10,6 +12,8 @@ import { Message } from '~/shared/ui/Message';
 import { Sentence } from '~/shared/ui/Sentence';
 import { awaitsCutover, cutoverFailed, resultOf } from '../model';
 import { useCutOver } from '../queries';
+
+const isCutover = (action: Action) => action.kind === 'cut_over';
 
 /**
  * The last step of a migration: its progress, the cutover button and its result. The migration continues if the dialog is closed, and the
@@ -57,9 +61,11 @@ export function Progress({
                   </Button>
                 }
               >
-                <Message text={operation.sentence} actions={operation.actions} /> When you cut over,
-                the source becomes read-only and stays read-only, and {cluster} accepts connections
-                about a second later.
+                <HasControl value={isCutover}>
+                  <Message text={operation.sentence} actions={operation.actions} />
+                </HasControl>{' '}
+                At the cutover, the source becomes read-only and stays read-only, and {cluster}{' '}
+                accepts connections about a second later.
               </Sentence>
             ) : null}
             {operation.status === 'succeeded' && arrived ? (

@@ -1,10 +1,11 @@
 import { Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import type { Operation } from '~/api/schema';
+import type { Action, Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
 import { failureOf } from '~/shared/lib/failure';
+import { HasControl } from '~/shared/ui/controlsInView';
 import { Message } from '~/shared/ui/Message';
-import { neededSteps, progress } from '~/shared/ui/OperationBar';
+import { progress } from '~/shared/ui/OperationBar';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Elapsed } from '~/shared/ui/Duration';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -15,45 +16,42 @@ import { operationRemediesQuery } from '../queries';
 import { Choices } from './Choices';
 import { Remedies } from './Remedies';
 
-/** All of one operation: its steps, and what can be decided about it. */
-export function OperationSteps({
-  project,
-  operation: o,
-}: {
-  project: string;
-  operation: Operation;
-}) {
-  const failure = failureOf(o);
+/** Shows an operation with its steps, and the buttons that cancel, retry or abandon it. */
+export function OperationSteps({ project, operation }: { project: string; operation: Operation }) {
+  const failure = failureOf(operation);
+  const isAboutOperation = (action: Action) => action.target === operation.id;
   return (
-    <Stack gap="md">
-      <Group gap="sm">
-        <StatusBadge noun="operation" status={o.status} />
-        <Text size="sm" c="dimmed">
-          {progress(o) ? `${progress(o)}, ` : ''}
-          <Elapsed from={o.created_at} to={o.finished_at} />, by {actorName(o.requested_by)},{' '}
-          <Time at={o.created_at} />
+    <HasControl value={isAboutOperation}>
+      <Stack gap="md">
+        <Group gap="sm">
+          <StatusBadge noun="operation" status={operation.status} />
+          <Text size="sm" c="dimmed">
+            {progress(operation) ? `${progress(operation)}, ` : ''}
+            <Elapsed from={operation.created_at} to={operation.finished_at} />, by{' '}
+            {actorName(operation.requested_by)}, <Time at={operation.created_at} />
+          </Text>
+        </Group>
+        {failure ? (
+          <Sentence tone="bad" banner>
+            <Message {...failure} />
+          </Sentence>
+        ) : null}
+        <StepList steps={operation.steps} cluster={operation.cluster} />
+        <RoleGate needs="operator">
+          <Choices project={project} operation={operation} />
+        </RoleGate>
+        {operation.cluster && (operation.status === 'stuck' || operation.status === 'failed') ? (
+          <ClusterRemedies project={project} cluster={operation.cluster} id={operation.id} />
+        ) : null}
+        <Text size="xs" c="dimmed">
+          Operation ID: <code>{operation.id}</code>
         </Text>
-      </Group>
-      {failure ? (
-        <Sentence tone="bad" banner>
-          <Message {...failure} />
-        </Sentence>
-      ) : null}
-      <StepList steps={neededSteps(o)} cluster={o.cluster} />
-      <RoleGate needs="operator">
-        <Choices project={project} operation={o} />
-      </RoleGate>
-      {o.cluster && (o.status === 'stuck' || o.status === 'failed') ? (
-        <ClusterRemedies project={project} cluster={o.cluster} id={o.id} />
-      ) : null}
-      <Text size="xs" c="dimmed">
-        Operation ID: <code>{o.id}</code>
-      </Text>
-    </Stack>
+      </Stack>
+    </HasControl>
   );
 }
 
-/** Without the decisions about the operation itself, whose buttons stand above. */
+/** Shows the cluster's remedies, except those for the operation itself, whose buttons are above. */
 function ClusterRemedies({
   project,
   cluster,
@@ -65,6 +63,10 @@ function ClusterRemedies({
 }) {
   const { data = [] } = useQuery(operationRemediesQuery(project, id));
   return (
-    <Remedies project={project} cluster={cluster} remedies={data.filter((r) => r.target !== id)} />
+    <Remedies
+      project={project}
+      cluster={cluster}
+      remedies={data.filter((remedy) => remedy.target !== id)}
+    />
   );
 }
