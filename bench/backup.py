@@ -76,7 +76,7 @@ def main():
         read = statistics.median(f["size"] for f in row["Mainstay"])
         figures(f"Backup of PostgreSQL, {kind}: {step}", row, f"{read / 1e6:.0f} MB. Mainstay reads every new byte back before the backup counts; its peers do not.")
     steps = {f"{kind} ({row['Mainstay'][0]['size'] / 1e6:.0f} MB): {step}": row for (kind, step), row in rows.items()}
-    summary("Time of a backup, and what it adds to the storage", steps, "backup")
+    summary("Time of a backup, and what it adds to the storage", steps)
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ def main() -> None:
     run("cargo", "clean", "--release")
     used = pipeline(["cargo", "build", "--release", "--locked", "--timings", "-p", "mainstay"])
     row = f"| {used['seconds'] / 60:.1f} | {used['cpu'] / 60:.1f} | {os.path.getsize('target/release/mainstay') / 1e6:.1f} |"
-    publish("build", "A release build", ["| minutes | CPU, minutes | program, MB |", "|---|---|---|", row], "One round.")
+    publish("A release build", ["| minutes | CPU, minutes | program, MB |", "|---|---|---|", row], "One round.")
 
 
 if __name__ == "__main__":

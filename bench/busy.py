@@ -77,7 +77,7 @@ def main() -> None:
         f"{CLIENTS} clients sum ranges of rows at scale {options.scale}; medians of {options.rounds} rounds. "
         "The clients' columns are ratios to the same load alone."
     )
-    publish("busy", "Backups on a busy machine", lines, note)
+    publish("Backups on a busy machine", lines, note)
 
 
 if __name__ == "__main__":

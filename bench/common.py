@@ -1,5 +1,5 @@
 """What the benchmarks share: a Mainstay of their own, raw engines as peers, interleaved rounds, medians."""
-import argparse, json, os, pwd, random, re, shutil, signal, socket, statistics, subprocess, sys, tempfile, time, urllib.request
+import argparse, json, os, pwd, random, shutil, signal, socket, statistics, subprocess, tempfile, time, urllib.request
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
 
@@ -41,7 +41,6 @@ def parser(rounds, scale=20, against=False, sizes=None, description=None):
         p.add_argument("--main-peer", action="store_true", help="run only the peer that the first table of benchmarks.md names")
         if not sizes:
             p.add_argument("--size", type=scale_of_size, dest="scale", default=scale, metavar="GB", help="the scale that gives about this size")
-    p.add_argument("--write", action="store_true", help="put the table into docs/reference/benchmarks.md, where it has a mark for it")
     return p
 
 
@@ -202,26 +201,18 @@ def same(what, found, wanted):
         raise SystemExit(f"{what}: {found!r}, not {wanted!r}")
 
 
-def publish(mark, title, lines, note):
-    """Prints a table. With --write it goes where docs/reference/benchmarks.md has this mark, too."""
+def publish(title, lines, note):
+    """Prints a table."""
     if "debug" in os.path.realpath(BIN).split(os.sep):
         note = f"{note} Unoptimised build.".strip()
     print("\n".join([f"\n### {title}\n", *lines]) + (f"\n\n{note}" if note else ""), flush=True)
-    if not mark or "--write" not in sys.argv:
-        return
-    path, text = os.path.join(ROOT, "docs/reference/benchmarks.md"), "\n".join([f"<!-- {mark} -->\n{title}. {note}".strip(), "", *lines, "", "<!-- end -->"])
-    with open(path) as f:
-        page, count = re.subn(f"<!-- {mark} -->.*?<!-- end -->", lambda _: text, f.read(), flags=re.DOTALL)
-    same(f"marks {mark} in {path}", count, 1)
-    with open(path, "w") as f:
-        f.write(page)
 
 
 def figure(value: float) -> str:
     return f"{value:.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def table(title, rows, note="", mark=None):
+def table(title, rows, note=""):
     """rows: name -> list of numbers, the first row being ours."""
     lines = ["| | median | min | max | rounds | Mainstay / this |", "|---|---|---|---|---|---|"]
     ours = next(iter(rows.values()))
@@ -229,7 +220,7 @@ def table(title, rows, note="", mark=None):
         ratios = [o / v for o, v in zip(ours, values) if v]
         ratio = f"{statistics.median(ratios):.2f}" if values is not ours and ratios else ""
         lines.append(f"| {name} | {figure(statistics.median(values))} | {figure(min(values))} | {figure(max(values))} | {len(values)} | {ratio} |")
-    publish(mark, title, lines, note)
+    publish(title, lines, note)
     os.makedirs(os.path.join(ROOT, "bench/out"), exist_ok=True)
     with open(os.path.join(ROOT, "bench/out", title.split(",")[0].replace(" ", "-").lower() + ".json"), "w") as f:
         json.dump(rows, f, indent=1)

@@ -92,7 +92,7 @@ def main() -> None:
         for line in rows([ours, other], options.rounds, options.scale):
             print(line, file=sys.stderr, flush=True)
             lines.append(line)
-    publish(None, "Times beside another program", lines, f"Medians of {options.rounds} rounds.")
+    publish("Times beside another program", lines, f"Medians of {options.rounds} rounds.")
 
 
 if __name__ == "__main__":

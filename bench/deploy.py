@@ -51,9 +51,9 @@ def main():
             raw_pg.append(raw_postgres())
             kvs.append(m.timed("cluster", "create", f"kv-{i}", "--engine", kv, "--replicas", "1")[0]); m.drop(f"kv-{i}")
             raw_kv.append(raw_redis("5")); tuned.append(raw_redis("0"))
-        table("Deploy PostgreSQL, primary and replica, seconds", {"Mainstay": pgs, "initdb, pg_ctl, pg_basebackup by hand": raw_pg}, mark="deploy-postgresql")
+        table("Deploy PostgreSQL, primary and replica, seconds", {"Mainstay": pgs, "initdb, pg_ctl, pg_basebackup by hand": raw_pg})
         table(f"Deploy {kv.title()}, primary and replica, seconds", {"Mainstay": kvs, "redis-server twice": raw_kv, "the same without its sync delay": tuned},
-              f"Idle `mainstay up`: {idle / 1e6:.0f} MB resident.", mark="deploy-redis")
+              f"Idle `mainstay up`: {idle / 1e6:.0f} MB resident.")
 
 
 main()

@@ -217,8 +217,7 @@ def main() -> None:
             ratio = statistics.median(own / other for own, other in zip(seconds[OURS], seconds[name], strict=True))
             cells += [spread(seconds[name]), f"{ratio:.2f}"]
         lines.append(f"| {' | '.join(cells)} | {peak[OURS] / 1e6:.0f} |")
-    mark = "disaster" if args.sizes == SIZES else None
-    publish(mark, f"Recovery from S3, {ROUND_TRIP_MS} ms away, until the first query", lines, f"{args.rounds} round(s). {NOTE}")
+    publish(f"Recovery from S3, {ROUND_TRIP_MS} ms away, until the first query", lines, f"{args.rounds} round(s). {NOTE}")
     if max(peaks) > MOST_MEMORY:
         raise SystemExit(f"Mainstay used {max(peaks) / 1e6:.0f} MB, more than {MOST_MEMORY / 1e6:.0f} MB")
 

@@ -77,7 +77,7 @@ def main() -> None:
         lines += compare(m, "sql", pgbench, ["-S -M prepared -c 16", "-S -c 1"], a.rounds)
         loads = ["-t lrange_100 -n 20000", "-t get -n 40000", "-t get -P 16 -n 500000"]
         lines += compare(m, "cache", redis_benchmark, loads, a.rounds)
-    publish("endpoint", "Requests a second, without TLS", lines, f"Medians of {a.rounds} rounds.")
+    publish("Requests a second, without TLS", lines, f"Medians of {a.rounds} rounds.")
 
 
 if __name__ == "__main__":

@@ -209,7 +209,7 @@ def main() -> None:
     lines += [f"| {title} | {' | '.join(cell(row[name], row[OURS]) for name in contestants)} |" for title, row in results.items()]
     note = f"Medians of {args.rounds} round(s) of {args.seconds} s at scale {args.scale}."
     note += " In brackets is Mainstay's figure divided by this one, with its range."
-    publish("everyday", f"PostgreSQL with its WAL archive on S3, {ROUND_TRIP_MS} ms away", lines, note)
+    publish(f"PostgreSQL with its WAL archive on S3, {ROUND_TRIP_MS} ms away", lines, note)
 
 
 if __name__ == "__main__":

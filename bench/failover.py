@@ -155,10 +155,10 @@ def main() -> None:
         with Scratch() as scratch:
             results.append(one_round(scratch))
             print(results[-1], flush=True)
-    for title, mark, event in (("Engine killed", "killed", 0), ("Host lost", "host", 1)):
+    for title, event in (("Engine killed", 0), ("Host lost", 1)):
         for family, names in (("PostgreSQL", ["Mainstay, PostgreSQL", *PATRONI]), ("Redis", ["Mainstay, Redis", *SENTINEL])):
             rows = {name: [result[event][name] for result in results] for name in names if name in results[0][event]}
-            table(f"{title}: {family}, seconds", rows, mark=f"failover-{mark}-{family.lower()}")
+            table(f"{title}: {family}, seconds", rows)
 
 
 main()

@@ -76,7 +76,7 @@ def main() -> None:
                 lines += rows_of(kind, scale, Installation(hosts))
             finally:
                 hosts.end()
-    publish("link", "PostgreSQL on another host", lines, f"One round at scale {scale}.")
+    publish("PostgreSQL on another host", lines, f"One round at scale {scale}.")
 
 
 if __name__ == "__main__":

@@ -114,9 +114,9 @@ def main() -> None:
                     m.drop(f"live-{i}")
         finally:
             source.server.stop()
-    figures("Migration into a new cluster, writes stopped", copies, f"About {a.scale * 15} MB. Mainstay also stops writes and compares checksums of all rows; the backup after it is in its CPU time only.", "migrate")
+    figures("Migration into a new cluster, writes stopped", copies, f"About {a.scale * 15} MB. Mainstay also stops writes and compares checksums of all rows; the backup after it is in its CPU time only.")
     note = f"The longest time between two acknowledged writes. The migration itself reports {statistics.median(told[OURS]):.2f} s."
-    table("Pause of a live migration, seconds", pauses, note, "migrate-pause")
+    table("Pause of a live migration, seconds", pauses, note)
 
 
 main()

@@ -54,7 +54,7 @@ def deploy(engine: str, a: argparse.Namespace) -> None:
             same("running nodes", [n["status"] for n in m.cli("cluster", "show", f"my-{i}")["nodes"]], ["running"] * 2)
             m.drop(f"my-{i}")
             by_hand.append(pair(like))
-    table(f"New primary and replica of {TITLES[engine]}, seconds", {"Mainstay": ours_took, "by hand": by_hand}, mark=f"{engine}-deploy")
+    table(f"New primary and replica of {TITLES[engine]}, seconds", {"Mainstay": ours_took, "by hand": by_hand})
 
 
 def by_mainstay(m: Mainstay, like: Like, wanted: str) -> tuple[Figure, Figure]:
@@ -105,8 +105,8 @@ def backup(engine: str, a: argparse.Namespace) -> None:
                 restores.setdefault(name, []).append(restored)
         raw.end()
     size = f"About {a.scale * 15} MB."
-    figures(f"{TITLES[engine]} backup", backups, f"{size} Mainstay reads every new byte back before the backup counts.", f"{engine}-backup")
-    figures(f"{TITLES[engine]} restore until a new server answers", restores, f"{size} Mainstay checks and counts every table.", f"{engine}-restore")
+    figures(f"{TITLES[engine]} backup", backups, f"{size} Mainstay reads every new byte back before the backup counts.")
+    figures(f"{TITLES[engine]} restore until a new server answers", restores, f"{size} Mainstay checks and counts every table.")
 
 
 class Session:
@@ -182,7 +182,7 @@ def load(engine: str, a: argparse.Namespace) -> None:
     busy, quiet, tool_busy, tool_quiet = rows.values()
     rise = statistics.median((b / q) / (tb / tq) for b, q, tb, tq in zip(busy, quiet, tool_busy, tool_quiet, strict=True))
     note = f"A backup by Mainstay raises it {rise:.2f} times as much as the engine's own tool."
-    table(f"Writers of {TITLES[engine]} during a backup, 99th percentile in ms", rows, note, f"{engine}-load")
+    table(f"Writers of {TITLES[engine]} during a backup, 99th percentile in ms", rows, note)
 
 
 def main() -> None:

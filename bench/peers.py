@@ -190,7 +190,7 @@ def count_rounds(row: list[Figure]) -> str:
     return "One round" if len(row) == 1 else f"{len(row)} rounds"
 
 
-def figures(title, rows, note="", mark=None):
+def figures(title, rows, note=""):
     """rows: name -> list of Figure. Seconds with the ratio round by round, bytes added, CPU, memory."""
     first = rows[OURS]
     rows = {OURS: first} | rows
@@ -201,14 +201,14 @@ def figures(title, rows, note="", mark=None):
         ratio = "" if row is first else f"{statistics.median([o['seconds'] / f['seconds'] for o, f in zip(first, row)]):.2f}"
         cells = [mid([f[k] for f in row if k in f], unit) for k, unit in (("added", 1e6), ("cpu", 1), ("rss", 1e6))]
         lines.append(f"| {name} | {mid(seconds)} ({min(seconds):.3g} to {max(seconds):.3g}) | {ratio} | {' | '.join(cells)} |")
-    publish(mark, title, lines, f"{count_rounds(first)}. {note}")
+    publish(title, lines, f"{count_rounds(first)}. {note}")
     os.makedirs(os.path.join(ROOT, "bench/out"), exist_ok=True)
     name = "".join(c if c.isalnum() else "-" for c in title.lower())
     with open(os.path.join(ROOT, f"bench/out/{name}.json"), "w") as f:
         json.dump(rows, f, indent=1)
 
 
-def summary(title: str, steps: dict[str, dict[str, list[Figure]]], mark: str) -> None:
+def summary(title: str, steps: dict[str, dict[str, list[Figure]]]) -> None:
     """Publishes one table for several steps, each of which has the rows that `figures` takes."""
     first = next(iter(steps.values()))
     names = sorted(first, key=lambda name: (name != "Mainstay", name.strip("`").lower()))
@@ -221,4 +221,4 @@ def summary(title: str, steps: dict[str, dict[str, list[Figure]]], mark: str) ->
             ratio = statistics.median(o["seconds"] / f["seconds"] for o, f in zip(rows["Mainstay"], rows[name], strict=True))
             cells.append(f"{figure(seconds)} s, {figure(added / 1e6)} MB" + ("" if name == "Mainstay" else f" ({ratio:.2f})"))
         lines.append(f"| {step} | {' | '.join(cells)} |")
-    publish(mark, title, lines, f"{count_rounds(first['Mainstay'])}. In brackets is Mainstay's time divided by the peer's.")
+    publish(title, lines, f"{count_rounds(first['Mainstay'])}. In brackets is Mainstay's time divided by the peer's.")

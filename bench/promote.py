@@ -106,8 +106,8 @@ def main():
                 writer = Writer(Sql(c).write if name == "pg-p" else Resp([(c["host"], c["port"])], c["user"], c["password"]).write)
                 gaps[name].append(measure(writer, lambda: m.cli("node", "promote", name, f"{name}-{2 - i % 2}", "--yes")))
             raw.append(raw_failover())
-        table("Planned promotion of PostgreSQL, longest gap between two acknowledged writes, seconds", {"Mainstay": gaps["pg-p"]}, mark="promote-postgresql")
-        table(f"Planned promotion of {kv.title()}, longest gap between two acknowledged writes, seconds", {"Mainstay": gaps["kv-p"], "FAILOVER by hand": raw}, mark="promote-redis")
+        table("Planned promotion of PostgreSQL, longest gap between two acknowledged writes, seconds", {"Mainstay": gaps["pg-p"]})
+        table(f"Planned promotion of {kv.title()}, longest gap between two acknowledged writes, seconds", {"Mainstay": gaps["kv-p"], "FAILOVER by hand": raw})
 
 
 if __name__ == "__main__":

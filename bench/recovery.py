@@ -410,7 +410,7 @@ def main() -> None:
             lines = ["| work | Mainstay | peer | ratios |", "|---|---|---|---|", *rows]
             title = f"Recovery of {bench.size() / 1e9:.1f} GB on {kind}"
             note = f"Medians of {args.rounds} round(s). Mainstay's peak memory: {memory / 1e6:.0f} MB. {NOTE}"
-            publish(f"recovery-{kind}-{size:g}gb" if size in SIZES else None, title, lines, note)
+            publish(title, lines, note)
             for work in (TABLE, LATEST):
                 if costs := bench.meter.costs.get((work, OURS)):
                     seconds[work, size] = median(costs).seconds

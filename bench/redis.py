@@ -48,7 +48,7 @@ def main():
                 raw.kill(); raw.wait()
     for step, row in rows.items():
         figures(f"Backup of {kv}: {step}", row, f"{count} keys of about 0.5 kB. Mainstay reads every new byte back before the backup counts; its peers do not.")
-    summary(f"Time of a backup of {count:,} keys of half a kilobyte, and what it adds to the storage", rows, "redis")
+    summary(f"Time of a backup of {count:,} keys of half a kilobyte, and what it adds to the storage", rows)
 
 
 main()

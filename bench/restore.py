@@ -57,9 +57,9 @@ def main():
         finally:
             raw.stop()
     plain, with_log = (f"{backup['data_bytes'] / 1e6:.0f} MB" for backup in backups[OURS])
-    figures("Restore of PostgreSQL to a new cluster until it answers", rows, f"{plain}.", "restore")
-    figures("Restore of a replica's backup", of_replica | {PgBackRest.name: rows[PgBackRest.name]}, f"{with_log}, right after a bulk load.", "restore-of-replica")
-    table("Restore in place, seconds the service is away", away, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole[OURS]):.1f} s.", "restore-in-place")
+    figures("Restore of PostgreSQL to a new cluster until it answers", rows, f"{plain}.")
+    figures("Restore of a replica's backup", of_replica | {PgBackRest.name: rows[PgBackRest.name]}, f"{with_log}, right after a bulk load.")
+    table("Restore in place, seconds the service is away", away, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole[OURS]):.1f} s.")
 
 
 main()

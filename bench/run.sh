@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Every benchmark with its peers in the same run; figures go to the screen and to bench/out.
-#   bench/run.sh [NAME] [--rounds N] [--scale N] [--write]      --write puts the newer tables into docs/reference/benchmarks.md
+#   bench/run.sh [NAME] [--rounds N] [--scale N]
 # NAME: deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis migrate shards catalogue,
 #       mariadb- or mysql- with deploy, backup, load or sync, queries- with postgres, mariadb or mysql, size-300mb size-3gb size-10gb, everyday, build
 #   bench/run.sh compare OTHER-PROGRAM                           this build beside another one
-#   bench/run.sh NAME [--size GB] [--against OTHER-PROGRAM]      the same in the rounds of a benchmark; the page says of which
+#   bench/run.sh NAME [--size GB] [--against OTHER-PROGRAM]      the same in the rounds of a benchmark; bench/README.md says of which
 set -euo pipefail
 cd "$(dirname "$0")/.."
 which=(deploy promote failover load busy endpoint backup restore recovery disaster s3 terabyte link redis shards {mariadb,mysql}-{deploy,backup,load,sync} migrate catalogue

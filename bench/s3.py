@@ -75,8 +75,8 @@ def main() -> None:
                     rows["Mainstay"].append(own)
                     rows["restic"].append(peer)
     size = f"{made['data_bytes'] / 1e9:.1f} GB, stored in {made['copies'][0]['added_bytes'] / 1e9:.1f} GB."
-    figures("Backup to S3", backups, f"{size} Only Mainstay reads everything back.", "s3-backup")
-    figures("Restore from S3", restores, "Only Mainstay checks the pages and starts the server.", "s3-restore")
+    figures("Backup to S3", backups, f"{size} Only Mainstay reads everything back.")
+    figures("Restore from S3", restores, "Only Mainstay checks the pages and starts the server.")
 
 
 if __name__ == "__main__":

@@ -137,7 +137,7 @@ def main() -> None:
                 lines += [compare(endpoint, node, peer, clients, a.rounds) for clients in CLIENTS]
         finally:
             hosts.end()
-    publish(f"{a.engine}-sync", f"Commits a second of {TITLES[a.engine]} in `sync` mode", lines, f"Medians of {a.rounds} rounds.")
+    publish(f"Commits a second of {TITLES[a.engine]} in `sync` mode", lines, f"Medians of {a.rounds} rounds.")
 
 
 if __name__ == "__main__":

@@ -77,7 +77,7 @@ def main() -> None:
     os.environ["MAINSTAY_ENGINE_DIRS"] = str(VALKEY)
     with Mainstay() as m:
         ours, theirs = zip(*((with_mainstay(m), with_cli()) for _ in range(a.rounds)), strict=True)
-    table(f"Three shards to four, {KEYS:,} keys, seconds", {"Mainstay": ours, "valkey-cli --cluster reshard": theirs}, mark="shards")
+    table(f"Three shards to four, {KEYS:,} keys, seconds", {"Mainstay": ours, "valkey-cli --cluster reshard": theirs})
 
 
 main()

@@ -43,7 +43,7 @@ def main() -> None:
             seconds = row[f"{what}_seconds"]
             cells += [f"{seconds:.3g} ({seconds / row['gb']:.2g})", f"{row[f'{what}_rss'] / 1e6:.0f}"]
         lines.append(f"| {' | '.join(cells)} | {row['rounds']} |")
-    publish("size", "Backup and restore of PostgreSQL by size", lines, "")
+    publish("Backup and restore of PostgreSQL by size", lines, "")
 
 
 main()

@@ -7,7 +7,7 @@ def main() -> None:
     example = ["--manifest-path", f"{ROOT}/Cargo.toml", "-p", "mainstay-storages", "--example", "terabyte"]
     with Scratch() as scratch:
         rows = run("cargo", "run", "--release", "--locked", *example, scratch).splitlines()
-    publish("terabyte", "A synthetic terabyte", ["| | peak memory, MB |", "|---|---|", *rows], "One round.")
+    publish("A synthetic terabyte", ["| | peak memory, MB |", "|---|---|", *rows], "One round.")
 
 
 if __name__ == "__main__":

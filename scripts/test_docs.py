@@ -50,14 +50,6 @@ def missing_pages(text: str) -> Iterator[str]:
     yield from (path for path in re.findall(r"\bdocs/decisions/\d{4}\b", text) if not any(ROOT.glob(f"{path}-*.md")))
 
 
-def figures(after: str, column: int, row: str = "") -> list[float]:
-    """Returns a column of the first benchmark table after a text, from the rows whose names begin with `row`."""
-    text = (ROOT / "docs/reference/benchmarks.md").read_text().partition(after)[2]
-    table = re.findall(r"(?:^\|.*\n)+", text, re.MULTILINE)[0]
-    lines = [line for line in table.splitlines()[2:] if line.startswith(f"| {row}")]
-    return [float(line.split("|")[column + 1].split()[0]) for line in lines]
-
-
 class Links(unittest.TestCase):
     maxDiff = None
 
@@ -101,20 +93,18 @@ class Contents(unittest.TestCase):
         self.assertCountEqual(re.findall(r"`(\w+)`", " ".join(rows)), kinds)
 
     def test_quoted_figures_agree_with_their_sources(self) -> None:
-        def ratio(row: str) -> str:
-            """That of the largest size, which is the last of the rows with this name."""
-            return f"{figures('## Mainstay and its peers', column=3, row=row)[-1]:.2f}"
+        benchmarks = (ROOT / "docs/reference/benchmarks.md").read_text()
+        rows = re.findall(r"^\|.*% (?:less|more) time \|$", prose(ROOT / "README.md"), re.MULTILINE)
+        self.assertTrue(rows)
+        self.assertEqual([row for row in rows if row not in benchmarks], [])
 
-        memory = max(figures("<!-- terabyte -->", column=1))
+        writes, reads = re.findall(r"^\| (?:writes|reads), [^|]+\|[^|]+\| ([^|]+) \|", benchmarks, re.MULTILINE)
+        memory = int(re.findall(r"terabyte.*\| (\d+) MB \|", benchmarks)[0])
         lease = re.findall(r"DEFAULT_LEASE_MS: u64 = (\w+)", (ROOT / "crates/model/src/leader.rs").read_text())[0]
         quotes = [
-            ("README.md", f"a full backup of 10 GB {ratio('full backup')}, a restore of 1 GB {ratio('[restore of')},"),
-            ("README.md", f"a lost machine with 10 GB {ratio('`recover')}."),
-            ("README.md", f"1 GB {ratio('[MariaDB backup')}, and its restore {ratio('MariaDB restore')}."),
-            ("README.md", f"1 GB {ratio('MySQL backup')}, and its restore {ratio('MySQL restore')}."),
-            ("README.md", f"writes {ratio('[writes')}, and new connections {ratio('new connections')}."),
+            ("README.md", f"{writes} writes and {reads} reads"),
             ("README.md", f"cut off {int(lease) / 1000:g} s"),
-            ("docs/backups/backup-storage.md", f"about {round(memory, -2):.0f} MB of memory"),
+            ("docs/backups/backup-storage.md", f"about {round(memory, -2)} MB of memory"),
         ]
         self.assertEqual([(page, quote) for page, quote in quotes if quote not in prose(ROOT / page)], [])
 
