@@ -53,8 +53,9 @@ pub fn find(
         builds.iter().filter(|build| build.name == own.name && remain(build) < advisories.len());
     let can_upgrade = |build: &&EngineBuild| {
         // Another source may have an older version of a faulty extension, which an upgrade refuses.
-        let has_faulty_extension =
-            extensions.iter().any(|name| build.extension_advisories.contains_key(name));
+        // In a build without extensions, the names are those of features, which have no version.
+        let has_faulty_extension = !own.extensions.is_empty()
+            && extensions.iter().any(|name| build.extension_advisories.contains_key(name));
         compare_versions(&build.version, &own.version).is_ge()
             && own.extensions.iter().all(|name| build.extensions.contains(name))
             && (build.source == own.source || !has_faulty_extension)
@@ -132,6 +133,7 @@ mod tests {
             name: "memo".into(),
             title: "Memo".into(),
             version: version.into(),
+            extensions: vec!["pgvector".into()],
             advisories: faults.chars().map(String::from).collect(),
             extension_advisories: of_vector.into_iter().collect(),
             source: Some(source.into()),
@@ -174,5 +176,10 @@ mod tests {
             let found = find(&cluster, &builds, &extensions);
             assert_eq!(found.map(|found| found.fix), expected, "{builds:?}");
         }
+
+        let builds = [build('a', "9.1.0", "conda", "ee"), debian("9.1.4", "v")]
+            .map(|build| EngineBuild { extensions: vec![], ..build });
+        let found = find(&cluster, &builds, &["vector".to_string()]).map(|found| found.fix);
+        assert_eq!(found, upgrade("9.1", 1), "a faulty feature does not prevent an upgrade");
     }
 }
