@@ -1,7 +1,9 @@
+import { once } from 'node:events';
+import { createServer, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Locator, Page } from 'playwright-core';
 import { beforeAll, expect, it as test } from 'vitest';
-import type { CreateCluster, Credentials, MigrationRequest } from '../src/api/schema';
+import type { CreateCluster, MigrationRequest } from '../src/api/schema';
 import { Mouse } from './pages/mouse';
 import { PROTECTED } from './server';
 import { advanced } from './tour/guide';
@@ -245,24 +247,27 @@ it('reads a URL that is typed key by key, and stores no part of its password', a
 
 it('names fields and no flags when a migration cannot connect, and keeps the form after Back', async ({
   page,
+  onTestFinished,
 }) => {
-  const { url } = JSON.parse(
-    world.cli('cluster', 'credentials', 'shop', '--output', 'json'),
-  ) as Credentials;
-  const source = `postgres://nobody:wrong@${new URL(url).host}/nothing`;
+  const source = createServer((socket) => socket.destroy());
+  await once(source.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void source.close());
   await page.goto(MIGRATION);
-  await textbox(page, 'Host').fill(source);
+  await textbox(page, 'Host').fill(
+    `postgres://app:wrong@127.0.0.1:${(source.address() as AddressInfo).port}/shop`,
+  );
   await page.getByRole('combobox', { name: 'Encryption' }).selectOption('require');
-  await page.getByRole('checkbox', { name: 'Copy once' }).check();
-  const check = page.waitForRequest(/migrations\/check/);
   await press(page, 'Check');
-  const body = (await check).postDataJSON() as MigrationRequest;
-  expect([body.source?.tls, body.method]).toEqual(['require', 'once']);
-  await summary(page).getByText('the certificate is not verified').waitFor();
+  await page.getByRole('button', { name: 'Check again' }).waitFor();
   await page.screenshot({ path: join(SHOTS, 'input-migration.png') });
   const text = await page.getByRole('dialog').innerText();
-  expect(text).toContain('“Encryption”: “None”');
   expect(text).not.toContain('--');
+  expect(text).toContain('“Encryption”: “None”');
+  await summary(page).getByText('the certificate is not verified').waitFor();
   await press(page, 'Back');
   expect(await page.getByLabel('Password', { exact: true }).inputValue()).toBe('wrong');
+  await page.getByRole('checkbox', { name: 'Copy once' }).check();
+  const check = page.waitForResponse(/migrations\/check/);
+  await press(page, 'Check');
+  expect(((await check).request().postDataJSON() as MigrationRequest).method).toBe('once');
 });

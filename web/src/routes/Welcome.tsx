@@ -1,14 +1,15 @@
-import { useEffect, useState, type ReactNode } from 'react';
+import { useEffect, useState, type FormEvent, type ReactNode } from 'react';
 import { Anchor, Button, PasswordInput, Stack, Text, TextInput } from '@mantine/core';
-import { useForm } from '@mantine/form';
 import { useWindowEvent } from '@mantine/hooks';
 import { Link, useNavigate } from '@tanstack/react-router';
 import type { LinkShown } from '~/api/schema';
 import { isProblem } from '~/api/problem';
 import { useAcceptLink, useLinkLook, useWait } from '~/features/auth';
 import { WithSso } from '~/features/sso';
+import { useDraft } from '~/shared/lib/draft';
 import { useTitle } from '~/shared/lib/title';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Door } from './Door';
@@ -90,33 +91,41 @@ function Accept({ token, link }: { token: string; link: LinkShown }) {
   const navigate = useNavigate();
   const isFirstAdministrator = link.kind === 'first';
   const needsName = !link.known && link.kind !== 'password';
-  const form = useForm({
-    initialValues: { name: '', email: '', password: '' },
-    validateInputOnBlur: true,
-    validate: {
-      name: (v) => (needsName && v.trim() === '' ? 'Enter your name.' : null),
-      email: (v) =>
-        isFirstAdministrator && !/^\S+@\S+$/.test(v)
-          ? 'Enter an e-mail address, such as ann@example.org.'
-          : null,
-      password: (v) => (!link.known && v.length < 12 ? 'Use 12 characters or more.' : null),
-    },
+  const [draft, setDraft] = useDraft('account', { name: '', email: '', password: '' }, [
+    'password',
+  ]);
+  type Field = keyof typeof draft;
+  // A field shows its fault once it was left, or the form was sent.
+  const [checked, setChecked] = useState<readonly Field[]>([]);
+  const faults = {
+    name: needsName && draft.name.trim() === '' && 'Enter your name.',
+    email:
+      isFirstAdministrator &&
+      !/^\S+@\S+$/.test(draft.email) &&
+      'Enter an e-mail address, such as ann@example.org.',
+    password: !link.known && draft.password.length < 12 && 'Use 12 characters or more.',
+  };
+  const field = (name: Field) => ({
+    value: draft[name],
+    error: (checked.includes(name) && faults[name]) || errorAt(accept.error, name),
+    onChange: (event: { currentTarget: { value: string } }) =>
+      setDraft({ ...draft, [name]: event.currentTarget.value }),
+    onBlur: () => setChecked([...checked, name]),
   });
-  const send = form.onSubmit((v) => {
+  const send = (event: FormEvent) => {
+    event.preventDefault();
+    setChecked(['name', 'email', 'password']);
+    if (Object.values(faults).some(Boolean)) return;
     accept.mutate(
       {
         token,
-        password: v.password,
-        ...(needsName ? { name: v.name.trim() } : {}),
-        ...(isFirstAdministrator ? { email: v.email.trim() } : {}),
+        password: draft.password,
+        ...(needsName ? { name: draft.name.trim() } : {}),
+        ...(isFirstAdministrator ? { email: draft.email.trim() } : {}),
       },
-      {
-        onSuccess: (me) => me.session && void navigate({ to: '/' }),
-        onError: (e) =>
-          isProblem(e, 422) && e.field && e.field in v && form.setFieldError(e.field, e.detail),
-      },
+      { onSuccess: (me) => me.session && void navigate({ to: '/' }) },
     );
-  });
+  };
   if (accept.data && !accept.data.session) {
     return (
       <Stack gap="md">
@@ -133,26 +142,17 @@ function Accept({ token, link }: { token: string; link: LinkShown }) {
     : link.kind === 'invitation'
       ? 'Join'
       : 'Set password';
-  // An error that names a field is shown at that field instead.
+
   const formError = isProblem(accept.error, 429)
     ? new Error(`Too many attempts. Try again in ${wait} s.`)
-    : isProblem(accept.error, 422) && accept.error.field
-      ? undefined
-      : accept.error;
+    : accept.error;
   return (
     <form onSubmit={send} noValidate>
       <Stack gap="md">
         <Text>{introduction(link)}</Text>
-        {needsName ? (
-          <TextInput label="Name" autoComplete="name" {...form.getInputProps('name')} />
-        ) : null}
+        {needsName ? <TextInput label="Name" autoComplete="name" {...field('name')} /> : null}
         {isFirstAdministrator ? (
-          <TextInput
-            label="E-mail"
-            type="email"
-            autoComplete="username"
-            {...form.getInputProps('email')}
-          />
+          <TextInput label="E-mail" type="email" autoComplete="username" {...field('email')} />
         ) : null}
         {link.known && !isFirstAdministrator ? (
           <Text c="dimmed">
@@ -164,7 +164,7 @@ function Accept({ token, link }: { token: string; link: LinkShown }) {
           description={link.known ? undefined : '12 characters or more'}
           autoComplete={link.known ? 'current-password' : 'new-password'}
           visibilityToggleButtonProps={{ 'aria-label': 'Show password', tabIndex: 0 }}
-          {...form.getInputProps('password')}
+          {...field('password')}
         />
         <ActError error={formError} />
         <Button type="submit" loading={accept.isPending} fullWidth>

@@ -186,6 +186,12 @@ export function CreateName({
             <Waiting />
           ) : (
             <>
+              {plan.data ? null : (
+                <Sentence tone="unknown">
+                  The defaults are not known yet. An option that you do not change gets its default,
+                  even if it looks off here.
+                </Sentence>
+              )}
               {hasFailover(choice) ? (
                 <Switch
                   label="Automatic failover"
