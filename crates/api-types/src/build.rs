@@ -52,6 +52,10 @@ pub struct BuildOnHosts {
     /// only if `accept_vulnerabilities` names them all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vulnerabilities: Vec<Vulnerability>,
+    /// Holes that a client can reach only if the cluster uses an extension or a feature, by its name.
+    /// The features are `shards` and `prefix-users`, and their use needs `accept_vulnerabilities`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub feature_vulnerabilities: BTreeMap<String, Vec<Vulnerability>>,
     /// Among builds that are equally safe, the one with the highest priority is the default.
     #[serde(default)]
     pub priority: u32,
@@ -86,6 +90,7 @@ impl BuildOnHosts {
             gets_fixes,
             unresolved,
             vulnerabilities,
+            feature_vulnerabilities,
             priority,
             unavailable,
         } = build;
@@ -106,6 +111,7 @@ impl BuildOnHosts {
             gets_fixes,
             unresolved,
             vulnerabilities,
+            feature_vulnerabilities,
             priority,
             unavailable,
             hosts,
@@ -132,6 +138,7 @@ impl BuildOnHosts {
             gets_fixes,
             unresolved,
             vulnerabilities,
+            feature_vulnerabilities,
             priority,
             unavailable,
             ..
@@ -153,6 +160,7 @@ impl BuildOnHosts {
             gets_fixes,
             unresolved,
             vulnerabilities,
+            feature_vulnerabilities,
             priority,
             unavailable,
         }

@@ -114,6 +114,10 @@ pub struct CreateDbUser {
     /// `never`. Default: `never`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// IDs of the known vulnerabilities that the cluster's build may have in the limits of `keys`.
+    /// The refusal `known_vulnerabilities` lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept_vulnerabilities: Vec<String>,
 }
 
 /// Changes of a database user. Fields that are absent stay as they are.
@@ -147,6 +151,10 @@ pub struct PatchDbUser {
     /// user that was disabled at its expiry stays disabled until it is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// IDs of the known vulnerabilities that the cluster's build may have in the limits of `keys`.
+    /// The refusal `known_vulnerabilities` lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept_vulnerabilities: Vec<String>,
 }
 
 /// A new password for a database user.

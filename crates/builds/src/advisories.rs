@@ -18,7 +18,7 @@ pub(crate) struct Advisory {
     from: String,
     fixed: String,
     text: String,
-    /// The name in SQL of the extension that has the fault.
+    /// The name in SQL of the extension that has the fault, or the feature that exposes it.
     pub extension: Option<String>,
     /// `false` if no client of the cluster can reach the fault.
     by_clients: Option<bool>,
@@ -60,10 +60,9 @@ impl Advisory {
         format!("{} ({}, fixed in {})", self.text, self.id, self.fixed)
     }
 
-    /// Returns the hole that is open in every cluster of an affected build. A faulty extension is
-    /// closed by the cluster's configuration instead.
+    /// Returns the fault as a hole, unless no client can reach it.
     pub fn vulnerability(&self) -> Option<Vulnerability> {
-        let is_open = self.by_clients.unwrap_or(true) && self.extension.is_none();
+        let is_open = self.by_clients.unwrap_or(true);
         is_open.then(|| Vulnerability { id: self.id.clone(), text: self.text.clone() })
     }
 }

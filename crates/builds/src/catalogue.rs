@@ -147,7 +147,11 @@ impl Catalogue {
         let applies = |advisory: &&Advisory| advisory.applies(probed.unwrap_or(build), last_seen);
         for advisory in self.advisories.iter().filter(applies) {
             entry.advisories.push(advisory.message());
-            entry.vulnerabilities.extend(advisory.vulnerability());
+            let holes = match advisory.extension.clone() {
+                Some(feature) => entry.feature_vulnerabilities.entry(feature).or_default(),
+                None => &mut entry.vulnerabilities,
+            };
+            holes.extend(advisory.vulnerability());
             if let Some(extension) = advisory.extension.clone() {
                 entry.extension_advisories.entry(extension).or_default().push(advisory.message());
             }

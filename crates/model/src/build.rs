@@ -16,6 +16,11 @@ pub const ID_LENGTH: usize = 12;
 /// The hint in errors about an engine version that Mainstay cannot install itself.
 pub const OTHER_VERSIONS_HINT: &str = "other versions must be installed as packages of the machine";
 
+/// The feature of advisories that apply only to a cluster with shards.
+pub const SHARDS_FEATURE: &str = "shards";
+/// The feature of advisories that apply only if a database user is limited to some keys.
+pub const PREFIX_USERS_FEATURE: &str = "prefix-users";
+
 /// A build: an exact set of an engine's program files, with all that is needed to install the same
 /// files on any host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,6 +187,10 @@ pub struct EngineBuild {
     /// only if `accept_vulnerabilities` names them all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vulnerabilities: Vec<Vulnerability>,
+    /// Holes that a client can reach only if the cluster uses an extension or a feature, by its name.
+    /// The features are `shards` and `prefix-users`, and their use needs `accept_vulnerabilities`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub feature_vulnerabilities: BTreeMap<String, Vec<Vulnerability>>,
     /// Among builds that are equally safe, the one with the highest priority is the default.
     #[serde(default)]
     pub priority: u32,

@@ -17,14 +17,15 @@ const importedAccess = "imported"
 const noExpiry = "never"
 
 var databaseUserAttributes = inProject(attributes{
-	"cluster_id":           {types.StringType, required | replaces, "ID of the cluster."},
-	"name":                 {types.StringType, required | replaces, "Name of the user."},
-	"access":               {types.StringType, required, "One of read-only, read-write, owner and replication. RabbitMQ has consume in place of read-only. A user that came with a migration and keeps its own grants has the access imported."},
-	"databases":            {stringSet, defaulted, "Databases, or virtual hosts of RabbitMQ, that the user is limited to. If empty, it can use all."},
-	"keys":                 {stringSet, defaulted, "Patterns or prefixes of the keys, topics or indices that the user is limited to. If empty, it can use all."},
-	"connection_limit":     {types.Int32Type, defaulted, "Most connections to each node. 0 means no limit."},
-	"statement_timeout_ms": {types.Int32Type, defaulted, "Milliseconds after which a statement is cancelled. 0 means no limit."},
-	"expires_at":           {types.StringType, defaulted | normalized, "When the user is disabled, as an RFC 3339 time, or never."},
+	"cluster_id":             {types.StringType, required | replaces, "ID of the cluster."},
+	"name":                   {types.StringType, required | replaces, "Name of the user."},
+	"access":                 {types.StringType, required, "One of read-only, read-write, owner and replication. RabbitMQ has consume in place of read-only. A user that came with a migration and keeps its own grants has the access imported."},
+	"databases":              {stringSet, defaulted, "Databases, or virtual hosts of RabbitMQ, that the user is limited to. If empty, it can use all."},
+	"accept_vulnerabilities": {stringSet, 0, "IDs of the known vulnerabilities that the build may have in the limits of keys."},
+	"keys":                   {stringSet, defaulted, "Patterns or prefixes of the keys, topics or indices that the user is limited to. If empty, it can use all."},
+	"connection_limit":       {types.Int32Type, defaulted, "Most connections to each node. 0 means no limit."},
+	"statement_timeout_ms":   {types.Int32Type, defaulted, "Milliseconds after which a statement is cancelled. 0 means no limit."},
+	"expires_at":             {types.StringType, defaulted | normalized, "When the user is disabled, as an RFC 3339 time, or never."},
 }).withLogin()
 
 type databaseUser struct {
@@ -32,6 +33,7 @@ type databaseUser struct {
 	Login
 	Access           types.String `tfsdk:"access"`
 	Databases        types.Set    `tfsdk:"databases"`
+	Accepted         types.Set    `tfsdk:"accept_vulnerabilities"`
 	Keys             types.Set    `tfsdk:"keys"`
 	ConnectionLimit  types.Int32  `tfsdk:"connection_limit"`
 	StatementTimeout types.Int32  `tfsdk:"statement_timeout_ms"`
@@ -42,13 +44,14 @@ func (u *databaseUser) creation() api.CreateDbUser {
 	// A limit of 0 means none, so it is left out of the request.
 	noLimit := types.Int32Value(0)
 	return api.CreateDbUser{
-		Name:               u.name(),
-		Access:             api.DbAccess(u.Access.ValueString()),
-		Databases:          toStrings[string](u.Databases),
-		Keys:               toStrings[string](u.Keys),
-		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, noLimit)),
-		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, noLimit)),
-		Expires:            toString(changed(u.ExpiresAt, types.StringValue(noExpiry))),
+		Name:                  u.name(),
+		Access:                api.DbAccess(u.Access.ValueString()),
+		Databases:             toStrings[string](u.Databases),
+		Keys:                  toStrings[string](u.Keys),
+		AcceptVulnerabilities: toStrings[string](u.Accepted),
+		ConnectionLimit:       toInt32(changed(u.ConnectionLimit, noLimit)),
+		StatementTimeoutMs:    toInt32(changed(u.StatementTimeout, noLimit)),
+		Expires:               toString(changed(u.ExpiresAt, types.StringValue(noExpiry))),
 	}
 }
 
@@ -105,12 +108,13 @@ func (u *databaseUser) change(prior *databaseUser) api.PatchDbUser {
 		access = new(api.DbAccess(u.Access.ValueString()))
 	}
 	return api.PatchDbUser{
-		Access:             access,
-		Databases:          toStrings[string](changed(u.Databases, prior.Databases)),
-		Keys:               toStrings[string](changed(u.Keys, prior.Keys)),
-		ConnectionLimit:    toInt32(changed(u.ConnectionLimit, prior.ConnectionLimit)),
-		StatementTimeoutMs: toInt32(changed(u.StatementTimeout, prior.StatementTimeout)),
-		Expires:            toString(changed(u.ExpiresAt, prior.ExpiresAt)),
+		Access:                access,
+		Databases:             toStrings[string](changed(u.Databases, prior.Databases)),
+		Keys:                  toStrings[string](changed(u.Keys, prior.Keys)),
+		AcceptVulnerabilities: toStrings[string](u.Accepted),
+		ConnectionLimit:       toInt32(changed(u.ConnectionLimit, prior.ConnectionLimit)),
+		StatementTimeoutMs:    toInt32(changed(u.StatementTimeout, prior.StatementTimeout)),
+		Expires:               toString(changed(u.ExpiresAt, prior.ExpiresAt)),
 	}
 }
 

@@ -116,6 +116,8 @@ pub(crate) async fn create(on: OnCluster, Body(body): Body<dto::CreateDbUser>) -
     let cluster = on.cluster().await?;
     let now = on.shared.app.now();
     let expiry = body.expires.as_deref().map(|text| parse_expiry(text, now)).transpose()?;
+    let accepted = &body.accept_vulnerabilities;
+    db_users::require_accepted_limits(&on.shared.app, &cluster, &body.keys, accepted).await?;
     let reader = DbUser::new(body.name, DbAccess::ReadOnly, now);
     let user = DbUser {
         databases: body.databases,
@@ -141,6 +143,9 @@ pub(crate) async fn set(
     let cluster = on.cluster().await?;
     let now = on.shared.app.now();
     let expiry = body.expires.as_deref().map(|text| parse_expiry(text, now)).transpose()?;
+    let keys = body.keys.as_deref().unwrap_or_default();
+    let accepted = &body.accept_vulnerabilities;
+    db_users::require_accepted_limits(&on.shared.app, &cluster, keys, accepted).await?;
     let patch = move |mut user: DbUser| {
         user.expires_at = expiry.unwrap_or(user.expires_at);
         if let Some(access) = body.access {

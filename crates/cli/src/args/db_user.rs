@@ -168,6 +168,9 @@ pub struct UserLimits {
     /// 500ms, or `none`
     #[arg(long, value_name = "TIME", value_parser = parse_statement_timeout)]
     pub statement_timeout: Option<u32>,
+    /// Accept these known vulnerabilities in the limits of --keys; --yes does not
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    pub accept_vulnerabilities: Vec<String>,
 }
 
 /// The options of `db-user set` of which at least one is required.

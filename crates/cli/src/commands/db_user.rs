@@ -128,6 +128,7 @@ async fn create(
         statement_timeout_ms: limits.statement_timeout,
         binary_log: binary_log.then_some(true),
         expires: expiry_for_api(expires)?,
+        accept_vulnerabilities: limits.accept_vulnerabilities,
     };
     let Some(result) =
         session.perform_for_result(routes::create_db_user(&target.cluster, &body)).await?
@@ -158,6 +159,7 @@ async fn set(session: &Session, args: Set) -> Outcome<()> {
         statement_timeout_ms: args.limits.statement_timeout,
         binary_log: (args.binary_log || args.no_binary_log).then_some(args.binary_log),
         expires: expiry_for_api(args.expires)?,
+        accept_vulnerabilities: args.limits.accept_vulnerabilities,
     };
     let cluster = &args.target.cluster;
     let request = routes::set_db_user(cluster, &args.target.user, &body);

@@ -18,6 +18,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Time,
+    build::SHARDS_FEATURE,
     cluster::ClusterMode,
     engine::{EngineCategory, Parameter, RecommendedSetting},
     node::NodeObservation,
@@ -27,9 +28,6 @@ use std::{collections::BTreeMap, path::PathBuf};
 /// The end of security support, from valkey.io/topics/releases.
 const VALKEY_END_OF_LIFE: &[(&str, &str)] =
     &[("7.2", "2029-04-16"), ("8.0", "2027-09-15"), ("8.1", "2030-03-31"), ("9.0", "2028-10-21")];
-
-/// The `extension` of the advisories that apply only to sharded clusters.
-const SHARDS: &str = "shards";
 
 #[async_trait]
 impl Engine for RedisFamily {
@@ -75,7 +73,7 @@ impl Engine for RedisFamily {
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         let mut observation = probe::probe(node, now).await;
-        let shards = node.plan.shard.iter().map(|_| SHARDS.to_string());
+        let shards = node.plan.shard.iter().map(|_| SHARDS_FEATURE.to_string());
         observation.health.extensions = Some(shards.collect());
         observation
     }

@@ -11,13 +11,12 @@ use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
     Time,
+    build::PREFIX_USERS_FEATURE,
     health::{CreatedExtension, HealthReport},
 };
 
 /// The gRPC status code for a wrong user name or password.
 const INVALID_ARGUMENT: u64 = 3;
-/// The `extension` of the advisories that apply only if a user is limited to prefixes.
-const PREFIX_USERS: &str = "prefix-users";
 
 #[async_trait]
 impl HealthChecks for Etcd {
@@ -38,7 +37,7 @@ impl HealthChecks for Etcd {
         let is_in_use = enabled_logins(node).iter().any(|login| has_prefixes(login.user));
         let feature = CreatedExtension {
             database: String::new(),
-            name: PREFIX_USERS.into(),
+            name: PREFIX_USERS_FEATURE.into(),
             version: String::new(),
         };
         Ok(Vec::from_iter(is_in_use.then_some(feature)))

@@ -8,7 +8,8 @@ use mainstay_drivers::upgrade::minor_series;
 use mainstay_model::{
     Error, ErrorCode, Result,
     build::{
-        EngineBuild, VersionRequirement, build_ids, compare_versions, is_pinned, plain_version,
+        EngineBuild, PREFIX_USERS_FEATURE, SHARDS_FEATURE, VersionRequirement, Vulnerability,
+        build_ids, compare_versions, is_pinned, plain_version,
     },
     engine::EngineEntry,
 };
@@ -71,15 +72,46 @@ fn unavailable_reasons<'a>(builds: impl Iterator<Item = &'a EngineBuild>) -> Vec
     reasons
 }
 
-/// Refuses a new cluster of `version` unless `accepted` names every vulnerability of its build.
-pub fn require_accepted(engine: &EngineEntry, version: &str, accepted: &[String]) -> Result<()> {
-    let Some(build) = vulnerable_build(engine, version) else { return Ok(()) };
+/// What a request would expose to clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exposure {
+    NewCluster,
+    NewShardedCluster,
+    /// A user of an existing cluster that is limited to some keys.
+    PrefixUser,
+}
+
+impl Exposure {
+    fn holes(self, build: &EngineBuild) -> Vec<Vulnerability> {
+        let of_feature =
+            |name| build.feature_vulnerabilities.get(name).cloned().unwrap_or_default();
+        match self {
+            Exposure::NewCluster => build.vulnerabilities.clone(),
+            Exposure::NewShardedCluster => {
+                [build.vulnerabilities.clone(), of_feature(SHARDS_FEATURE)].concat()
+            }
+            Exposure::PrefixUser => of_feature(PREFIX_USERS_FEATURE),
+        }
+    }
+}
+
+/// Refuses a request unless `accepted` names every hole that it opens in the build of `version`.
+pub fn require_accepted(
+    engine: &EngineEntry,
+    version: &str,
+    exposure: Exposure,
+    accepted: &[String],
+) -> Result<()> {
+    let Some(build) = own_build(engine, version) else { return Ok(()) };
+    let vulnerabilities = exposure.holes(build);
     let is_accepted = |id: &str| accepted.iter().any(|name| name.trim().eq_ignore_ascii_case(id));
-    if build.vulnerabilities.iter().all(|hole| is_accepted(&hole.id)) {
+    if vulnerabilities.iter().all(|hole| is_accepted(&hole.id)) {
         return Ok(());
     }
-    let holes = build.vulnerabilities.iter().map(|hole| format!("{} ({})", hole.text, hole.id));
-    let fixed = || engine.builds.iter().filter(|other| other.vulnerabilities.is_empty());
+    let holes = vulnerabilities.iter().map(|hole| format!("{} ({})", hole.text, hole.id));
+    let is_fixed =
+        |other: &&EngineBuild| other.vulnerabilities.is_empty() && exposure.holes(other).is_empty();
+    let fixed = || engine.builds.iter().filter(is_fixed);
     let available = fixed().filter(|other| other.unavailable.is_none());
     let reasons = unavailable_reasons(fixed());
     let way_out = match available.max_by_key(|other| other.priority) {
@@ -88,13 +120,13 @@ pub fn require_accepted(engine: &EngineEntry, version: &str, accepted: &[String]
         None => format!("No fixed build can be had now: {}", reasons.join("; ")),
     };
     let message = format!(
-        "{} has known vulnerabilities that a client can reach: {}. {way_out}. To use this build anyway, accept the vulnerabilities by their IDs",
+        "{} has known vulnerabilities that a client can reach: {}. {way_out}. To go on anyway, accept the vulnerabilities by their IDs",
         build.label(),
         Vec::from_iter(holes).join("; ")
     );
     Err(Error {
         field: Some("accept_vulnerabilities".into()),
-        vulnerabilities: build.vulnerabilities.clone(),
+        vulnerabilities,
         ..Error::conflict(ErrorCode::KnownVulnerabilities, message)
     })
 }
@@ -310,10 +342,9 @@ mod tests {
             build.source = Some(build.version.clone());
             if build.version == "18.4" {
                 build.advisories.push("a hole".into());
-                build.vulnerabilities.push(mainstay_model::build::Vulnerability {
-                    id: "CVE-1".into(),
-                    text: "a hole".into(),
-                });
+                build
+                    .vulnerabilities
+                    .push(Vulnerability { id: "CVE-1".into(), text: "a hole".into() });
             } else if !is_available {
                 build.unavailable = Some("its index expired".into());
             }
@@ -334,12 +365,22 @@ mod tests {
         }
         let engine = with_hole(&["18.4b"], false);
         for accepted in [vec![], vec!["CVE-2".to_string()]] {
-            let refusal = require_accepted(&engine, &full("18.4b"), &accepted).unwrap_err();
+            let refusal =
+                require_accepted(&engine, &full("18.4b"), Exposure::NewCluster, &accepted)
+                    .unwrap_err();
             assert_eq!(refusal.vulnerabilities[0].id, "CVE-1");
             assert!(refusal.message.contains("its index expired"), "{refusal}");
         }
-        require_accepted(&engine, &full("18.4b"), &[" cve-1".into()]).unwrap();
-        require_accepted(&engine, &full("18.6d"), &[]).unwrap();
+        require_accepted(&engine, &full("18.4b"), Exposure::NewCluster, &[" cve-1".into()])
+            .unwrap();
+        require_accepted(&engine, &full("18.4b"), Exposure::PrefixUser, &[]).unwrap();
+        let mut engine = engine;
+        let holes = engine.builds[0].vulnerabilities.clone();
+        engine.builds[2].feature_vulnerabilities.insert(SHARDS_FEATURE.into(), holes);
+        let create = |exposure| require_accepted(&engine, &full("18.6d"), exposure, &[]);
+        assert!(
+            create(Exposure::NewCluster).is_ok() && create(Exposure::NewShardedCluster).is_err()
+        );
         // A restore must not wait for a download or for consent.
         assert_eq!(short(for_data(&with_hole(&["18.4b"], true), "18.2", false)), "18.4b");
     }

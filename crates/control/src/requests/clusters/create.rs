@@ -8,7 +8,15 @@ use crate::{
         hosts::on_machines::{self, OnMachines},
         submit,
     },
-    plan::{self, clusters::sizes, hosts::placement::Placement, nodes::multi_primary},
+    plan::{
+        self,
+        clusters::sizes,
+        hosts::{
+            builds::{Exposure, require_accepted},
+            placement::Placement,
+        },
+        nodes::multi_primary,
+    },
     requests::{
         self,
         backups::{pitr, schedules},
@@ -209,11 +217,11 @@ pub async fn plan_create(
         None => (None, place_on_hosts(app, project, &mut deployment, new, &settings).await?),
     };
     warnings.extend(rental.iter().flat_map(|rental| rental.warnings.clone()));
-    plan::hosts::builds::require_accepted(
-        &entry,
-        &deployment.version,
-        &new.accept_vulnerabilities,
-    )?;
+    let exposure = match mode {
+        ClusterMode::Sharded => Exposure::NewShardedCluster,
+        _ => Exposure::NewCluster,
+    };
+    require_accepted(&entry, &deployment.version, exposure, &new.accept_vulnerabilities)?;
     warnings.extend(install_warning(app, new, mode, download).await?);
     let is_chosen = |build: &&EngineBuild| build.pinned_version() == deployment.version;
     let installed = entry.builds.iter().filter(|build| build.installed).find(is_chosen);

@@ -9,6 +9,7 @@ use crate::{
         set_database::{self, SetDatabase},
         set_db_user::{self, Change, Overlap, SetDbUser},
     },
+    plan::hosts::builds::{Exposure, require_accepted},
     requests::submit::submit,
     services::{
         clusters::{
@@ -150,6 +151,21 @@ fn expired(cluster: &Cluster, name: &str) -> Error {
     Error::conflict(ErrorCode::NotAllowed, format!("user {} has expired", sanitize(name)))
         .with_hint(format!("change its expiry first, for example with {extend}"))
         .with_action(extend)
+}
+
+/// Refuses to limit a user to `keys` if the cluster's build has a hole in such limits, unless
+/// `accepted` names it.
+pub async fn require_accepted_limits(
+    app: &App,
+    cluster: &Cluster,
+    keys: &[String],
+    accepted: &[String],
+) -> Result<()> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let engine = engines::get(app, &cluster.engine).await?;
+    require_accepted(&engine, &cluster.version, Exposure::PrefixUser, accepted)
 }
 
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {

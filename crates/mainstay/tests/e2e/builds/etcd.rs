@@ -62,7 +62,10 @@ fn finding(m: &Mainstay) -> String {
 
 /// Creates a user with the prefix `/web/` and a read-only one, and returns the first.
 fn assert_limits_hold(m: &Mainstay) -> Credentials {
-    let web = create_user(m, "web", "--access read-write --prefixes /web/");
+    let flags = "--access read-write --prefixes /web/";
+    let consent = "--accept-vulnerabilities CVE-2026-73499";
+    assert_refused(m.try_cli(&words(&format!("db-user create config web {flags}"))), 4, consent);
+    let web = create_user(m, "web", &format!("{flags} {consent}"));
     let reader = create_user(m, "reader", "--access read-only");
     let owner = m.credentials("config");
     until("the owner writes", || etcdctl(&owner, "http", &["put", OTHER_KEY, "kept"]));

@@ -1,6 +1,6 @@
 //! The choice among the sources of a build, and the consent to a vulnerable one.
 
-use super::{directories, words};
+use super::{assert_refused, directories, words};
 use crate::support::{Mainstay, clients};
 use serde_json::{Value, json};
 use std::fs;
@@ -42,6 +42,9 @@ fn no_default_build_has_a_known_hole() {
         let create = m.try_cli(&["cluster", "create", "one", "--engine", engine, "--dry-run"]);
         assert_eq!(create.code, 0, "{create:?}");
     }
+    // Only a cluster with shards has this hole.
+    let sharded = "cluster create one --engine valkey --version 9.1 --shards 3 --yes";
+    assert_refused(m.try_cli(&words(sharded)), 4, "--accept-vulnerabilities CVE-2026-136156");
     assert_eq!(directories(&m.data()), [""; 0]);
 }
 
