@@ -5,16 +5,24 @@ import { Sentence } from '~/shared/ui/Sentence';
 
 interface Props {
   vulnerabilities: readonly Vulnerability[];
+  intro?: string;
+  label?: string;
   isAccepted: boolean;
   onChange: (isAccepted: boolean) => void;
 }
 
-/** Lists the known vulnerabilities of the build that a new cluster would get, and asks the user to accept them. */
-export function AcceptVulnerabilities({ vulnerabilities, isAccepted, onChange }: Props) {
+/** Lists the known vulnerabilities of a build, and asks the user to accept them. */
+export function AcceptVulnerabilities({
+  vulnerabilities,
+  intro = 'Only a build with known vulnerabilities is available for this version.',
+  label = 'Create the cluster with these vulnerabilities',
+  isAccepted,
+  onChange,
+}: Props) {
   return (
     <Stack component="section" aria-label="Known vulnerabilities" gap="sm">
       <Sentence tone="warn" banner>
-        Only a build with known vulnerabilities is available for this version.
+        {intro}
         <ul style={{ margin: '4px 0 0', paddingLeft: 20 }}>
           {vulnerabilities.map(({ id, text }) => (
             <li key={id}>
@@ -24,7 +32,7 @@ export function AcceptVulnerabilities({ vulnerabilities, isAccepted, onChange }:
         </ul>
       </Sentence>
       <Checkbox
-        label="Create the cluster with these vulnerabilities"
+        label={label}
         checked={isAccepted}
         onChange={(event) => onChange(event.currentTarget.checked)}
       />

@@ -8,6 +8,7 @@ import { emptyForm, formFault, requestOf, type UserForm } from '../model';
 import { useCreateUser, type Place } from '../queries';
 import type { Scope } from '../scopes';
 import { CredentialsDialog } from './CredentialsDialog';
+import { useConsent } from './useConsent';
 import { plain, UserFields } from './UserFields';
 
 export function CreateUserDialog({
@@ -23,6 +24,7 @@ export function CreateUserDialog({
   );
   const [key] = useState(newIdempotencyKey);
   const act = useCreateUser(project, cluster, key);
+  const consent = useConsent(act.error);
   if (act.data)
     return (
       <CredentialsDialog
@@ -40,9 +42,9 @@ export function CreateUserDialog({
       title={`Create a user in ${cluster}`}
       action="Create user"
       busy={act.isPending}
-      error={act.error}
+      error={consent.isRefused ? undefined : act.error}
       blocked={name.trim() ? formFault(form) : 'Enter a name.'}
-      onConfirm={() => act.mutate({ name: name.trim(), ...requestOf(form) })}
+      onConfirm={() => act.mutate({ name: name.trim(), ...requestOf(form), ...consent.request })}
     >
       <TextInput
         label="Name"
@@ -60,6 +62,7 @@ export function CreateUserDialog({
         error={act.error}
         onChange={setForm}
       />
+      {consent.field}
     </ConfirmDialog>
   );
 }

@@ -1,11 +1,13 @@
 import { useState } from 'react';
+import { useQuery } from '@tanstack/react-query';
 import type { DbUser } from '~/api/schema';
 import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { formFault, formOf, patchOf } from '../model';
-import type { Place } from '../queries';
+import { changePlanQuery, type Place } from '../queries';
 import type { Scope } from '../scopes';
 import { ChangeDialog } from './dialogs';
+import { useConsent } from './useConsent';
 import { UserFields } from './UserFields';
 
 /** The form, and then the server's plan for what was edited. */
@@ -19,12 +21,18 @@ export function EditUserDialog({
   const [form, setForm] = useDraft(`db-user-edit-${user.name}`, () => formOf(user));
   const [isReviewed, setReviewed] = useState(false);
   const patch = patchOf(user, form);
-  if (isReviewed)
+  const unaccepted = useQuery({
+    ...changePlanQuery(project, cluster, { verb: 'set', name: user.name, patch }),
+    enabled: isReviewed,
+  });
+  const consent = useConsent(unaccepted.error);
+  const needsConsent = consent.isRefused && !consent.request.accept_vulnerabilities;
+  if (isReviewed && !needsConsent)
     return (
       <ChangeDialog
         project={project}
         cluster={cluster}
-        change={{ verb: 'set', name: user.name, patch }}
+        change={{ verb: 'set', name: user.name, patch: { ...patch, ...consent.request } }}
         onClose={onClose}
       />
     );
@@ -44,6 +52,7 @@ export function EditUserDialog({
         form={form}
         onChange={setForm}
       />
+      {consent.field}
     </ConfirmDialog>
   );
 }

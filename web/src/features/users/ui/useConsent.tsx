@@ -1,0 +1,25 @@
+import { useState } from 'react';
+import type { Vulnerability } from '~/api/schema';
+import { acceptance, AcceptVulnerabilities, vulnerabilitiesOf } from '~/features/clusters';
+
+/** Asks for consent after the server has refused a user's key prefixes because of known vulnerabilities. */
+export function useConsent(error: unknown) {
+  const [accepted, setAccepted] = useState<readonly Vulnerability[]>([]);
+  const refused = vulnerabilitiesOf(error);
+  const isAccepted = accepted.length > 0;
+  const vulnerabilities = isAccepted ? accepted : refused;
+  return {
+    isRefused: refused !== undefined,
+    /** The part of the request that accepts them. */
+    request: acceptance(accepted),
+    field: vulnerabilities ? (
+      <AcceptVulnerabilities
+        vulnerabilities={vulnerabilities}
+        intro="The cluster's build has known vulnerabilities in the limits of users."
+        label="Use the prefixes with these vulnerabilities"
+        isAccepted={isAccepted}
+        onChange={(isChecked) => setAccepted(isChecked ? vulnerabilities : [])}
+      />
+    ) : null,
+  };
+}
