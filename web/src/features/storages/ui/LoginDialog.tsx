@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { Stack } from '@mantine/core';
 import type { Storage } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { errorAt } from '~/shared/ui/FieldError';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -19,10 +20,11 @@ export function LoginDialog({
   storage: Storage;
   onClose: () => void;
 }) {
-  const [draft, setDraft] = useState<Draft>({});
   const [tried, setTried] = useState(false);
   const act = useSetStorage(project, storage.name);
   const fields = loginFields(storage);
+  const secrets = fields.filter((field) => field.secret).map((field) => field.name);
+  const [draft, setDraft] = useDraft<Draft>(`credentials-${storage.name}`, {}, secrets);
   const body = loginBody(fields, draft);
   const faults = loginFaults(draft);
   const wrong = tried ? faults : {};
