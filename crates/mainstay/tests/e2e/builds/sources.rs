@@ -9,6 +9,7 @@ use std::fs;
 fn start_with_rolling_suites_at(url: Option<&str>) -> (Mainstay, tempfile::NamedTempFile) {
     let text = fs::read(clients::repository_root().join("tests/repositories.json")).unwrap();
     let mut config: Value = serde_json::from_slice(&text).unwrap();
+    config["recipes"] = json!([]);
     for repository in config["repositories"].as_array_mut().unwrap() {
         if let Some(url) = url.filter(|_| repository["check_valid_until"] == false) {
             repository["url"] = json!(url);
