@@ -116,7 +116,7 @@ pub fn require_accepted(
     let reasons = unavailable_reasons(fixed());
     let way_out = match available.max_by_key(|other| other.priority) {
         Some(other) => format!("Choose {} {}, which has none", other.title, other.version),
-        None if reasons.is_empty() => "No fixed build is known".into(),
+        None if reasons.is_empty() => "No source that is turned on has a fixed build".into(),
         None => format!("No fixed build can be had now: {}", reasons.join("; ")),
     };
     let message = format!(

@@ -103,7 +103,9 @@ fn is_restored(engine: &str, flags: &str) -> (Mainstay, tempfile::TempDir) {
     let version =
         format!("{}+{}", build["version"].as_str().unwrap(), build["id"].as_str().unwrap());
     let name = build["name"].as_str().unwrap();
-    m.cli(&words(format!("cluster create one --engine {name} --version {version} {flags}").trim()));
+    m.cli(&accepting(
+        format!("cluster create one --engine {name} --version {version} {flags}").trim(),
+    ));
     survives_restore(&m, "one");
     (m, parent)
 }
@@ -311,7 +313,7 @@ fn a_makers_repository_is_one_entry() {
     debian.config = config.display().to_string();
     let m = debian.start_mainstay();
     assert_refused(
-        m.try_cli(&words("engine install redis")),
+        m.try_cli(&words("engine install redis@8.2")),
         1,
         "redis-server in the series of 8.2",
     );
@@ -323,7 +325,7 @@ fn a_makers_repository_is_one_entry() {
     let content = fs::read(debian.unpacked.path().join(&server.sha256)).unwrap();
     debian.repository.add("redis-server", "6:8.2.3-1rl1~trixie1", &all, content);
     debian.repository.publish();
-    let build = m.cli(&words("engine install redis"))[0].clone();
+    let build = m.cli(&words("engine install redis@8.2"))[0].clone();
     assert_eq!(
         (&build["version"], &build["source"]),
         (&json!("8.2.3"), &json!("packages.redis.io"))

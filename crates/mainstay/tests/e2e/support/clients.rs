@@ -175,7 +175,10 @@ impl Client {
 
     pub fn mysql(&self, sql: &str) -> Option<String> {
         let Credentials { user, password, host, port, database } = &self.login;
-        let mut client = Command::new(repository_root().join(".deps/mysql/usr/bin/mysql"));
+        let build = repository_root().join(".deps/mysql/usr");
+        let mut client = Command::new(build.join("bin/mysql"));
+        // MariaDB's logins need a plugin, which the client would look for on the host.
+        client.env("LIBMYSQL_PLUGIN_DIR", build.join("lib/mysql/plugin"));
         client.args([
             "--no-defaults",
             "-N",
