@@ -224,8 +224,11 @@ fn config_files(node: &Node, first_address: IpAddr) -> Vec<FileSpec> {
             )
         }
         Exposure::Isolated => {
-            let listener =
-                format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
+            // This list leaves out RabbitMQ's handler for the access log. In 4.3.6, that fails each
+            // request whose client has no IP address.
+            let handlers = "{cowboy_opts, [{stream_handlers, [cowboy_stream_h]}]}";
+            let socket = arg(&management_socket(node));
+            let listener = format!("[{{ip, {{local, {socket:?}}}}}, {{port, 0}}, {handlers}]");
             // Queues and streams report their lengths at each tick.
             let ticks = "{quorum_tick_interval, 500}, {stream_tick_interval, 500}";
             format!(
