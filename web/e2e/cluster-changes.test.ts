@@ -70,7 +70,7 @@ describe('changes of a cluster, up to its deletion', () => {
       .waitFor({ timeout: 180_000 });
     await page.getByRole('button', { name: 'Topology' }).click();
     await page.getByRole('button', { name: /orders-db-3 Running · Replica/ }).waitFor();
-    expect(await page.getByTestId('topology-edge').count()).toBe(2);
+    await expect.poll(() => page.getByTestId('topology-edge').count()).toBe(2);
     await page.screenshot({ path: join(SHOTS, 'topology.png') });
     await page.getByRole('button', { name: 'Table' }).click();
     await clusters.idle();
@@ -187,7 +187,7 @@ describe('changes of a cluster, up to its deletion', () => {
     await page.getByRole('button', { name: 'Restore cluster' }).waitFor({ timeout: 180_000 });
     await page.getByText(/You can restore it until/).waitFor();
     for (const gone of ['Next backup', 'Restrict', 'Add node'])
-      expect(await page.getByText(gone).count(), gone).toBe(0);
+      await expect.poll(() => page.getByText(gone).count(), { message: gone }).toBe(0);
     // Its address outlives its name.
     await page.reload();
     await page.getByRole('heading', { level: 1, name: /orders-db/ }).waitFor();

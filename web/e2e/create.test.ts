@@ -30,7 +30,7 @@ it('creates a cluster with its backups as they were chosen, although their stora
   expect(await page.getByRole('switch').count(), 'the options are under Advanced').toBe(0);
   await advanced(page);
   const pitr = page.getByRole('switch', { name: 'Point-in-time recovery (PITR)' });
-  expect(await pitr.isChecked()).toBe(true);
+  await expect.poll(() => pitr.isChecked()).toBe(true);
   await page.getByRole('textbox', { name: 'Name' }).fill('orders');
   await page.getByRole('combobox', { name: 'Daily backup at' }).click();
   await page.getByRole('option', { name: '05:00' }).click();

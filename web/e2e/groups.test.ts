@@ -43,7 +43,7 @@ describe('a group', () => {
     // Not one that comes while the test runs, as the schedule would make a backup.
     const hour = (await page.evaluate(() => new Date().getHours())) < 12 ? '18:00' : '06:00';
     await card().getByRole('button', { name: 'Add schedule' }).click();
-    expect(page.url()).toContain('schedule=');
+    await page.waitForURL(/schedule=/);
     const ask = new Asking(page, 'Add a schedule to shop');
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('nightly');
     await ask.dialog

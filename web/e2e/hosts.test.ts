@@ -195,7 +195,7 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await remove.type('c');
   await remove.button('Remove host').click();
   await new Asking(page, 'Removed c').confirm('Done');
-  expect(await card('c').count()).toBe(0);
+  await expect.poll(() => card('c').count()).toBe(0);
   expect(sent).toEqual([
     { region: 'eu-west' },
     { with: 'b', confirm: 'c' },
@@ -246,9 +246,9 @@ it('shows failover between hosts and changes the replication mode', async () => 
     .getByText('Survives the loss of a host: No. No replica takes over by itself')
     .waitFor();
   await page.getByRole('button', { name: 'Show password' }).click();
-  expect(await page.getByRole('textbox', { name: 'the URL with all hosts' }).inputValue()).toBe(
-    'postgresql://a:1,b:1',
-  );
+  await expect
+    .poll(() => page.getByRole('textbox', { name: 'the URL with all hosts' }).inputValue())
+    .toBe('postgresql://a:1,b:1');
 
   await page.goto('/p/default/clusters/kept/nodes');
   await page.getByText('Node kept-2 cannot take over: its host does not answer.').waitFor();

@@ -5,8 +5,9 @@ import { ownWorld, SHOTS } from './world';
 
 const world = ownWorld();
 
-it('creates a cluster of a version that must be installed first', async () => {
+it('creates a cluster of a version that must be installed first, once its vulnerabilities are accepted', async () => {
   const page = await world.newPage();
+  expectComplaints(page, /status of 409 .*\/clusters\?.*dry_run/);
   await page.goto('/p/default/clusters/new?engine=valkey');
   await page.getByRole('combobox', { name: 'Version of Valkey' }).click();
   await page.getByRole('option', { name: /^9\.[\d.]+ \([\d.]+.MB download\)$/ }).click();
@@ -14,18 +15,22 @@ it('creates a cluster of a version that must be installed first', async () => {
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.getByRole('textbox', { name: 'Name' }).fill('fresh');
-  await page
-    .getByRole('region', { name: 'Summary' })
-    .getByText(/will be installed first/)
-    .waitFor();
-  await page.getByRole('button', { name: 'Create cluster' }).click();
+  const list = page.getByRole('region', { name: 'Known vulnerabilities' });
+  const create = page.getByRole('button', { name: 'Create cluster' });
+  await list.getByText('CVE-2026-63639').waitFor();
+  expect(await create.isDisabled()).toBe(true);
+  await list.getByRole('checkbox').check();
+  const summary = page.getByRole('region', { name: 'Summary' });
+  await summary.getByText(/^Accepted vulnerabilities: .*CVE-2026-63639/).waitFor();
+  await summary.getByText(/will be installed first/).waitFor();
+  await create.click();
   await page.waitForURL(/clusters\/fresh/);
   await page
     .getByRole('main')
     .getByText('Running', { exact: true })
     .first()
     .waitFor({ timeout: 120_000 });
-  expect(await page.getByText(/^Valkey 9\./).count()).toBeGreaterThan(0);
+  await expect.poll(() => page.getByText(/^Valkey 9\./).count()).toBeGreaterThan(0);
   await world.close(page);
 });
 

@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { ownWorld, PERSON, saw, until } from './world';
+import { ownWorld, quiet, PERSON, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -45,7 +45,8 @@ it('is used without a mouse: from the skip link to a restarted node', async () =
   await press('Control+k');
   await page.getByPlaceholder('Search or run').waitFor();
   await page.keyboard.type('restart kept-2');
-  await page.waitForTimeout(300);
+  await page.getByRole('button', { name: /^Restart kept-2/ }).waitFor();
+  await quiet(page);
   await press('Enter');
   const ask = new Asking(page, 'Restart kept-2');
   await ask.dialog.waitFor();

@@ -20,11 +20,10 @@ it('says the same of automatic failover before and after a cluster is created', 
   await quiet(page);
   const wizard = await page.getByRole('main').innerText();
   await new Clusters(page).open('kept');
-  const overview = await words(page, 'Protection');
   const said = 'If the primary does not come back, a replica takes over automatically.';
   expect(wizard).toContain(said);
-  expect(overview).toContain(said);
-  expect(await page.getByRole('switch', { name: 'Automatic failover' }).count()).toBe(1);
+  await expect.poll(() => words(page, 'Protection')).toContain(said);
+  await expect.poll(() => page.getByRole('switch', { name: 'Automatic failover' }).count()).toBe(1);
   await world.close(page);
 });
 
@@ -42,7 +41,7 @@ it('is no alarm that only this server can connect', async () => {
   const page = await world.newPage();
   const clusters = new Clusters(page);
   await clusters.open('kept');
-  expect(await words(page, 'Connect')).toContain('Only this server can connect');
+  await expect.poll(() => words(page, 'Connect')).toContain('Only this server can connect');
   await page.getByRole('button', { name: 'Allow network access…' }).click();
   const ask = new Asking(page, 'Allow network access to kept');
   await expect.poll(() => ask.dialog.getByRole('listitem').count(), { timeout: 30_000 }).toBe(3);
@@ -118,6 +117,6 @@ it('keeps names whole, and shows a week of backups with its legend on a phone', 
     place.querySelector('tbody td')!.getBoundingClientRect().left,
   ]);
   expect(first!).toBeGreaterThanOrEqual(left! - 1);
-  expect(await page.getByText('in progress').isVisible()).toBe(true);
+  await expect.poll(() => page.getByText('in progress').isVisible()).toBe(true);
   await world.close(page);
 });

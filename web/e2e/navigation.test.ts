@@ -32,17 +32,22 @@ it.each([
   ['settings', 'Settings'],
 ])('opens the link "%s" of release 0.1 under %s', async (link, place) => {
   await new Clusters(page).open('shop', link);
-  const current = await page
-    .getByRole('navigation', { name: /^Pages / })
-    .locator('[aria-current]')
-    .allTextContents();
-  expect(current.join(', ').replace(/\d+$/, '')).toBe(place);
+  const current = async () =>
+    (
+      await page
+        .getByRole('navigation', { name: /^Pages / })
+        .locator('[aria-current]')
+        .allTextContents()
+    )
+      .join(', ')
+      .replace(/\d+$/, '');
+  await expect.poll(current).toBe(place);
   expect(page.url()).toContain(link);
   expect(await page.getByText('Page not found').count()).toBe(0);
 });
 
 it('has seven tabs, and the databases under Data', async () => {
-  expect(await tabs().getByRole('link').count()).toBe(7);
+  await expect.poll(() => tabs().getByRole('link').count()).toBe(7);
   await new Mouse(page).tab('Data');
   await page.getByRole('row', { name: /shop \(default\)/ }).waitFor();
 });

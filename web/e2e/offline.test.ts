@@ -28,12 +28,14 @@ it('says when the server is gone, keeps what it showed, and is whole when it is 
   ).toBe('true');
   await world.server.up();
   await page.getByText(/Connected again/).waitFor({ timeout: 60_000 });
-  expect(
-    await page
-      .getByRole('button', { name: /Back up now/ })
-      .first()
-      .getAttribute('aria-disabled'),
-  ).toBeNull();
+  await expect
+    .poll(() =>
+      page
+        .getByRole('button', { name: /Back up now/ })
+        .first()
+        .getAttribute('aria-disabled'),
+    )
+    .toBeNull();
   await world.close(page);
 });
 
@@ -49,7 +51,7 @@ it('lets nothing be sent while the server is gone', async () => {
   expect(await pause.getAttribute('aria-disabled')).toBe('true');
   await world.server.up();
   await page.getByText(/Connected again/).waitFor({ timeout: 60_000 });
-  expect(await pause.getAttribute('aria-disabled')).toBeNull();
+  await expect.poll(() => pause.getAttribute('aria-disabled')).toBeNull();
   await world.close(page);
 });
 

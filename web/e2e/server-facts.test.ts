@@ -14,7 +14,9 @@ it('shows the login that the server has, also to a viewer', async () => {
   const url = page
     .getByRole('region', { name: 'Connect' })
     .getByRole('textbox', { name: 'URL snippet' });
-  expect(await url.inputValue()).toMatch(/^postgresql:\/\/user_pg_main:•+@[\d.:]+\/pg_main$/);
+  await expect
+    .poll(() => url.inputValue())
+    .toMatch(/^postgresql:\/\/user_pg_main:•+@[\d.:]+\/pg_main$/);
   await world.close(page);
 });
 
@@ -26,7 +28,7 @@ it('offers no failover to a single node', async () => {
     .getByRole('switch', { name: 'Termination protection' })
     .waitFor({ state: 'attached' });
   expect(await protection.getByRole('switch', { name: 'Automatic failover' }).count()).toBe(0);
-  expect(await protection.innerText()).toContain('the cluster has no replica');
+  await expect.poll(() => protection.innerText()).toContain('the cluster has no replica');
   await quiet(page);
   await page.screenshot({ path: `${SHOTS}/single-node.png` });
   await world.close(page);

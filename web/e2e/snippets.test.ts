@@ -195,9 +195,9 @@ it.skipIf(missing)(
     }
     const page = await world.newPage();
     await new Clusters(page).open('plain');
-    expect(
-      await page.getByRole('checkbox', { name: 'Verified TLS', exact: true }).isEnabled(),
-    ).toBe(true);
+    await expect
+      .poll(() => page.getByRole('checkbox', { name: 'Verified TLS', exact: true }).isEnabled())
+      .toBe(true);
     await world.close(page);
   },
 );

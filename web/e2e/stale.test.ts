@@ -94,9 +94,11 @@ it('does not save a draft over a change that another user has made', async () =>
   await quiet(page);
   await ask.button('Save rules').click();
   await ask.dialog.getByText('This item changed after you opened it').waitFor();
-  expect(
-    await ask.dialog.getByRole('textbox', { name: /^Good backups to always keep/ }).inputValue(),
-  ).toBe('9');
+  await expect
+    .poll(() =>
+      ask.dialog.getByRole('textbox', { name: /^Good backups to always keep/ }).inputValue(),
+    )
+    .toBe('9');
   expect(
     JSON.parse(world.cli('cluster', 'backup-policy', 'cache', '--output', 'json')),
   ).toMatchObject({ min_keep: 9 });

@@ -47,7 +47,9 @@ it('keeps a member in their project on pages outside of projects', async () => {
     .getByRole('link', { name: 'Clusters' });
   for (const path of ['/me', '/users', '/sso']) {
     await page.goto(path);
-    expect(await clusters.getAttribute('href'), path).toBe('/p/lab/clusters');
+    await expect
+      .poll(() => clusters.getAttribute('href'), { message: path })
+      .toBe('/p/lab/clusters');
   }
   expectComplaints(page, /status of 404 .*nowhere/);
   await page.goto('/nowhere');

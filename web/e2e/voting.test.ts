@@ -161,7 +161,9 @@ it.skipIf(isMissing(...unpacked)).each(tried)(
     await mouse.tab('Backups');
     await mouse.press('Back up now');
     const ask = new Asking(page, `Back up ${name}`);
-    expect((await ask.dialog.innerText()).includes('but no messages')).toBe(title === 'RabbitMQ');
+    await expect
+      .poll(async () => (await ask.dialog.innerText()).includes('but no messages'))
+      .toBe(title === 'RabbitMQ');
     await ask.dialog.getByRole('textbox', { name: 'Description' }).fill('all of it');
     await shot('backup');
     await ask.confirm('Back up now');
