@@ -60,7 +60,12 @@ function Inside({ project, entry: e }: { project: string; entry: AuditEntry }) {
         facts={[
           ['Time', <Time key="w" at={e.at} />],
           ['Result', <Badge key="r" look={look} />],
-          ['User', e.actor_id ? `${actorName(e.actor)}, ${e.actor_id}` : actorName(e.actor)],
+          [
+            'User',
+            <span key="u" title={e.actor_id ?? undefined}>
+              {actorName(e.actor)}
+            </span>,
+          ],
           ['Project', e.project_name ?? 'None'],
           ['Source', e.from ?? <Unknown key="f" why="Not recorded" />],
           [
