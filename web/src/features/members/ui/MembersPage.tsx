@@ -4,6 +4,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Member, Role } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { parse } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
@@ -111,12 +112,16 @@ export function MembersPage() {
       {inviting ? <InviteDialog project={project} onClose={() => setInviting(false)} /> : null}
       {resettingPassword ? (
         <PasswordLinkDialog
-          member={resettingPassword}
+          member={currentOf(resettingPassword, members)}
           onClose={() => setResettingPassword(undefined)}
         />
       ) : null}
       {removing ? (
-        <RemoveDialog project={project} member={removing} onClose={() => setRemoving(undefined)} />
+        <RemoveDialog
+          project={project}
+          member={currentOf(removing, members)}
+          onClose={() => setRemoving(undefined)}
+        />
       ) : null}
     </>
   );

@@ -2,6 +2,7 @@ import { useState } from 'react';
 import { Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { SecondFactorPolicy, User } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { count } from '~/shared/lib/bytes';
 import { useStanding } from '~/shared/lib/role';
 import { parse } from '~/shared/lib/time';
@@ -107,13 +108,22 @@ function People() {
       </Loaded>
       {resettingPassword ? (
         <PasswordLinkDialog
-          member={resettingPassword}
+          member={currentOf(resettingPassword, people.data)}
           onClose={() => setResettingPassword(undefined)}
         />
       ) : null}
-      {changing ? <ChangeUserDialog {...changing} onClose={() => setChanging(undefined)} /> : null}
+      {changing ? (
+        <ChangeUserDialog
+          action={changing.action}
+          user={currentOf(changing.user, people.data)}
+          onClose={() => setChanging(undefined)}
+        />
+      ) : null}
       {resettingFactor ? (
-        <ResetDialog user={resettingFactor} onClose={() => setResettingFactor(undefined)} />
+        <ResetDialog
+          user={currentOf(resettingFactor, people.data)}
+          onClose={() => setResettingFactor(undefined)}
+        />
       ) : null}
     </Stack>
   );

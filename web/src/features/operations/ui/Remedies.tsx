@@ -21,6 +21,8 @@ interface Props {
   remedies: readonly Remedy[];
 }
 
+const WITHDRAWN = 'The cluster has changed, and this step is no longer offered.';
+
 /** Identifies a remedy across reloads of the list. A restore to a point in time differs from the restore of a backup. */
 const keyOf = (r: Remedy) =>
   `${r.action} ${r.target} ${r.action === 'restore' && Boolean(r.until)}`;
@@ -30,6 +32,8 @@ export function Remedies({ project, cluster, remedies }: Props) {
   const perform = usePerformRemedy(project, cluster);
   // The dialog keeps the remedy as it was shown, so that the server refuses a loss that has grown since.
   const [confirming, setConfirming] = useState<Remedy>();
+  const isWithdrawn =
+    confirming && !perform.isPending && !remedies.some((r) => keyOf(r) === keyOf(confirming));
   const run = (remedy: Remedy) =>
     perform.mutate(
       { remedy, key: newIdempotencyKey() },
@@ -131,6 +135,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
           danger
           busy={perform.isPending}
           error={perform.error}
+          blocked={isWithdrawn ? WITHDRAWN : undefined}
           onConfirm={() => run(confirming)}
         >
           <p style={{ margin: 0 }}>
@@ -141,6 +146,7 @@ export function Remedies({ project, cluster, remedies }: Props) {
             />{' '}
             {buttonOf(confirming)?.effect}
           </p>
+          {isWithdrawn ? <Sentence tone="warn">{WITHDRAWN}</Sentence> : null}
           {losesData(confirming) ? (
             <Sentence tone={confirming.loss === 'none' ? 'idle' : 'warn'}>
               <Loss remedy={confirming} />

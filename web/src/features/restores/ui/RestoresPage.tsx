@@ -66,6 +66,7 @@ export function RestoresPage() {
           <NoRestores
             project={project}
             testable={c?.attached || !restoreButton ? undefined : newestGood(loadedBackups)}
+            backups={loadedBackups}
             restore={restoreButton}
           />
         ) : (
@@ -135,10 +136,12 @@ export function RestoresPage() {
 function NoRestores({
   project,
   testable,
+  backups,
   restore,
 }: {
   project: string;
   testable?: Backup;
+  backups: readonly Backup[];
   restore: ReactNode;
 }) {
   const [testing, setTesting] = useState<Backup>();
@@ -163,7 +166,7 @@ function NoRestores({
       {testing ? (
         <BackupDialog
           project={project}
-          asked={{ verb: 'drill', backup: testing }}
+          asked={{ verb: 'drill', backup: currentOf(testing, backups) }}
           onClose={() => setTesting(undefined)}
         />
       ) : null}

@@ -4,6 +4,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Token } from '~/api/schema';
+import { currentOf } from '~/shared/lib/current';
 import { actorName } from '~/shared/lib/actor';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { parse } from '~/shared/lib/time';
@@ -31,8 +32,10 @@ export function TokensPage() {
   useNow(60_000);
   const query = useQuery(tokensQuery(project));
   const [creating, setCreating] = useState(false);
-  const [revoking, setRevoking] = useState<Token>();
-  const [showingLimits, setShowingLimits] = useState<Token>();
+  const [toRevoke, setRevoking] = useState<Token>();
+  const [toShow, setShowingLimits] = useState<Token>();
+  const revoking = toRevoke && currentOf(toRevoke, query.data?.items);
+  const showingLimits = toShow && currentOf(toShow, query.data?.items);
   const create = (
     <ActButton
       needs="owner"

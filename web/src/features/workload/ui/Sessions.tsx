@@ -110,6 +110,11 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
   const query = useQuery(sessionsQuery(project, cluster.name));
   const [sort, setSort] = useState<Sort>();
   const [ending, setEnding] = useState<{ session: DbSession; verb: Ending }>();
+  // A session's number is unique only on its node. If the session has ended, the dialog shows it as it was chosen.
+  const currentSession = (chosen: DbSession) =>
+    query.data?.sessions.find(
+      ({ id, node, user }) => id === chosen.id && node === chosen.node && user === chosen.user,
+    ) ?? chosen;
   const mayEnd = useMay('operator');
   const menu = (session: DbSession): MenuItem[] => [
     {
@@ -175,7 +180,8 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
             <EndDialog
               project={project}
               cluster={cluster.name}
-              {...ending}
+              session={currentSession(ending.session)}
+              verb={ending.verb}
               onClose={() => setEnding(undefined)}
             />
           ) : null}
