@@ -222,6 +222,41 @@ it('keeps the input of a dialog after a reload and Back, without its secret, unt
   expect(await reopen()).toBe('');
 });
 
+it('keeps edits of the settings over a reload, but no parameter of the application', async ({
+  page,
+}) => {
+  page.on('dialog', (question) => void question.accept());
+  await page.goto('/p/default/clusters/shop/settings');
+  await textbox(page, 'Search parameters').fill('app.token');
+  await press(page, 'Add app.token');
+  await textbox(page, 'app.token').fill('hunter2');
+  await textbox(page, 'Search parameters').fill('work_mem');
+  await textbox(page, 'work_mem').fill('9MB');
+  expect(await stored(page)).not.toContain('hunter2');
+  await page.reload();
+  await textbox(page, 'Search parameters').fill('work_mem');
+  expect(await textbox(page, 'work_mem').inputValue()).toBe('9MB');
+});
+
+it('keeps edits of the allow-list over a reload, unless the saved list has changed', async ({
+  page,
+}) => {
+  page.on('dialog', (question) => void question.accept());
+  const entry = (cidr: string) => page.getByRole('button', { name: `Remove ${cidr}` });
+  await page.goto('/p/default/clusters/shop/access');
+  await textbox(page, 'Address or range').fill('203.0.113.0/24');
+  await page.keyboard.press('Enter');
+  await entry('203.0.113.0/24').waitFor();
+  await page.reload();
+  await entry('203.0.113.0/24').waitFor();
+
+  const json = { open: false, allow_list: [{ cidr: '198.51.100.0/24', note: 'newer' }] };
+  await page.route('**/api/v1/clusters/shop/allow-list*', (route) => route.fulfill({ json }));
+  await page.reload();
+  await entry('198.51.100.0/24').waitFor();
+  expect(await entry('203.0.113.0/24').count()).toBe(0);
+});
+
 const MIGRATION = '/p/default/clusters/shop?dialog=migrate';
 
 it('takes the encryption of a migration from a pasted URL', async ({ page }) => {

@@ -6,8 +6,8 @@ const TEXT_FIELD =
   ':not([readonly], :disabled, [data-typed], .xterm *):visible';
 /** The labels of secrets that are not in a password field. The address of a channel often contains its token. */
 const SECRET = /^(Private key.*|Address|New address|Code)$/;
-/** The labels of fields whose text is meant to be lost: confirmations, searches and queries. */
-const TRANSIENT = / to confirm$|^(Fingerprint|Search|Filter)|^Query$/;
+/** The labels of fields whose text is meant to be lost: confirmations and searches. */
+const TRANSIENT = / to confirm$|^(Fingerprint|Search|Filter)/;
 
 const storedInBrowser = (page: Page) =>
   page.evaluate(() => JSON.stringify([location.href, { ...sessionStorage }, { ...localStorage }]));

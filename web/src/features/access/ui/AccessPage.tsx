@@ -69,7 +69,7 @@ interface EditorProps {
  * component's key, so the copy starts afresh when the saved list changes.
  */
 function Editor({ project, cluster, saved, tag, reload }: EditorProps) {
-  const [list, setList] = useState<readonly AllowEntry[]>(saved);
+  const [list, setList] = useDraft<readonly AllowEntry[]>('allow-list', saved);
   const [reviewing, setReviewing] = useState(false);
   const { data: me } = useQuery(meQuery);
   const { data: c } = useQuery(clusterQuery(project, cluster));

@@ -5,6 +5,7 @@ import { newIdempotencyKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup } from '~/api/schema';
 import { storageNamesQuery, useEngine } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { bytes } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow } from '~/shared/lib/now';
@@ -98,7 +99,7 @@ function VerbDialog({
   verb,
   onClose,
 }: Omit<Props, 'asked'> & { backup: Backup; verb: BackupVerb }) {
-  const [storage, setStorage] = useState('');
+  const [storage, setStorage] = useDraft(`${verb}-${backup.id}-storage`, '');
   const act = { project, id: backup.id, verb, storage };
   const { data, error, isFetching, refetch } = useQuery(backupPlanQuery(act));
   const { data: storages } = useQuery(storageNamesQuery(project));

@@ -5,6 +5,7 @@ import { newIdempotencyKey } from '~/api/client';
 import type { BackupItem } from '~/api/schema';
 import { useEngine, useHasKeys } from '~/features/clusters';
 import { operationQuery, useChoose } from '~/features/operations';
+import { useDraft } from '~/shared/lib/draft';
 import { count } from '~/shared/lib/bytes';
 import { failureOf } from '~/shared/lib/failure';
 import { plainText } from '~/shared/lib/messages';
@@ -83,7 +84,7 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
     setItemToCopy(undefined);
   };
   const ask = useQueryBackup(project, id, database);
-  const [query, setQuery] = useState('');
+  const [query, setQuery] = useDraft(`browse-${backup.cluster}-query`, '');
   const run = (text: string) => {
     setQuery(text);
     ask.mutate(text);

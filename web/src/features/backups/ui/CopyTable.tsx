@@ -32,7 +32,7 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
   const { data: clusters } = useQuery(clustersQuery(project));
   const sameEngine = (clusters?.items ?? []).filter((c) => c.engine === backup.engine);
   const sharded = sameEngine.filter(isSharded).map((c) => c.name);
-  const [chosen, setChosen] = useState(backup.cluster);
+  const [chosen, setChosen] = useDraft(`table-${item.name}-to`, backup.cluster);
   // A sharded cluster cannot be the target. If the backup's own cluster is sharded, the user has to choose another one.
   const to = sharded.includes(chosen) ? '' : chosen;
   const [rename, setRename] = useDraft(`table-${item.name}-rename`, '');

@@ -5,6 +5,7 @@ import { newIdempotencyKey } from '~/api/client';
 import type { Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
 import { operationQuery } from '~/features/operations';
+import { useDraft } from '~/shared/lib/draft';
 import { failureOf } from '~/shared/lib/failure';
 import { plainText } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -37,8 +38,8 @@ export function MissingRows({ project, backup, opened, names, database, onClose 
   const targets = (clusters?.items ?? [])
     .filter((c) => c.engine === backup.engine)
     .map((c) => c.name);
-  const [to, setTo] = useState(backup.cluster);
-  const [tables, setTables] = useState<string[]>([]);
+  const [to, setTo] = useDraft(`rows-${backup.cluster}-to`, backup.cluster);
+  const [tables, setTables] = useDraft<string[]>(`rows-${backup.cluster}-tables`, []);
   const [allowsChangedParents, setAllowsChangedParents] = useState(false);
   const start = useMissingRows(project);
   const id = start.data?.id;

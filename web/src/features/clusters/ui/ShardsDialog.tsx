@@ -1,7 +1,7 @@
-import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import { isProblem } from '~/api/problem';
 import type { Cluster, Plan } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { isSharded } from '~/shared/lib/nodes';
 import { MAX_SHARDS, USUAL_SHARDS } from '~/shared/lib/shards';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -25,7 +25,7 @@ export function ShardsDialog({
   onClose: () => void;
 }) {
   const converts = !isSharded(c);
-  const [shards, setShards] = useState(c.shards?.length || USUAL_SHARDS);
+  const [shards, setShards] = useDraft(`shards-${c.name}`, c.shards?.length || USUAL_SHARDS);
   const { data, error, isPending, refetch } = useQuery(shardsPlanQuery(project, c.name, shards));
   const act = useSetShards(project, c.name);
   const typed = converts ? c.name : undefined;

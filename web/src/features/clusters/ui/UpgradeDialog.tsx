@@ -57,7 +57,10 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
         ? versionText(engine, value)
         : value;
   const choices = versions.map((value) => ({ value, label: label(value) }));
-  const [chosen, setChosen] = useState<string | null>(null);
+  const [chosen, setChosen] = useDraft<string | null>(
+    `upgrade-${cluster.name}-${cluster.version}-to`,
+    null,
+  );
   const [when, setWhen] = useDraft<When>(`upgrade-${cluster.name}-when`, 'now');
   const defaults = useDefaults();
   const [windowText, setWindowText] = useDraft(

@@ -3,6 +3,7 @@ import { Box, Button, Group, NativeSelect, Stack, Text, TextInput } from '@manti
 import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import type { DataItem } from '~/api/schema';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
+import { useDraft } from '~/shared/lib/draft';
 import { bytes } from '~/shared/lib/bytes';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { duration } from '~/shared/lib/time';
@@ -31,11 +32,11 @@ function detail(item: DataItem, isKey: boolean): string {
     .join(' · ');
 }
 
-/** Lists the tables or keys, and opens one in a drawer. A key can be a secret, so neither the pattern nor the open key is in the URL. */
+/** Lists the tables or keys, and opens one in a drawer. A key can be a secret, so neither the pattern nor the open key is in the URL or in a draft. */
 function Items({ project, cluster, has }: TabProps) {
   const hasKeys = !has('databases');
   const [database, setDatabase] = useState<string>();
-  const [text, setText] = useState('');
+  const [{ text }, setSearch] = useDraft('data-search', { text: '' }, hasKeys ? ['text'] : []);
   const [pattern, setPattern] = useState('');
   const [cursors, setCursors] = useState<string[]>([]);
   const [opened, setOpened] = useState<DataItem>();
@@ -75,7 +76,7 @@ function Items({ project, cluster, has }: TabProps) {
             placeholder={hasKeys ? 'user:*' : undefined}
             flex="1 1 160px"
             value={text}
-            onChange={(event) => setText(event.currentTarget.value)}
+            onChange={(event) => setSearch({ text: event.currentTarget.value })}
             autoComplete="off"
             autoCapitalize="off"
             spellCheck={false}

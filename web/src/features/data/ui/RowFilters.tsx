@@ -1,6 +1,7 @@
-import { useState, type FormEvent } from 'react';
+import type { FormEvent } from 'react';
 import { Button, Group, NativeSelect, Stack, TextInput } from '@mantine/core';
 import { IconX } from '@tabler/icons-react';
+import { useDraft } from '~/shared/lib/draft';
 import type { Sort } from '~/shared/ui/table';
 import { conditionText, OPERATORS, takesValue, type Condition } from '../model';
 
@@ -13,7 +14,7 @@ interface Props {
 
 /** A filter applies when it is submitted, since each request is a query on the primary and an entry in the audit log. */
 export function RowFilters({ columns, conditions, sort, onChange }: Props) {
-  const [draft, setDraft] = useState<Condition>({
+  const [draft, setDraft] = useDraft<Condition>(`row-filter-${columns.join()}`, {
     column: columns[0] ?? '',
     operator: '=',
     value: '',

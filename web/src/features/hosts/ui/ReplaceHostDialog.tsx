@@ -3,6 +3,7 @@ import { Select } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newIdempotencyKey } from '~/api/client';
 import type { Host } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { withActions } from '~/shared/lib/messages';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -24,7 +25,7 @@ export function ReplaceHostDialog({
   onClose: () => void;
 }) {
   const [key] = useState(newIdempotencyKey);
-  const [heir, setHeir] = useState('');
+  const [heir, setHeir] = useDraft(`replace-${h.id}-with`, '');
   const hosts = useHosts(project);
   const act = useReplaceHost(project, h);
   const { data, error } = useQuery({

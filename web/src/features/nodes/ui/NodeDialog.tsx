@@ -108,8 +108,9 @@ function describeAction(
  */
 export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const hosts = useHosts(project);
-  const [host, setHost] = useState<string>();
-  const [shard, setShard] = useState<number>();
+  const draftName = `node-${verb}-${node ?? ''}`;
+  const [host, setHost] = useDraft<string | undefined>(`${draftName}-host`, undefined);
+  const [shard, setShard] = useDraft<number | undefined>(`${draftName}-shard`, undefined);
   const [force, setForce] = useState(false);
   const [choice, setChoice] = useDraft('node-size', NO_SIZE);
   const { settled: size, current } = useSettled(sizeOf(choice));
@@ -117,7 +118,10 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
     useQuery(enginesQuery(project))
       .data?.items.find((e) => e.name === cluster.engine)
       ?.capabilities.includes('sessions') ?? false;
-  const [machine, setMachine] = useState<MachineDraft>();
+  const [machine, setMachine] = useDraft<MachineDraft | undefined>(
+    `${draftName}-machine`,
+    undefined,
+  );
   const providers = useProviders(project);
   const rented = useRented(project, machine);
   const lacksSize = rented ? !rented.order : isSizeUnreadable(choice);

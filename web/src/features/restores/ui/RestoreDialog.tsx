@@ -125,7 +125,7 @@ function RestoreForm({
   const [name, setName] = useDraft('restore-name', () => freeName(cluster.name, taken));
   const [shards, setShards] = useDraft<number | undefined>('restore-shards', undefined);
   const engine = useEngine(project, cluster);
-  const [other, setOther] = useState('');
+  const [other, setOther] = useDraft('restore-other', '');
   const [method, setMethod] = useState<Method>('beside');
   const [storage, setStorage] = useState<string>();
   const run = useRestore(project);

@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Extension } from '~/api/schema';
 import { useEngine } from '~/features/clusters';
 import { databasesQuery } from '~/features/users';
+import { useDraft } from '~/shared/lib/draft';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Message } from '~/shared/ui/Message';
@@ -134,7 +135,7 @@ function AddDialog({
   offered,
   onClose,
 }: Props & { offered: readonly Extension[] }) {
-  const [name, setName] = useState('');
+  const [name, setName] = useDraft(`extension-${database}`, '');
   const set = useSetExtension(project, cluster, database);
   const chosen = offered.find((e) => e.name === name);
   const data = [

@@ -1,8 +1,8 @@
-import { useState } from 'react';
 import { Card, Radio, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Replication } from '~/api/schema';
 import { enginesQuery, useEngineTitle, usePatchCluster } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { hasOwnFailover } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -17,7 +17,10 @@ export function ReplicationCard({ project, cluster: c }: { project: string; clus
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
   const patch = usePatchCluster(project, c.name);
   const admin = useMay('admin');
-  const [draft, setDraft] = useState<Replication>();
+  const [draft, setDraft] = useDraft<Replication | undefined>(
+    `replication-${c.host_failover?.replication}`,
+    undefined,
+  );
   if (!c.host_failover || !engine || hasOwnFailover(c)) return null;
   const { replication: saved, replication_in_force: inForce, ready } = c.host_failover;
   const chosen = draft ?? saved;

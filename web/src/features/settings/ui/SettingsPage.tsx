@@ -7,6 +7,7 @@ import { useParams } from '@tanstack/react-router';
 import type { Parameter } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
 import { SafeguardsCard } from '~/features/safeguards';
+import { useDraft } from '~/shared/lib/draft';
 import { count } from '~/shared/lib/bytes';
 import { withActions } from '~/shared/lib/messages';
 import { useMay } from '~/shared/lib/role';
@@ -107,7 +108,13 @@ function Editor({
   tag,
   reload,
 }: Props) {
-  const [draft, setDraft] = useState<Readonly<Record<string, string | null>>>({});
+  // A parameter of the application can be a secret, so only those of the engine are stored.
+  const isOfEngine = (name: string) => listed.some((p) => p.name === name && !p.custom);
+  const [draft, setDraft] = useDraft<Readonly<Record<string, string | null>>>(
+    'parameters',
+    {},
+    (edits) => Object.keys(edits).filter((name) => !isOfEngine(name)),
+  );
   // A new filter forgets which groups were opened or closed.
   const [{ text = '', changedOnly = false, toggled }, setView] = useState<{
     text?: string;

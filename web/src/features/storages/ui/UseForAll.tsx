@@ -1,8 +1,8 @@
-import { useState } from 'react';
 import { Checkbox, Group, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import { clustersQuery, offsiteStoragesQuery } from '~/features/clusters';
+import { useDraft } from '~/shared/lib/draft';
 import { count } from '~/shared/lib/bytes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -45,7 +45,7 @@ export function UnusedBy({ project, storage, onUse }: Props & { onUse: () => voi
 /** Adds a storage to the chosen clusters and starts a backup of each. It then shows for which clusters that worked. */
 export function UseForAllDialog({ project, storage, onClose }: Props & { onClose: () => void }) {
   const query = useQuery(clustersQuery(project));
-  const [skipped, setSkipped] = useState<readonly string[]>([]);
+  const [skipped, setSkipped] = useDraft<readonly string[]>(`use-${storage}-skipped`, []);
   const act = useUseForClusters(project, storage);
   const names = clustersWithout(storage, query.data?.items ?? []).map((c) => c.name);
   const chosen = names.filter((name) => !skipped.includes(name));

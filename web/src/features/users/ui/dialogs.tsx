@@ -38,7 +38,7 @@ export function ChangeDialog({
   change: asked,
   onClose,
 }: Props & { change: Change }) {
-  const [overlap, setOverlap] = useState(0);
+  const [overlap, setOverlap] = useDraft(`overlap-${asked.verb}-${asked.name}`, 0);
   const change = overlap > 0 ? { ...asked, overlap } : asked;
   const { data, error, isPending } = useQuery(changePlanQuery(project, cluster, change));
   const [key] = useState(newIdempotencyKey);

@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { Stack, Text, Textarea, TextInput, Title } from '@mantine/core';
 import type { QueryParameter, QueryPlan, QueryPlanStep } from '~/api/schema';
+import { useDraft } from '~/shared/lib/draft';
 import { count } from '~/shared/lib/bytes';
 import { useMay } from '~/shared/lib/role';
 import { CopyField } from '~/shared/ui/CopyField';
@@ -31,8 +32,10 @@ export function PlanSection({
   const mayGiveValues = useMay('admin');
   // The query's placeholders, from the last plan. They are kept after a failed request, so that a wrong value can be corrected.
   const [parameters, setParameters] = useState<readonly QueryParameter[]>([]);
-  const [values, setValues] = useState<Readonly<Record<number, string>>>({});
-  const [statement, setStatement] = useState('');
+  const [values, setValues] = useDraft<Readonly<Record<number, string>>>(`plan-${id}-values`, {});
+  const [statement, setStatement] = useDraft(`plan-${id}-statement`, '');
+  // A restored statement replaces the query's text, so it must be in view.
+  const [isRestored] = useState(statement !== '');
   const plan = explain.data;
   const needsValues = plan?.needs_values ?? false;
   const submit = () => {
@@ -88,7 +91,7 @@ export function PlanSection({
             </>
           ) : null}
           {mayGiveValues ? (
-            <details>
+            <details open={isRestored}>
               <summary>Use another text</summary>
               <Textarea
                 label="Statement"
